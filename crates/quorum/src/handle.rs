@@ -61,9 +61,6 @@ const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
 /// The default of [`QuorumConfig::election_timeout`]. Kafka's is 1000 ms.
 pub const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The default of [`QuorumConfig::snapshot_every`].
-pub const DEFAULT_SNAPSHOT_EVERY: u64 = 5000;
-
 /// What the quorum has to know of its node.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {

@@ -46,6 +46,6 @@ mod types;
 mod voters;
 mod wire;
 
-pub use handle::{DEFAULT_ELECTION_TIMEOUT, DEFAULT_SNAPSHOT_EVERY, Handle, QuorumConfig, StartError, Unavailable};
+pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
 pub use status::{QuorumStatus, ReplicaStatus};
 pub use voters::Voters;

@@ -28,7 +28,7 @@ use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
 use vltava_peer::server::{Acceptor, Routes};
 use vltava_peer::{Plane, positions, replica, server};
-use vltava_quorum::{DEFAULT_SNAPSHOT_EVERY, Handle, QuorumConfig};
+use vltava_quorum::{Handle, QuorumConfig};
 use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
 
@@ -208,7 +208,7 @@ fn quorum_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> Quorum
         reserve_bytes: config.quorum.metadata_reserve_bytes,
         cluster_id: config.cluster_id.clone(),
         election_timeout: config.quorum.election_timeout,
-        snapshot_every: DEFAULT_SNAPSHOT_EVERY,
+        snapshot_every: config.quorum.snapshot_every,
     }
 }
 

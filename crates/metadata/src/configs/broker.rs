@@ -628,6 +628,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(0)
         .honoured()
         .says("Room that is kept on the metadata log's disk, so that metadata goes on when the disk is full."),
+    long("vltava.metadata.snapshot.interval.entries", "5000", Low)
+        .at_least(1)
+        .honoured()
+        .says("After so many entries of the metadata log a snapshot takes their place."),
     long("vltava.scrub.bytes.per.second", "4194304", Low)
         .at_least(1)
         .honoured()
