@@ -9,6 +9,10 @@ pub use tokio::task::JoinHandle;
 #[cfg(vltava_sim)]
 const MAX_DISK_DELAY_MS: u64 = 4;
 
+/// Of so many pieces of blocking work, one is done at once and its outcome comes late.
+#[cfg(vltava_sim)]
+const LATE_OUTCOME_CHANCE: u64 = 3;
+
 /// Runs a task on the current runtime.
 pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
 where
@@ -50,8 +54,8 @@ fn end_process(task: &str, panic: &(dyn std::any::Any + Send)) -> ! {
     std::process::abort()
 }
 
-/// Runs work that may block on a disk away from the runtime's own threads; in place, and after a random moment, under the
-/// simulator: what waits for the disk there can be overtaken by a crash.
+/// Runs work that may block on a disk away from the runtime's own threads; in place under the simulator, before or after a
+/// random moment: a crash can overtake the work there, and other tasks can overtake its outcome.
 pub async fn blocking<T, F>(work: F) -> T
 where
     T: Send + 'static,
@@ -68,10 +72,17 @@ where
     };
     #[cfg(vltava_sim)]
     {
-        if turmoil::in_simulation() {
-            let delay_ms = crate::random::u64() % (MAX_DISK_DELAY_MS + crate::machine::disk_delay_ms());
-            tokio::time::sleep(std::time::Duration::from_millis(delay_ms)).await;
+        if !turmoil::in_simulation() {
+            return work();
         }
+        let delay_ms = crate::random::u64() % (MAX_DISK_DELAY_MS + crate::machine::disk_delay_ms());
+        let delay = tokio::time::sleep(std::time::Duration::from_millis(delay_ms));
+        if crate::random::u64().is_multiple_of(LATE_OUTCOME_CHANCE) {
+            let outcome = work();
+            delay.await;
+            return outcome;
+        }
+        delay.await;
         work()
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, mutation};
 
 /// How many batches of each producer are remembered: a producer has at most this many in flight, so that any of
 /// them may be sent again (trap 20).
@@ -179,7 +179,7 @@ impl ProducerStates {
     pub fn check(&self, batch: &ProducerBatch) -> Result<SequenceCheck, SequenceError> {
         // An unknown producer may have been forgotten by expiry or retention; its next batch is taken as it is.
         let Some(entry) = self.producers.get(&batch.producer_id) else { return Ok(SequenceCheck::New) };
-        if batch.producer_epoch < entry.epoch {
+        if batch.producer_epoch < entry.epoch && !mutation::is_off("trap-21") {
             return Err(SequenceError::InvalidProducerEpoch { current: entry.epoch, found: batch.producer_epoch });
         }
         if batch.producer_epoch > entry.epoch {

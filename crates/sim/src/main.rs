@@ -47,7 +47,7 @@ struct Arguments {
 }
 
 /// Rules that can be switched off, by their number in `replication-traps.md` where they have one.
-const RULES: [(&str, &str); 21] = [
+const RULES: [(&str, &str); 25] = [
     ("flush", "a replica acknowledges what is on its disk"),
     ("trap-1", "a follower never cuts its log at its own high watermark"),
     // In one thread the second one alone does it: a subscription ends before a message of another epoch can be looked at.
@@ -63,6 +63,7 @@ const RULES: [(&str, &str); 21] = [
     ("trap-16", "acks=all waits for all in-sync replicas"),
     ("trap-19", "a follower's log starts where its leader's does"),
     ("trap-20", "a new leader knows the producers' last batches"),
+    ("trap-21", "a producer's batch of an earlier epoch is refused"),
     ("trap-24", "a coordinator answers a commit when it is committed"),
     ("trap-26", "nobody takes a batch whose CRC is wrong"),
     ("trap-27", "a flush that failed was none"),
@@ -70,6 +71,9 @@ const RULES: [(&str, &str); 21] = [
     ("trap-31", "a log belongs to a topic's identity, not to its name"),
     ("trap-32", "nobody is elected who may lack what was committed"),
     ("high-watermark", "clients see what is committed only"),
+    ("retention", "a record stays for retention.ms"),
+    ("tombstone-time", "a tombstone stays for delete.retention.ms"),
+    ("tombstone-replicas", "a tombstone stays until every replica has it"),
 ];
 
 /// A seed that takes longer in real time is stuck.

@@ -132,7 +132,8 @@ impl Log {
                 "a record's timestamp lies in the future and keeps its segment from being deleted by age"
             );
         }
-        Ok(now.value().saturating_sub(largest_timestamp) > self.config.retention_ms)
+        Ok(now.value().saturating_sub(largest_timestamp) > self.config.retention_ms
+            || vltava_types::mutation::is_off("retention"))
     }
 
     /// Renames a segment's files to `.deleted`. Readers may look it up for a while yet.

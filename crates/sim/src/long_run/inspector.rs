@@ -1,6 +1,8 @@
 //! Looks into the brokers while they run, and holds what they have against each other: the invariants of the replication
 //! protocol, which no client can see.
 
+mod cleanup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
@@ -10,11 +12,12 @@ use std::time::Duration;
 use vltava::node::NodeView;
 use vltava_broker::Broker;
 use vltava_broker::partition::{Glance, Inspection, Leads, Partition};
-use vltava_metadata::ClusterImage;
+use vltava_metadata::{ClusterImage, PartitionImage};
 use vltava_protocol::batch::{batches, records};
 use vltava_storage::{ReadLimits, StorageError};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
 
+use self::cleanup::Cleanup;
 use super::ledger::Violation;
 use super::plan::{Plan, TopicKind};
 use super::shape::shape;
@@ -24,6 +27,9 @@ use crate::cluster::Cluster;
 const MAX_IMAGES: usize = 400;
 
 const READ_BYTES: usize = 256 * 1024;
+
+/// Between two readings of a whole compacted log.
+const TABLE_INTERVAL: Duration = Duration::from_secs(5);
 
 type Found = Vec<(&'static str, String)>;
 
@@ -58,6 +64,7 @@ pub struct Inspector {
     tampered: BTreeSet<(i32, TopicPartition)>,
     /// The log directory of each replica when its broker's process ended.
     homes: BTreeMap<(i32, TopicPartition), PathBuf>,
+    cleanup: Cleanup,
 }
 
 /// One replica in one life of its broker's process.
@@ -69,6 +76,8 @@ struct Replica {
     stored: Offset,
     /// Below it the log was held against the others'.
     compared_to: Offset,
+    /// When it is read whole again, if it is compacted.
+    next_table: Duration,
 }
 
 impl Inspector {
@@ -107,6 +116,11 @@ impl Inspector {
         self.replicas.retain(|(of, _), _| *of != broker);
     }
 
+    /// A broker's clock is off by so much from now on.
+    pub fn on_clock_set(&mut self, offset_ms: i64) {
+        self.cleanup.on_clock_set(offset_ms);
+    }
+
     /// Something was done to a disk that no disk should do, while its broker has no process: to the one with this log
     /// directory, or to all.
     pub fn distrust(&mut self, broker: i32, log_dir: Option<String>) {
@@ -134,7 +148,7 @@ impl Inspector {
         let running: Vec<(i32, Arc<Broker>)> = (1..=i32::from(plan.brokers))
             .filter_map(|id| {
                 let view = cluster.view(id)?;
-                self.check_image(id, &view.image(), plan, &mut found);
+                self.check_image(id, &view.image(), &mut found);
                 Some((id, Arc::clone(view.broker()?)))
             })
             .collect();
@@ -150,6 +164,7 @@ impl Inspector {
         for (id, partition, inspection) in &inspected {
             self.check_role(*id, partition, inspection, plan, &mut found);
             self.compare_log(*id, partition, inspection, plan, &mut found);
+            self.check_cleanup(*id, partition, inspection, now, &mut found);
         }
         to_violations(found, now)
     }
@@ -193,7 +208,7 @@ impl Inspector {
             .collect()
     }
 
-    fn check_image(&mut self, broker: i32, image: &Arc<ClusterImage>, plan: &Plan, found: &mut Found) {
+    fn check_image(&mut self, broker: i32, image: &Arc<ClusterImage>, found: &mut Found) {
         let offset = image.offset.value();
         let before = self.applied.insert(broker, offset);
         if before.is_some_and(|before| offset < before) {
@@ -223,7 +238,7 @@ impl Inspector {
                 for gone in had.iter().filter(|replica| !partition.replicas.contains(replica)) {
                     self.stored.remove(&(gone.value(), id));
                 }
-                if let Some(wrong) = shape(image, id, partition, earlier, plan) {
+                if let Some(wrong) = shape(image, id, partition, earlier) {
                     found.push(("metadata-shape", format!("at {offset}: {wrong}: {partition:?}")));
                 }
             }
@@ -248,6 +263,7 @@ impl Inspector {
             log_start_offset: offsets.log_start_offset,
             stored: Offset(0),
             compared_to: Offset(0),
+            next_table: Duration::ZERO,
         };
         let replica = self.replicas.entry((broker, id)).or_insert(fresh);
         if replica.partition.as_ptr() != Arc::as_ptr(partition) {
@@ -276,7 +292,7 @@ impl Inspector {
     fn check_stored(&mut self, broker: i32, partition: &Arc<Partition>, seen: &Inspection, found: &mut Found) {
         let (id, name) = (partition.id(), partition.name());
         let Some(image) = self.newest.partition(id.topic_id, id.partition) else { return };
-        if !image.isr.contains(&BrokerId(broker)) {
+        if !may_be_elected(image, broker) {
             self.distrusted.remove(&(broker, id));
         }
         let Some(stored) = self.stored.remove(&(broker, id)) else { return };
@@ -331,7 +347,7 @@ impl Inspector {
         let topic = plan.topic(&self.newest.topics[&id.topic_id].name);
         if topic.is_some_and(|topic| topic.kind == TopicKind::Kept) && seen.offsets.log_start_offset > Offset(0) {
             let start = seen.offsets.log_start_offset;
-            found.push(("incomplete-candidate", format!("{name}: broker {broker} is in sync and begins at {start}")));
+            found.push(("incomplete-candidate", format!("{name}: broker {broker} may lead and begins at {start}")));
         }
         let flushes = topic.is_none_or(|topic| topic.flushes());
         let (what, has) = match flushes {
@@ -339,8 +355,7 @@ impl Inspector {
             false => ("in its log", seen.offsets.log_end_offset),
         };
         if has < committed_to {
-            let detail =
-                format!("{name}: broker {broker} is in sync and has {has} {what}, {committed_to} is committed");
+            let detail = format!("{name}: broker {broker} may lead and has {has} {what}, {committed_to} is committed");
             found.push(("incomplete-candidate", detail));
         }
     }
@@ -359,14 +374,14 @@ impl Inspector {
         }
         let is_trusted = !self.distrusted.contains(&(broker, id));
         let is_current_leader = seen.leads.is_some() && image.leader_epoch == seen.leader_epoch;
-        image.isr.contains(&BrokerId(broker)) && is_trusted || is_current_leader
+        may_be_elected(image, broker) && is_trusted || is_current_leader
     }
 
     /// With fewer in-sync replicas than `min.insync.replicas` nothing is committed (KIP-966).
     fn check_stall(&mut self, id: TopicPartition, seen: &Inspection, leads: &Leads, plan: &Plan, found: &mut Found) {
         let Some(image) = self.newest.partition(id.topic_id, id.partition) else { return };
         let Some(topic) = plan.topic(&self.newest.topics[&id.topic_id].name) else { return };
-        let required = (topic.min_insync_replicas as usize).min(image.replicas.len());
+        let required = (topic.min_insync_replicas as usize).min(image.filled_replicas());
         if leads.isr.len() >= required {
             self.stalled.remove(&id);
             return;
@@ -376,6 +391,30 @@ impl Inspector {
         if before.is_some_and(|before| before.0 == now.0 && before.1 < now.1) {
             let detail = format!("{}-{} with isr {:?} commits up to {}", topic.name, id.partition, leads.isr, now.1);
             found.push(("committed-below-min-isr", detail));
+        }
+    }
+
+    /// Retention and compaction have taken nothing from a candidate before its time, and have undone no deletion.
+    fn check_cleanup(
+        &mut self,
+        broker: i32,
+        partition: &Partition,
+        seen: &Inspection,
+        now: Duration,
+        found: &mut Found,
+    ) {
+        let (id, name) = (partition.id(), partition.name());
+        if !self.is_candidate(broker, id, seen) || !partition.is_online() {
+            return;
+        }
+        if let Some(offset) = self.cleanup.deleted_early(id, seen.offsets.log_start_offset, now) {
+            found.push(("deleted-early", format!("{name} on broker {broker} has deleted {offset}")));
+        }
+        let (Some(log), Some(replica)) = (&seen.log, self.replicas.get_mut(&(broker, id))) else { return };
+        if replica.next_table <= now {
+            replica.next_table = now + TABLE_INTERVAL;
+            let wrong = self.cleanup.miscompacted(id, log, self.committed_to[&id], now);
+            found.extend(wrong.map(|(kind, detail)| (kind, format!("{name} on broker {broker}: {detail}"))));
         }
     }
 
@@ -397,10 +436,9 @@ impl Inspector {
         let (Some(log), Some(replica)) = (&seen.log, self.replicas.get_mut(&(broker, id))) else { return };
         let is_tampered = self.tampered.contains(&(broker, id));
         let mut offset = replica.compared_to.max(log.log_start_offset());
-        let has_gaps = match self.newest.topics.get(&id.topic_id) {
-            Some(topic) => plan.topic(&topic.name).is_none_or(|topic| topic.kind == TopicKind::Compacted),
-            None => return,
-        };
+        let Some(topic) = self.newest.topic(id.topic_id) else { return };
+        let kind = plan.topic(&topic.name).map(|topic| topic.kind);
+        let has_gaps = kind.is_none_or(|kind| kind == TopicKind::Compacted);
         let committed = self.committed.entry(id).or_default();
         while offset < end_offset {
             let limits = ReadLimits { max_bytes: READ_BYTES, end_offset, at_least_one_batch: true };
@@ -429,6 +467,9 @@ impl Inspector {
                         found.push(("log-mismatch", format!("{name} on broker {broker} has something else at {at}")));
                     }
                 };
+                if kind == Some(TopicKind::Retained) {
+                    self.cleanup.on_retained_batch(id, view.header.base_offset, view.header.max_timestamp);
+                }
                 if !has_gaps {
                     // Replicas hold the same bytes. Reading has held them against the CRC.
                     let length = view.header.next_offset().value() - view.header.base_offset.value();
@@ -441,11 +482,19 @@ impl Inspector {
                     let mut hasher = DefaultHasher::new();
                     (&record.key, &record.value, record.timestamp).hash(&mut hasher);
                     compare(record.offset, hasher.finish());
+                    if kind == Some(TopicKind::Compacted) {
+                        self.cleanup.on_compacted_record(id, record);
+                    }
                 }
             }
         }
         replica.compared_to = offset;
     }
+}
+
+/// Whether the controller would elect the broker without asking how far its log reaches (KIP-966).
+fn may_be_elected(partition: &PartitionImage, broker: i32) -> bool {
+    partition.isr.iter().chain(&partition.eligible_leader_replicas).any(|member| member.value() == broker)
 }
 
 fn to_violations(found: Found, now: Duration) -> Vec<Violation> {

@@ -6,7 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_protocol::batch::RecordHeader;
+use vltava_protocol::batch::{Record, RecordHeader};
+use vltava_types::TimestampMs;
 
 /// A partition of a topic that lives as long as the run.
 pub type Key = (String, i32);
@@ -35,10 +36,27 @@ pub struct Write {
     pub key: Key,
     /// The record's key.
     pub record_key: String,
+    pub is_tombstone: bool,
     pub acks: i16,
     pub is_idempotent: bool,
     pub began: Duration,
     pub outcome: Outcome,
+}
+
+impl Write {
+    /// Of its record, if it has this number.
+    #[must_use]
+    pub fn value(&self, number: Number) -> Option<Bytes> {
+        (!self.is_tombstone).then(|| value_of(number))
+    }
+
+    /// Some records have their number in a header, and tombstones have it nowhere else.
+    #[must_use]
+    pub fn headers(&self, number: Number) -> Vec<RecordHeader> {
+        let header =
+            || RecordHeader { key: Bytes::from_static(b"number"), value: Some(Bytes::from(number.to_string())) };
+        if self.is_tombstone || number.is_multiple_of(7) { vec![header()] } else { vec![] }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +69,8 @@ pub enum Outcome {
     },
     /// It may be there or not.
     Unknown,
+    /// It must not be there.
+    Refused,
 }
 
 /// One reader's way through one partition.
@@ -103,6 +123,8 @@ pub struct Ledger {
     pub told: BTreeMap<Key, BTreeMap<i64, Number>>,
     /// Where the values of idempotent producers are.
     places: BTreeMap<Number, i64>,
+    /// What anybody was told is the timestamp of a value at an offset.
+    timestamps: BTreeMap<(Number, i64), TimestampMs>,
     pub readings: BTreeMap<(usize, Key), Readings>,
     /// Offsets that members of a group read, each at least once.
     pub group_readings: BTreeMap<(usize, Key), BTreeMap<i64, u32>>,
@@ -190,11 +212,19 @@ impl Ledger {
         }
     }
 
+    /// Somebody was told the timestamp of a committed record.
+    pub fn tell_timestamp(&mut self, number: Number, offset: i64, timestamp: TimestampMs, now: Duration) {
+        let known = *self.timestamps.entry((number, offset)).or_insert(timestamp);
+        if known != timestamp {
+            self.violate(now, "changed-record", format!("{number} at {offset} had {known:?}, and has {timestamp:?}"));
+        }
+    }
+
     /// Somebody read a record. Returns its number if it is one of ours.
     pub fn read(&mut self, who: &str, key: &Key, record: &Seen, now: Duration) -> Option<Number> {
         let (topic, partition) = key;
         let offset = record.offset;
-        let number = parse(record.value.as_ref()).filter(|number| (*number as usize) < self.writes.len());
+        let number = record.number().filter(|number| (*number as usize) < self.writes.len());
         let Some(number) = number else {
             let value = record.value.as_ref().map(|value| String::from_utf8_lossy(value).into_owned());
             let detail = format!("{who} read {value:?} at {topic}-{partition} offset {offset}, which nobody wrote");
@@ -203,15 +233,16 @@ impl Ledger {
         };
         let write = &self.writes[number as usize];
         let as_written = write.key == *key
-            && record.value == Some(value_of(number))
+            && record.value == write.value(number)
             && record.key.as_deref() == Some(write.record_key.as_bytes())
-            && record.headers == headers_of(number);
+            && record.headers == write.headers(number);
         if !as_written {
             let detail = format!("{who} read {number} at {topic}-{partition} offset {offset}, not as it was written");
             self.violate(now, "changed-record", detail);
         }
         self.digest.add(&format!("{who} {partition} {offset} {number}"));
         self.tell(key, offset, number, now, "read");
+        self.tell_timestamp(number, offset, record.timestamp, now);
         Some(number)
     }
 
@@ -334,11 +365,25 @@ pub struct Seen {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
+    pub timestamp: TimestampMs,
+}
+
+impl Seen {
+    fn number(&self) -> Option<Number> {
+        let bytes = self.value.as_ref().or_else(|| self.headers.first()?.value.as_ref())?;
+        std::str::from_utf8(bytes.split(|byte| *byte == b':').next()?).ok()?.parse().ok()
+    }
+}
+
+impl From<Record> for Seen {
+    fn from(record: Record) -> Self {
+        let Record { offset, key, value, headers, timestamp, .. } = record;
+        Self { offset: offset.value(), key, value, headers, timestamp }
+    }
 }
 
 /// The bytes of a value follow from its number; most are short.
-#[must_use]
-pub fn value_of(number: Number) -> Bytes {
+fn value_of(number: Number) -> Bytes {
     let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let padding = match mixed >> 60 {
         0 => 3_000 + (mixed >> 20) % 3_000,
@@ -346,17 +391,6 @@ pub fn value_of(number: Number) -> Bytes {
         _ => mixed % 20,
     };
     Bytes::from(format!("{number}:{}", "x".repeat(padding as usize)))
-}
-
-#[must_use]
-pub fn headers_of(number: Number) -> Vec<RecordHeader> {
-    let header = || RecordHeader { key: Bytes::from_static(b"number"), value: Some(Bytes::from(number.to_string())) };
-    if number.is_multiple_of(7) { vec![header()] } else { vec![] }
-}
-
-fn parse(value: Option<&Bytes>) -> Option<Number> {
-    let text = std::str::from_utf8(value?).ok()?;
-    text.split_once(':')?.0.parse().ok()
 }
 
 /// FNV-1a, which is the same everywhere and for ever.

@@ -21,6 +21,7 @@ fn operations(plan: &Plan) -> Vec<AdminOp> {
             replicas: (1..=i32::from(plan.topics[0].replication_factor)).rev().collect(),
         },
         AdminOp::ElectPreferred,
+        AdminOp::DescribeQuorum,
         AdminOp::AlterConfig { topic: 0, name: "segment.ms", value: "10000".to_owned() },
     ];
     let trimmed = plan.topics.iter().position(|topic| topic.kind == TopicKind::Trimmed);

@@ -209,8 +209,14 @@ impl Run {
     fn with_world<T>(&mut self, now: Duration, act: impl FnOnce(&mut Nemesis, &mut World<'_>) -> T) -> T {
         let mut ledger = self.context.ledger.lock().expect("no holder panics");
         let brokers = self.context.plan.brokers;
-        let mut world =
-            World { cluster: &mut self.cluster, inspector: &mut self.inspector, ledger: &mut ledger, brokers, now };
+        let mut world = World {
+            cluster: &mut self.cluster,
+            inspector: &mut self.inspector,
+            ledger: &mut ledger,
+            requests: &self.context.requests,
+            brokers,
+            now,
+        };
         act(&mut self.nemesis, &mut world)
     }
 

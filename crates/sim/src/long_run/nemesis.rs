@@ -1,14 +1,18 @@
 //! Carries out the plan's faults, and undoes them when they are over.
 
+mod decommission;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vltava_host::disk::{Faults, SimDisk};
 
+use self::decommission::Decommission;
 use super::cuts::state_of;
 use super::inspector::Inspector;
 use super::ledger::Ledger;
-use super::plan::{Aim, FailedFlushes, Fault, NetworkFault, Restarted};
+use super::plan::{AdminOp, Aim, FailedFlushes, Fault, NetworkFault, Restarted};
+use super::workload::Requests;
 use crate::cluster::{Cluster, Ending, log_dir};
 use crate::network::{NetworkState, ordered};
 
@@ -53,6 +57,8 @@ pub struct Nemesis {
     mending: Option<i32>,
     /// What is being mended are bits that turned over, at the ends of logs or before.
     mends_bits: bool,
+    /// One at a time, so that three brokers are left.
+    decommission: Option<Decommission>,
     /// Cuts that are over. Each second one has cost the connections their lives.
     mended: u64,
 }
@@ -62,6 +68,7 @@ pub struct World<'a> {
     pub cluster: &'a mut Cluster,
     pub inspector: &'a mut Inspector,
     pub ledger: &'a mut Ledger,
+    pub requests: &'a Requests,
     pub brokers: u16,
     pub now: Duration,
 }
@@ -69,6 +76,10 @@ pub struct World<'a> {
 impl World<'_> {
     fn all(&self) -> Vec<i32> {
         (1..=i32::from(self.brokers)).collect()
+    }
+
+    fn request(&self, op: AdminOp) {
+        self.requests.lock().expect("no holder panics").push_back(op);
     }
 
     fn crash(&mut self, broker: i32) {
@@ -154,7 +165,12 @@ impl Nemesis {
                 }
                 world.cluster.limit_disk(*broker, *disk, Some(*room));
             }
-            Fault::ClockSkew(broker, offset_ms) => world.cluster.machine(*broker).set_clock_offset_ms(*offset_ms),
+            Fault::Decommission(_) if self.decommission.is_some() => return,
+            Fault::Decommission(broker) => self.decommission = Some(Decommission::new(*broker)),
+            Fault::ClockSkew(broker, offset_ms) => {
+                world.inspector.on_clock_set(*offset_ms);
+                world.cluster.machine(*broker).set_clock_offset_ms(*offset_ms);
+            }
             Fault::SyncFails(broker, disk, flushes, _) => {
                 if world.cluster.is_up(*broker) {
                     let faults = match *flushes {
@@ -229,6 +245,9 @@ impl Nemesis {
         self.watch_disks(world);
         self.watch_processes(world);
         self.roll(world);
+        if let Some(decommission) = &mut self.decommission {
+            decommission.tick(world, self.mending.is_none());
+        }
         let (over, rest): (Vec<Active>, Vec<Active>) = std::mem::take(&mut self.active)
             .into_iter()
             .partition(|active| active.until <= world.now && !is_rolling(active));
@@ -285,6 +304,7 @@ impl Nemesis {
                     world.inspector.distrust(broker, Some(log_dir(broker, disk)));
                     world.cluster.restart(broker);
                 }
+                Fault::Decommission(_) => self.decommission.take().expect("it has begun").end(world),
                 Fault::Pause(broker) => world.cluster.machine(broker).resume(),
                 Fault::SlowDisk(broker, _) => world.cluster.machine(broker).set_disk_delay_ms(0),
                 Fault::FullDisk(broker, disk, _) => world.cluster.limit_disk(broker, disk, None),

@@ -1,9 +1,7 @@
 //! Invariants of a partition's metadata (KIP-966), which every image keeps by itself.
 
-use vltava_metadata::{ClusterImage, PartitionImage};
+use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage};
 use vltava_types::{LeaderEpoch, PartitionEpoch, TopicPartition};
-
-use super::plan::Plan;
 
 /// What is wrong with a partition's metadata by itself, or after what it was before.
 pub fn shape(
@@ -11,7 +9,6 @@ pub fn shape(
     id: TopicPartition,
     partition: &PartitionImage,
     before: Option<&PartitionImage>,
-    plan: &Plan,
 ) -> Option<String> {
     let PartitionImage { replicas, isr, eligible_leader_replicas: elr, leader, .. } = partition;
     let name = image.topic_name(id.topic_id)?;
@@ -32,8 +29,9 @@ pub fn shape(
     if let Some(fenced) = isr.iter().find(|member| !image.is_unfenced(**member)) {
         return wrong(&format!("{fenced} is in sync and fenced"));
     }
-    // Of topics that the plan does not name it is not known.
-    let required = plan.topic(name).map(|topic| (topic.min_insync_replicas as usize).min(replicas.len()));
+    // Of topics that do not set it, it is not known.
+    let configured = image.config(&ConfigResource::Topic(id.topic_id), "min.insync.replicas");
+    let required = configured.and_then(|value| value.parse::<usize>().ok()).map(|least| least.min(replicas.len()));
     if required.is_some_and(|required| isr.len() >= required) && !(elr.is_empty() && last_known.is_empty()) {
         return wrong("enough in-sync replicas, and eligible ones besides");
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ledger::{Key, Ledger, Number, Outcome, Remains, Violation, Write};
-use super::plan::{Plan, RETENTION, TopicKind};
+use super::plan::{Plan, TopicKind};
 
 /// Every promise that the history shows broken, besides those that were seen at once.
 #[must_use]
@@ -14,6 +14,7 @@ pub fn judge(plan: &Plan, ledger: &Ledger) -> Vec<Violation> {
         verdict.check_acknowledged(key, topic.kind, remains, plan.has_one_leader(topic));
         verdict.check_told(key, topic.kind, remains);
         verdict.check_send_order(key);
+        verdict.check_producer_order(key);
         if topic.kind == TopicKind::Kept {
             verdict.check_readers(key, remains);
             verdict.check_groups(key, remains);
@@ -58,10 +59,16 @@ impl Verdict<'_> {
         }
     }
 
-    /// What anybody read is still there.
+    /// What anybody read was not refused, and is still there.
     fn check_told(&mut self, key: &Key, kind: TopicKind, remains: &Remains) {
         let told: Vec<(i64, Number)> = self.ledger.told.get(key).into_iter().flatten().map(|(o, n)| (*o, *n)).collect();
         for (offset, number) in told {
+            if self.ledger.writes[number as usize].outcome == Outcome::Refused {
+                self.violate(
+                    "aborted-read",
+                    format!("{}-{}: {number} was refused, and seen at {offset}", key.0, key.1),
+                );
+            }
             if let Some(why) = self.is_missing(key, kind, remains, number, offset) {
                 self.violate("lost-read", format!("{}-{}: {number} seen at {offset}: {why}", key.0, key.1));
             }
@@ -79,15 +86,21 @@ impl Verdict<'_> {
         let may_be_gone = match kind {
             TopicKind::Kept => false,
             TopicKind::Trimmed => offset < start && start <= self.ledger.deleted_to.get(key).copied().unwrap_or(0),
-            TopicKind::Retained => {
-                let healed_at = self.ledger.healed_at.unwrap_or_default();
-                offset < start && write.began + RETENTION <= healed_at + super::LIVENESS_LIMIT * 3
+            // That it did not go too early, the inspector has seen to. The same is true of tombstones.
+            TopicKind::Retained => offset < start,
+            // A later record with the same key has taken its place, or a tombstone, which may be gone itself.
+            TopicKind::Compacted => {
+                let replaces = |later: &Write| later.record_key == write.record_key;
+                let written = |(_, number): (&i64, &Number)| &self.ledger.writes[*number as usize];
+                let may_be_later = |other: &Write| match other.outcome {
+                    Outcome::Acknowledged { offset: Some(at), .. } if other.is_idempotent => offset <= at,
+                    _ => true,
+                };
+                remains.records.range(offset + 1..).map(written).any(replaces)
+                    || self
+                        .writes_to(key)
+                        .any(|(_, other)| other.is_tombstone && replaces(other) && may_be_later(other))
             }
-            // A later record with the same key has taken its place.
-            TopicKind::Compacted => remains
-                .records
-                .range(offset + 1..)
-                .any(|(_, later)| self.ledger.writes[*later as usize].record_key == write.record_key),
         };
         if may_be_gone && found.is_none() {
             return None;
@@ -116,6 +129,17 @@ impl Verdict<'_> {
                 wrong.push(format!("{}-{}: {number} at {offset} was sent after {acknowledged_to}", key.0, key.1));
             }
         }
+        wrong.into_iter().for_each(|detail| self.violate("nonmonotonic-send", detail));
+    }
+
+    /// What an idempotent producer has acknowledged lies in the order of sending, however much was under way at once.
+    fn check_producer_order(&mut self, key: &Key) {
+        let mut last_offsets = BTreeMap::new();
+        let wrong = self.writes_to(key).filter(|(_, write)| write.is_idempotent).find_map(|(number, write)| {
+            let Outcome::Acknowledged { offset: Some(offset), .. } = write.outcome else { return None };
+            let last = last_offsets.insert(write.producer, offset).filter(|last| offset <= *last)?;
+            Some(format!("{}-{}: {number} at {offset} was sent after its producer's {last}", key.0, key.1))
+        });
         wrong.into_iter().for_each(|detail| self.violate("nonmonotonic-send", detail));
     }
 

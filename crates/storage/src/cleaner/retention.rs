@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_protocol::batch::BatchHeader;
 use vltava_replication::LastRecord;
-use vltava_types::{Offset, ProducerId, TimestampMs};
+use vltava_types::{Offset, ProducerId, TimestampMs, mutation};
 
 /// What becomes of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,8 @@ impl BatchContext {
     /// and no replica can miss them.
     #[must_use]
     pub fn is_past_horizon(&self, batch: &BatchHeader) -> bool {
-        self.is_replicated && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now)
+        let is_over = |horizon| horizon <= self.now || mutation::is_off("tombstone-time");
+        (self.is_replicated || mutation::is_off("tombstone-replicas")) && batch.delete_horizon().is_some_and(is_over)
     }
 }
 

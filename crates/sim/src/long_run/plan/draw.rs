@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vltava_host::random::Generator;
 
-use super::{GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan, steps};
+use super::{DELETE_RETENTION, GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan, steps};
 
 /// Choices from a seed.
 pub(super) struct Draw(Generator);
@@ -89,6 +89,7 @@ fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)
         ("replica.lag.time.max.ms", millis(draw, &[1_000, 1_500, 5_000, 30_000])),
         ("vltava.disk.reserve.bytes", "65536".to_owned()),
         ("vltava.metadata.reserve.bytes", "262144".to_owned()),
+        ("vltava.metadata.snapshot.interval.entries", draw.choose(&[5, 20, 100, 5_000]).to_string()),
         ("vltava.scrub.interval.ms", millis(draw, &[10_000, 60_000, 604_800_000])),
         ("log.retention.check.interval.ms", millis(draw, &[2_000, 10_000])),
         ("log.cleaner.backoff.ms", millis(draw, &[1_000, 5_000])),
@@ -107,6 +108,7 @@ fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -
         .map(|index| {
             let kind = match index {
                 0 => TopicKind::Kept,
+                1 if draw.one_in(3) => TopicKind::Compacted,
                 _ => draw.choose(&[TopicKind::Kept, TopicKind::Trimmed, TopicKind::Retained, TopicKind::Compacted]),
             };
             let replication_factor = match index {
@@ -130,7 +132,7 @@ fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -
                 }
                 TopicKind::Compacted => {
                     configs.push(("cleanup.policy", "compact".to_owned()));
-                    configs.push(("delete.retention.ms", "600000".to_owned()));
+                    configs.push(("delete.retention.ms", DELETE_RETENTION.as_millis().to_string()));
                 }
             }
             if page_cache && !draw.one_in(3) {

@@ -42,7 +42,7 @@ pub enum TopicKind {
     Trimmed,
     /// Age takes the oldest away.
     Retained,
-    /// A later record with the same key takes an earlier one away.
+    /// A later record with the same key takes an earlier one away, and age takes tombstones away.
     Compacted,
 }
 
@@ -52,6 +52,7 @@ pub struct TopicPlan {
     pub kind: TopicKind,
     pub partitions: i32,
     pub replication_factor: i16,
+    /// At first. It may be raised, and is never less.
     pub min_insync_replicas: i16,
     pub configs: Vec<(&'static str, String)>,
 }
@@ -140,7 +141,9 @@ pub enum Fault {
     SyncFails(i32, usize, FailedFlushes, Restarted),
     /// One of the broker's data disks says that it has flushed, and has not. In the end the machine loses its power.
     LyingDisk(i32, usize),
-    /// The wall clock is off by so many milliseconds.
+    /// The broker is drained, ended and unregistered, and joins as a new one in the end. It stays if draining takes longer.
+    Decommission(i32),
+    /// The wall clock jumps by so many milliseconds, and back in the end.
     ClockSkew(i32, i64),
     /// The machine loses power while all others run: what no disk has is still in their memory.
     PageLoss(i32),
@@ -186,6 +189,8 @@ impl Fault {
             | Self::PageLoss(_)
             | Self::WipedDisk(..)
             | Self::BitFlips(..) => true,
+            // Its process ends when it holds no replica.
+            Self::Decommission(_) => false,
             Self::Pause(_) | Self::SlowDisk(..) | Self::FullDisk(..) | Self::ClockSkew(..) | Self::Network(_) => false,
         }
     }
@@ -223,6 +228,7 @@ impl Fault {
             }
             Self::LyingDisk(broker, disk) => Self::LyingDisk(rename(*broker), *disk),
             Self::ClockSkew(broker, offset_ms) => Self::ClockSkew(rename(*broker), *offset_ms),
+            Self::Decommission(broker) => Self::Decommission(rename(*broker)),
             Self::PageLoss(broker) => Self::PageLoss(rename(*broker)),
             Self::WipedDisk(broker, disk) => Self::WipedDisk(rename(*broker), *disk),
             Self::BitFlips(broker, logs) => Self::BitFlips(rename(*broker), *logs),
@@ -289,6 +295,19 @@ pub enum AdminOp {
         partition: i32,
         replicas: Vec<i32>,
     },
+    CancelReassignment {
+        topic: usize,
+        partition: i32,
+    },
+    /// Moves every replica away from the broker.
+    Drain {
+        broker: i32,
+    },
+    Unregister {
+        broker: i32,
+    },
+    /// Succeeds if every node is a member of the quorum, and those vote that should.
+    DescribeQuorum,
     ElectPreferred,
     /// Another replica becomes the preferred leader, and leads.
     HandOver {
@@ -319,6 +338,10 @@ impl AdminOp {
         match self {
             Self::CreatePartitions { .. } => "CreatePartitions",
             Self::Reassign { .. } => "AlterPartitionReassignments",
+            Self::CancelReassignment { .. } => "CancelReassignment",
+            Self::Drain { .. } => "Drain",
+            Self::Unregister { .. } => "UnregisterBroker",
+            Self::DescribeQuorum => "DescribeQuorum",
             Self::ElectPreferred | Self::HandOver { .. } => "ElectLeaders",
             Self::DeleteRecords { .. } => "DeleteRecords",
             Self::MoveReplica { .. } => "AlterReplicaLogDirs",
@@ -329,6 +352,9 @@ impl AdminOp {
 
 /// How long `TopicKind::Retained` keeps a record at least.
 pub const RETENTION: Duration = Duration::from_secs(60);
+
+/// How long `TopicKind::Compacted` keeps a tombstone at least: shorter than a broker may be away.
+pub const DELETE_RETENTION: Duration = Duration::from_secs(6);
 
 /// Hosts that clients run on.
 pub const CLIENT_HOSTS: usize = 2;
@@ -343,11 +369,12 @@ impl Plan {
     /// Whether each partition of the topic has the same leader all the while.
     #[must_use]
     pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
-        let mut moved = self.steps.iter().filter_map(|step| match &step.action {
-            Action::Admin(AdminOp::Reassign { topic, .. }) => Some(&self.topics[*topic].name),
-            _ => None,
-        });
-        topic.replication_factor == 1 && !moved.any(|moved| *moved == topic.name)
+        let moves_it = |step: &Step| match &step.action {
+            Action::Admin(AdminOp::Reassign { topic: moved, .. }) => self.topics[*moved].name == topic.name,
+            Action::Fault(Fault::Decommission(_), ..) => true,
+            _ => false,
+        };
+        topic.replication_factor == 1 && !self.steps.iter().any(moves_it)
     }
 
     /// The topic of this name, if the plan has it.

@@ -55,12 +55,17 @@ fn period(draw: &mut Draw, plan: &Plan, from: Duration, end: Duration, steps: &m
         steps.push(Step { at, action: Action::Fault(fault, aim, lasts) });
         at += draw.millis(gap / 4, gap * 2);
     }
+    if plan.brokers > 3 && draw.one_in(3) {
+        let fault = Fault::Decommission(draw.broker(plan.brokers));
+        let aim = draw.choose(&[Aim::Named, Aim::Named, Aim::Controller]);
+        steps.push(Step { at: from, action: Action::Fault(fault, aim, draw.millis(5_000, 45_000)) });
+    }
     // Leaderships that change places while brokers come and go.
     if draw.one_in(3) {
         let mut at = from;
         while at < end {
             let op = if draw.one_in(3) { reassignment(draw, plan) } else { AdminOp::ElectPreferred };
-            steps.push(Step { at, action: Action::Admin(op) });
+            administer(draw, at, op, steps);
             at += draw.millis(300, 3_000);
         }
     }
@@ -75,7 +80,7 @@ fn anywhere(draw: &mut Draw, plan: &Plan) -> (String, i32) {
     (topic.name, draw.below(topic.partitions as u64) as i32)
 }
 
-const FAULT_KINDS: u64 = 26;
+const FAULT_KINDS: u64 = 27;
 const BAD_DISK: u64 = 23;
 
 fn fault(draw: &mut Draw, kind: u64, plan: &Plan) -> Fault {
@@ -126,6 +131,8 @@ fn fault(draw: &mut Draw, kind: u64, plan: &Plan) -> Fault {
             Fault::SyncFails(one, disk, flushes, restarted)
         }
         20 => Fault::ClockSkew(one, draw.below(40_000) as i64 - 20_000),
+        // Less than it takes for producers and offsets to expire.
+        26 => Fault::ClockSkew(one, draw.choose(&[-10, -2, 2, 10]) * 3_600_000),
         21 => network(NetworkFault::Shaky(one)),
         BAD_DISK | 24 => match plan.bad_disk {
             Some(broker) if draw.one_in(3) => Fault::WipedDisk(broker, draw.one_in(2).then_some(disk)),
@@ -145,26 +152,41 @@ fn log_disk(draw: &mut Draw, plan: &Plan) -> usize {
 }
 
 fn administration(draw: &mut Draw, plan: &Plan, steps: &mut Vec<Step>) {
+    // In some runs one operation follows on the heels of another.
+    let gap = draw.choose(&[2_000, 6_000, 20_000]);
     let mut at = draw.millis(2_000, 10_000);
     while at < plan.duration {
-        steps.push(Step { at, action: Action::Admin(admin_op(draw, plan)) });
-        at += draw.millis(2_000, 20_000);
+        let op = admin_op(draw, plan);
+        administer(draw, at, op, steps);
+        at += draw.millis(gap / 10, gap);
     }
+}
+
+/// Some reassignments are cancelled soon after.
+fn administer(draw: &mut Draw, at: Duration, op: AdminOp, steps: &mut Vec<Step>) {
+    if let AdminOp::Reassign { topic, partition, .. } = op
+        && draw.one_in(3)
+    {
+        let action = Action::Admin(AdminOp::CancelReassignment { topic, partition });
+        steps.push(Step { at: at + draw.millis(0, 1_000), action });
+    }
+    steps.push(Step { at, action: Action::Admin(op) });
 }
 
 fn reassignment(draw: &mut Draw, plan: &Plan) -> AdminOp {
     let topic = draw.below(plan.topics.len() as u64) as usize;
     let TopicPlan { partitions, replication_factor, .. } = plan.topics[topic];
+    let count = replication_factor as usize + usize::from(draw.one_in(4));
     AdminOp::Reassign {
         topic,
         partition: draw.below(partitions as u64) as i32,
-        replicas: draw.brokers(plan.brokers, replication_factor as usize),
+        replicas: draw.brokers(plan.brokers, count),
     }
 }
 
 fn admin_op(draw: &mut Draw, plan: &Plan) -> AdminOp {
     let topic = draw.below(plan.topics.len() as u64) as usize;
-    let TopicPlan { kind, partitions, .. } = plan.topics[topic];
+    let TopicPlan { kind, partitions, min_insync_replicas, .. } = plan.topics[topic];
     if plan.data_disks > 1 && draw.one_in(3) {
         let partition = draw.below(partitions as u64) as i32;
         return AdminOp::MoveReplica {
@@ -174,11 +196,19 @@ fn admin_op(draw: &mut Draw, plan: &Plan) -> AdminOp {
             disk: log_disk(draw, plan),
         };
     }
-    match draw.below(6) {
+    match draw.below(8) {
         0 => AdminOp::CreatePartitions { topic, total: partitions + 1 + draw.below(2) as i32 },
         1 | 2 => reassignment(draw, plan),
         3 => AdminOp::ElectPreferred,
         4 if kind == TopicKind::Trimmed => AdminOp::DeleteRecords { topic },
+        5 => {
+            let value = (min_insync_replicas + draw.choose(&[0, 0, 1])).to_string();
+            AdminOp::AlterConfig { topic, name: "min.insync.replicas", value }
+        }
+        6 if !plan.topics[topic].flushes() => {
+            let value = draw.choose(&["flush", "page-cache"]).to_owned();
+            AdminOp::AlterConfig { topic, name: "vltava.durability", value }
+        }
         _ => {
             let (name, choices) = draw.choose(&[
                 ("segment.ms", ["2000", "60000"]),

@@ -83,9 +83,23 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
             Ok(())
         }
         AdminOp::Reassign { topic, partition, replicas } => {
-            let moves = BTreeMap::from([((context.topic_name(*topic), *partition), Some(replicas.clone()))]);
-            let outcomes = admin.alter_reassignments(&moves, true).await?;
-            outcomes.into_values().try_for_each(|outcome| Ok(outcome?))
+            reassign(&mut admin, [((context.topic_name(*topic), *partition), Some(replicas.clone()))].into()).await
+        }
+        AdminOp::CancelReassignment { topic, partition } => {
+            reassign(&mut admin, [((context.topic_name(*topic), *partition), None)].into()).await
+        }
+        AdminOp::Drain { broker } => drain(context, &mut admin, *broker).await,
+        AdminOp::Unregister { broker } => admin.unregister_broker(*broker).await,
+        AdminOp::DescribeQuorum => {
+            let told = admin.describe_quorum().await?;
+            let (voters, brokers) = (usize::from(context.plan.voters), usize::from(context.plan.brokers));
+            let mut quorums = told.topics.iter().flat_map(|topic| &topic.partitions);
+            match quorums
+                .any(|quorum| (quorum.current_voters.len(), quorum.observers.len()) == (voters, brokers - voters))
+            {
+                true => Ok(()),
+                false => Err(ClientError::Incomplete.into()),
+            }
         }
         AdminOp::ElectPreferred => {
             let outcomes = admin.elect_leaders(ElectionType::Preferred, None).await?;
@@ -103,8 +117,7 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
             let mut replicas = found.replica_nodes.clone();
             replicas.sort_by_key(|replica| *replica == found.leader_id);
             let key = (name, *partition);
-            let moved = admin.alter_reassignments(&BTreeMap::from([(key.clone(), Some(replicas))]), true).await?;
-            moved.into_values().try_for_each(|outcome| outcome)?;
+            reassign(&mut admin, [(key.clone(), Some(replicas))].into()).await?;
             drop(admin.elect_leaders(ElectionType::Preferred, Some(&[key])).await?);
             Ok(())
         }
@@ -119,6 +132,25 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
             admin.alter_configs(None, ConfigResourceType::Topic, &context.topic_name(*topic), &[change]).await
         }
     }
+}
+
+async fn reassign(admin: &mut Admin, moves: BTreeMap<Key, Option<Vec<i32>>>) -> Result<(), AdminError> {
+    admin.alter_reassignments(&moves, true).await?.into_values().try_for_each(|outcome| Ok(outcome?))
+}
+
+/// Other brokers take this one's place, as far as it takes them to have three replicas.
+async fn drain(context: &Context, admin: &mut Admin, broker: i32) -> Result<(), AdminError> {
+    let mut moves = BTreeMap::new();
+    for topic in admin.topics(None).await? {
+        let Some(name) = &topic.name else { continue };
+        for partition in topic.partitions.iter().filter(|partition| partition.replica_nodes.contains(&broker)) {
+            let replicas = &partition.replica_nodes;
+            let spare = (1..=i32::from(context.plan.brokers)).filter(|other| !replicas.contains(other));
+            let target = replicas.iter().copied().filter(|replica| *replica != broker).chain(spare).take(3);
+            moves.insert((name.to_string(), partition.partition_index), Some(target.collect()));
+        }
+    }
+    reassign(admin, moves).await
 }
 
 /// Deletes half of what is known to be there.

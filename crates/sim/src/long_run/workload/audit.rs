@@ -79,12 +79,7 @@ async fn read(context: &Context, client: &mut Client, key: &Key) -> Result<Remai
             Err(error) => return Err(error),
         };
         for record in fetched.records {
-            let seen = Seen {
-                offset: record.offset.value(),
-                key: record.key.clone(),
-                value: record.value.clone(),
-                headers: record.headers.clone(),
-            };
+            let seen = Seen::from(record);
             if let Some(number) = context.ledger().read("auditor", key, &seen, now()) {
                 remains.records.insert(seen.offset, number);
             }

@@ -3,11 +3,13 @@
 
 mod admin;
 mod audit;
+mod fencing;
 mod groups;
 mod pace;
 mod producers;
 mod readers;
 mod recreation;
+mod replicas;
 mod watermarks;
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -124,6 +126,12 @@ pub async fn run_host(context: Context, host: usize) -> turmoil::Result {
     }
     if is_mine() {
         tokio::task::spawn_local(audit::reread(context.clone()));
+    }
+    if is_mine() {
+        task::spawn(fencing::run(context.clone()));
+    }
+    if is_mine() {
+        task::spawn(replicas::run(context.clone()));
     }
     if plan.recreates && is_mine() {
         task::spawn(recreation::run(context.clone()));

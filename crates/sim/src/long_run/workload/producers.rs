@@ -8,17 +8,24 @@ use bytes::Bytes;
 use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord};
 
 use super::{Context, now};
-use crate::long_run::ledger::{Outcome, Stage, Write, headers_of, value_of};
-use crate::long_run::plan::ProducerPlan;
+use crate::long_run::ledger::{Outcome, Stage, Write};
+use crate::long_run::plan::{ProducerPlan, TopicKind};
 
 /// Records without an outcome; beyond them the producer waits.
 const MAX_PENDING: usize = 30;
 
-/// Different keys, so few that compaction has something to do.
+/// Different keys at a time, so few that compaction has something to do.
 const RECORD_KEYS: u64 = 12;
+
+/// So often a key goes out of use, and stays as it is, or deleted.
+const KEY_TURNOVER: Duration = Duration::from_secs(2);
+
+/// Of so many records of a compacted topic one is a tombstone.
+const TOMBSTONE_CHANCE: u64 = 3;
 
 pub async fn run(context: Context, index: usize) {
     let ProducerPlan { topic, acks, is_idempotent, pace, linger, compression } = context.plan.producers[index].clone();
+    let is_compacted = context.plan.topics[topic].kind == TopicKind::Compacted;
     let topic = context.topic_name(topic);
     let mut settings = context.settings(&format!("producer-{index}"));
     settings.set("acks", acks.to_string());
@@ -37,24 +44,25 @@ pub async fn run(context: Context, index: usize) {
         }
         let partitions = context.ledger().partitions.get(&topic).copied().unwrap_or(1);
         let partition = random.below(partitions as u64) as i32;
-        let record_key = format!("key-{}", random.below(RECORD_KEYS));
+        let record_key = format!("key-{}", now().as_secs() / KEY_TURNOVER.as_secs() + random.below(RECORD_KEYS));
         let write = Write {
             producer: index,
             key: (topic.clone(), partition),
             record_key: record_key.clone(),
+            is_tombstone: is_compacted && random.below(TOMBSTONE_CHANCE) == 0,
             acks,
             is_idempotent,
             began: now(),
             outcome: Outcome::Pending,
         };
-        let number = context.ledger().begin_write(write);
+        let number = context.ledger().begin_write(write.clone());
         let record = ProducerRecord {
             topic: topic.clone(),
             partition: Some(partition),
             timestamp: None,
             key: Some(Bytes::from(record_key)),
-            value: Some(value_of(number)),
-            headers: headers_of(number),
+            value: write.value(number),
+            headers: write.headers(number),
         };
         pending.fetch_add(1, Ordering::Relaxed);
         let report = {
@@ -63,6 +71,9 @@ pub async fn run(context: Context, index: usize) {
                 pending.fetch_sub(1, Ordering::Relaxed);
                 let outcome = match result {
                     Ok(written) => {
+                        if let Some(offset) = written.offset.filter(|_| acks == -1) {
+                            context.ledger().tell_timestamp(number, offset.value(), written.timestamp, now());
+                        }
                         Outcome::Acknowledged { offset: written.offset.map(|offset| offset.value()), at: now() }
                     }
                     Err(error) => {

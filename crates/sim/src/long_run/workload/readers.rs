@@ -66,5 +66,6 @@ pub(super) fn seen(record: &ConsumerRecord) -> Seen {
         key: record.key.clone(),
         value: record.value.clone(),
         headers: record.headers.clone(),
+        timestamp: record.timestamp,
     }
 }

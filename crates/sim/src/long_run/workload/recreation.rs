@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use vltava_client::{Client, ClientError};
-use vltava_protocol::batch::{self, BatchBuilder, Record};
+use vltava_protocol::batch::{BatchBuilder, Record};
 use vltava_protocol::make;
 use vltava_protocol::messages::delete_topics_request::DeleteTopicState;
-use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use vltava_protocol::messages::{DeleteTopicsRequest, FetchRequest, ProduceRequest, Uuid};
+use vltava_protocol::messages::{DeleteTopicsRequest, ProduceRequest, Uuid};
 use vltava_types::{ErrorCode, Offset};
 
+use super::replicas::{check, fetch_from};
 use super::{Context, now};
 use crate::long_run::ledger::Stage;
 
@@ -21,7 +21,6 @@ const TOPIC: &str = "phoenix";
 
 /// The first in which topics go by their identity.
 const PRODUCE_VERSION: i16 = 13;
-const FETCH_VERSION: i16 = 13;
 const DELETE_TOPICS_VERSION: i16 = 6;
 
 pub async fn run(context: Context) {
@@ -140,29 +139,7 @@ async fn produce(client: &mut Client, topic_id: Uuid, batch: Bytes) -> Result<i6
 
 async fn fetch(client: &mut Client, topic_id: Uuid, offset: Offset) -> Result<Vec<Record>, ClientError> {
     let leader = leader(client).await?;
-    let wanted = make!(FetchPartition { partition: 0, fetch_offset: offset.value(), partition_max_bytes: 1024 * 1024 });
-    let request = make!(FetchRequest {
-        max_wait_ms: 500,
-        min_bytes: 1,
-        max_bytes: 1024 * 1024,
-        session_epoch: -1,
-        topics: vec![make!(FetchTopic { topic_id, partitions: vec![wanted] })],
-    });
-    let response = client.call_broker(leader, FETCH_VERSION, &request).await?;
-    check(response.error_code)?;
-    let data = response.responses.first().and_then(|topic| topic.partitions.first()).ok_or(ClientError::Incomplete)?;
-    check(data.error_code)?;
-    let bytes = data.records.clone().unwrap_or_default();
-    let mut found = vec![];
-    for view in batch::batches(&bytes) {
-        let Ok(view) = view else { break };
-        let batch = bytes.slice(view.position..view.position + view.bytes.len());
-        for record in batch::records(&batch, 1024 * 1024)? {
-            found.push(record?);
-        }
-    }
-    found.retain(|record| record.offset >= offset);
-    Ok(found)
+    fetch_from(client, leader, topic_id, 0, offset).await
 }
 
 /// Asks each time: a broker that does not know this life yet says so.
@@ -170,14 +147,6 @@ async fn leader(client: &mut Client) -> Result<i32, ClientError> {
     client.metadata(Some(&[TOPIC]), false).await?;
     client.ask_another();
     client.leader(TOPIC, 0).await
-}
-
-fn check(code: i16) -> Result<(), ClientError> {
-    match ErrorCode::from_code(code) {
-        Some(ErrorCode::None) => Ok(()),
-        Some(code) => Err(ClientError::Refused(code)),
-        None => Err(ClientError::UnknownErrorCode(code)),
-    }
 }
 
 async fn pause(context: &Context) -> Result<(), ClientError> {
