@@ -108,6 +108,9 @@ pub struct LongRuns {
     /// Switch the rules of replication off, one at a time, and tell after how many seeds it was noticed.
     #[arg(long)]
     mutations: bool,
+    /// Switch this one rule off: runs have to fail.
+    #[arg(long, conflicts_with = "mutations")]
+    without: Option<String>,
     /// Build for speed, which is worth it from a thousand seeds on: it takes longer, a run half as long, and assertions
     /// within libraries are off.
     #[arg(long)]
@@ -134,6 +137,7 @@ impl LongRuns {
             command.args(number.map(|number| format!("{name}={number}")));
         }
         command.args(self.minutes.map(|minutes| format!("--minutes={minutes}")));
+        command.args(self.without.as_ref().map(|rule| format!("--without={rule}")));
         command.args(self.trace.then_some("--trace")).args(self.mutations.then_some("--mutations"));
         run(&mut command)
     }

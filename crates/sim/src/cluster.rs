@@ -81,8 +81,8 @@ pub struct Cluster {
     disks: BTreeMap<i32, Vec<SimDisk>>,
     processes: BTreeMap<i32, Rc<Process>>,
     machines: BTreeMap<i32, Machine>,
-    /// Brokers without a process.
-    down: BTreeSet<i32>,
+    /// Brokers whose machines have no power.
+    dark: BTreeSet<i32>,
     network: NetworkState,
     held: BTreeSet<(String, String)>,
     /// Of the held links, by the addresses of their ends: what passes from the first to the second, and back.
@@ -98,6 +98,8 @@ pub struct Cluster {
 #[derive(Default)]
 struct Process {
     view: RefCell<Option<NodeView>>,
+    /// There is none at the moment.
+    is_gone: Cell<bool>,
     /// Why it ended, once it has.
     ended: RefCell<Option<Ending>>,
     /// Asks it to stop in order.
@@ -126,6 +128,7 @@ impl Cluster {
     #[must_use]
     pub fn new(options: &ClusterOptions) -> Self {
         vltava_host::random::seed(options.seed);
+        align_task_ids();
         clock::set(Some(Duration::ZERO));
         let max_latency = MAX_LATENCY.max(options.tick);
         let mut sim = turmoil::Builder::new()
@@ -157,6 +160,9 @@ impl Cluster {
                 let run = run_broker(properties.clone(), host_name(id), mounted.clone(), Rc::clone(&process));
                 let (process, machine) = (Rc::clone(&process), machine.clone());
                 async move {
+                    if process.is_gone.get() {
+                        return std::future::pending().await;
+                    }
                     machine.boot();
                     let ending = Pausable::new(run).await;
                     match (ending, outlives_brokers) {
@@ -180,7 +186,7 @@ impl Cluster {
             disks,
             processes,
             machines,
-            down: BTreeSet::new(),
+            dark: BTreeSet::new(),
             network: NetworkState::default(),
             held: BTreeSet::new(),
             passages: BTreeMap::new(),
@@ -219,7 +225,7 @@ impl Cluster {
     /// Whether the broker has a process.
     #[must_use]
     pub fn is_up(&self, broker: i32) -> bool {
-        !self.down.contains(&broker)
+        !self.processes[&broker].is_gone.get()
     }
 
     /// The hosts of brokers and clients.
@@ -291,12 +297,19 @@ impl Cluster {
         // First, so that what the dying process does on its way finds no disk.
         self.disks(broker).iter().for_each(SimDisk::lose_power);
         self.end_process(broker);
+        // What the dying process would send on closing its sockets is dropped.
+        self.drop_all(broker);
+        self.sim.crash(broker_name(broker));
+        self.disconnect(broker);
+        self.dark.insert(broker);
     }
 
-    /// The process is killed and the machine goes on: what was written stays, synced or not.
+    /// The process is killed and the machine goes on: what was written stays, synced or not. Its connections are closed and new
+    /// ones refused, by which the others learn of it long before any session runs out.
     pub fn kill(&mut self, broker: i32) {
         self.disks(broker).iter().for_each(SimDisk::end_process);
         self.end_process(broker);
+        self.sim.bounce(broker_name(broker));
     }
 
     fn end_process(&mut self, broker: i32) {
@@ -304,14 +317,8 @@ impl Cluster {
         process.view.take();
         process.ended.take();
         process.is_to_stop.set(false);
+        process.is_gone.set(true);
         self.machines[&broker].resume();
-        // What the dying process would send on closing its sockets is dropped.
-        self.drop_all(broker);
-        // It does not close them in the same order each time, which nobody sees but a trace.
-        let nobody = tracing::subscriber::NoSubscriber::default();
-        tracing::subscriber::with_default(nobody, || self.sim.crash(broker_name(broker)));
-        self.disconnect(broker);
-        self.down.insert(broker);
     }
 
     /// Asks a broker to stop as SIGTERM does. Done when [`Cluster::ended`] says so; then kill it and start it again.
@@ -336,9 +343,11 @@ impl Cluster {
     /// Starts a crashed broker on what is left of its disk.
     pub fn restart(&mut self, broker: i32) {
         self.disks(broker).iter().for_each(SimDisk::restore_power);
-        self.heal(broker, Meanwhile::Lost);
-        self.down.remove(&broker);
-        self.apply_network();
+        self.processes[&broker].is_gone.set(false);
+        if self.dark.remove(&broker) {
+            self.heal(broker, Meanwhile::Lost);
+            self.apply_network();
+        }
         self.sim.bounce(broker_name(broker));
     }
 }
@@ -347,6 +356,15 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         clock::set(None);
     }
+}
+
+/// A runtime that ends drops its tasks, and so closes their sockets, in an order that depends on the last bits of their ids. Tokio
+/// counts those for the whole process: a run that follows another one has to begin with the same last bits.
+fn align_task_ids() {
+    const ALIGNMENT: u64 = 64;
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("it needs nothing of the machine");
+    let next_id = || runtime.spawn(async {}).id().to_string().parse::<u64>().expect("an id is shown as a number");
+    while !next_id().is_multiple_of(ALIGNMENT) {}
 }
 
 fn host_name(id: u16) -> String {

@@ -29,8 +29,8 @@ struct Arguments {
     /// Simulated minutes under faults.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// Processes at once.
-    #[arg(long, default_value_t = 2)]
+    /// Processes at once: one for each core.
+    #[arg(long, default_value_t = std::thread::available_parallelism().map_or(1, usize::from))]
     jobs: usize,
     /// Show the plan, what happened, and what RUST_LOG asks for.
     #[arg(long)]
@@ -41,9 +41,15 @@ struct Arguments {
     /// Switch each rule off in turn, and tell how many seeds it took to notice. `--seeds` says how many are tried.
     #[arg(long)]
     mutations: bool,
-    /// Runs that may be spent on finding the shortest plan that fails.
-    #[arg(long, default_value_t = 0)]
-    shorten: usize,
+    /// Runs that may be spent on finding the shortest plan that fails: 20, or none where it is traced or meant to fail.
+    #[arg(long)]
+    shorten: Option<usize>,
+}
+
+impl Arguments {
+    fn shorten(&self) -> usize {
+        self.shorten.unwrap_or(if self.trace || self.mutations || self.without.is_some() { 0 } else { 20 })
+    }
 }
 
 /// Rules that can be switched off, by their number in `replication-traps.md` where they have one.
@@ -116,9 +122,9 @@ fn run_one(seed: u64, duration: Duration, arguments: &Arguments) -> ExitCode {
     }
     println!("seed {seed} FAILED: {report}");
     print_violations(&report.violations);
-    if arguments.shorten > 0 {
+    if arguments.shorten() > 0 {
         let kind = report.violations[0].kind;
-        let shortest = long_run::shorten(&plan, arguments.shorten, |plan| {
+        let shortest = long_run::shorten(&plan, arguments.shorten(), |plan| {
             run(plan).violations.iter().any(|violation| violation.kind == kind)
         });
         println!("the shortest plan found that fails so:\n{shortest}");
@@ -227,7 +233,7 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     let mut command = Command::new("timeout");
     command.arg(REAL_TIME_LIMIT.as_secs().to_string()).arg(program);
     command.args(["--seed", &seed.to_string(), "--minutes", &arguments.minutes.to_string()]);
-    command.args(["--shorten", &arguments.shorten.to_string()]);
+    command.args(["--shorten", &arguments.shorten().to_string()]);
     // Memory that is free now is needed again at once. To give it back and ask for it costs a tenth of a run.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     if let Some(rule) = without {

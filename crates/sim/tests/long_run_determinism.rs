@@ -4,11 +4,15 @@
 use std::time::Duration;
 
 use vltava_sim::Trace;
-use vltava_sim::long_run::{self, Plan};
+use vltava_sim::long_run::{self, Action, Aim, Fault, Plan, Step};
 
 #[test]
 fn the_same_seed_gives_the_same_long_run() {
-    let plan = Plan::draw(11, Duration::from_secs(30));
+    let mut plan = Plan::draw(11, Duration::from_secs(30));
+    // Others see in which order a process that is killed closes its sockets.
+    let kill = Action::Fault(Fault::Kill(vec![1]), Aim::Controller, Duration::from_secs(1));
+    plan.steps.extend([5, 15, 25].map(|second| Step { at: Duration::from_secs(second), action: kill.clone() }));
+    plan.steps.sort_by_key(|step| step.at);
     let record = || Trace::record(|| long_run::run(&plan).digest);
     let ((first, first_trace), (second, second_trace)) = (record(), record());
     if first_trace.hash() != second_trace.hash() {

@@ -49,9 +49,9 @@ impl Cluster {
 
     pub(super) fn apply_network(&mut self) {
         let hosts = self.hosts();
-        let is_down = |host: &str| self.down.iter().any(|broker| broker_name(*broker) == host);
+        let is_dark = |host: &str| self.dark.iter().any(|broker| broker_name(*broker) == host);
         for (index, one) in hosts.iter().enumerate() {
-            for other in hosts[index + 1..].iter().filter(|other| !is_down(one) && !is_down(other)) {
+            for other in hosts[index + 1..].iter().filter(|other| !is_dark(one) && !is_dark(other)) {
                 let pair = ordered(one, other);
                 if self.network.is_disturbed(one, other) {
                     self.sim.hold(one.as_str(), other.as_str());
