@@ -25,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 use vltava_host::clock;
 use vltava_metadata::controller::LogEnd;
-use vltava_replication::{Durability, FollowerState, LogOffsets};
+use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets};
 use vltava_storage::{Log, PartitionName};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
@@ -127,6 +127,8 @@ struct State {
     next_waiter: u64,
     /// As a leader: the streams of the followers that subscribed in this epoch.
     streams: BTreeMap<BrokerId, Listener>,
+    /// What followers are held against whenever this replica leads.
+    completeness: Completeness,
     /// As a follower: the stream to the leader, for acknowledgements.
     upstream: Option<Listener>,
     /// The records last read for a follower, which the other followers are about to need.
@@ -196,6 +198,7 @@ impl Partition {
             waiters: BTreeMap::new(),
             next_waiter: 0,
             streams: BTreeMap::new(),
+            completeness: Completeness::default(),
             upstream: None,
             last_chunk: None,
             unflushed_since_ms: None,

@@ -418,6 +418,9 @@ impl<'a> Stream<'a> {
             }
             News::Refused(code) => {
                 tracing::debug!(partition = %partition.name(), leader = %self.leader, %code, "subscription refused");
+                if *code == ErrorCode::PositionOutOfRange {
+                    partition.on_found_incomplete();
+                }
                 (Ok(()), true, refusal_pause(*code))
             }
         };

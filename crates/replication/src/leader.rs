@@ -436,6 +436,13 @@ impl LeaderState {
         self.check_invariants();
     }
 
+    /// Whether the ISR names this run of the follower's broker, and not one before it.
+    #[must_use]
+    pub fn is_in_sync(&self, follower: BrokerId, broker_epoch: BrokerEpoch) -> bool {
+        self.isr.contains(&follower)
+            && self.brokers.get(&follower).is_some_and(|status| status.broker_epoch == broker_epoch)
+    }
+
     /// A follower wants to follow. If the logs match, it counts from now on with the offsets it reported.
     pub fn on_subscribe(
         &mut self,

@@ -4,6 +4,7 @@
 //! Nothing here reads a clock, a file or a socket: times and facts come in as arguments, and what has to be done goes
 //! out as a list of actions. The rules are Kafka's, with the corrections of KIP-101, 279, 320, 497, 841, 903 and 966.
 
+mod completeness;
 mod cut_off;
 mod epoch_cache;
 mod fencing;
@@ -11,6 +12,7 @@ mod follower;
 mod leader;
 mod producer_states;
 
+pub use completeness::{Completeness, Incomplete};
 pub use cut_off::{CutOff, MAX_SIGHTING_AGE_MS, Sighting, Sign};
 pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};

@@ -53,7 +53,7 @@ impl Arguments {
 }
 
 /// Rules that can be switched off, by their number in `replication-traps.md` where they have one.
-const RULES: [(&str, &str); 25] = [
+const RULES: [(&str, &str); 26] = [
     ("flush", "a replica acknowledges what is on its disk"),
     ("trap-1", "a follower never cuts its log at its own high watermark"),
     // In one thread the second one alone does it: a subscription ends before a message of another epoch can be looked at.
@@ -77,6 +77,7 @@ const RULES: [(&str, &str); 25] = [
     ("trap-31", "a log belongs to a topic's identity, not to its name"),
     ("trap-32", "nobody is elected who may lack what was committed"),
     ("high-watermark", "clients see what is committed only"),
+    ("completeness", "a follower that has lost its first records, or tombstones, begins anew"),
     ("retention", "a record stays for retention.ms"),
     ("tombstone-time", "a tombstone stays for delete.retention.ms"),
     ("tombstone-replicas", "a tombstone stays until every replica has it"),

@@ -42,19 +42,21 @@ impl Partition {
     /// Begins to clean what may be cleaned now.
     pub(crate) fn begin_cleaning(&self, options: CleanerOptions, now: TimestampMs) -> Option<CleaningPass> {
         let pass = {
-            let state = self.state.lock();
+            let mut state = self.state.lock();
             let log = self.compacted_log(&state)?;
             let last_stable_offset = last_stable_offset(log, state.role.offsets().high_watermark);
             let replicated_offset = match &state.role {
                 Role::Leader(leader) => leader.replicated_offset(),
                 Role::Follower(_) => Offset(self.replicated_offset.load(Ordering::Relaxed)),
             };
-            self.range_of(&state, log, now).map(|(range, min_ratio)| {
+            let pass = self.range_of(&state, log, now).map(|(range, min_ratio)| {
                 range.is_due(min_ratio).then(|| {
                     let pass = log.begin_cleaning(range, last_stable_offset, options, now);
                     pass.keep_deletions_from(replicated_offset)
                 })
-            })
+            });
+            state.completeness.on_cleaning(replicated_offset.min(last_stable_offset));
+            pass
         };
         self.unless_failed(pass).flatten()
     }

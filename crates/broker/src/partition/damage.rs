@@ -1,5 +1,6 @@
 //! What a replica does when something in its log cannot be read any more (trap 26).
 
+use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use vltava_storage::StorageError;
@@ -53,6 +54,11 @@ impl Partition {
         damage
     }
 
+    /// The leader has found that this log lacks what no fetch would bring (`vltava_replication::Incomplete`).
+    pub(crate) fn on_found_incomplete(&self) {
+        self.note_damage(self.damage(), &"the leader finds that it has lost records");
+    }
+
     /// A change of the log has failed, under the partition's lock, which [`Partition::damage`] takes. It is left to
     /// [`Partition::refuse_damage`] to keep the last copy.
     pub(super) fn on_change_failed(&self, error: &StorageError) {
@@ -62,7 +68,7 @@ impl Partition {
         }
     }
 
-    fn note_damage(&self, damage: Damage, error: &StorageError) {
+    fn note_damage(&self, damage: Damage, error: &dyn Display) {
         let (was_known, what) = match damage {
             Damage::GiveUp => (self.is_corrupt.swap(true, Ordering::AcqRel), "the log is corrupt and no longer served"),
             Damage::Refuse => (

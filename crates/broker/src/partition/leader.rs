@@ -138,10 +138,20 @@ impl Partition {
             }
             Role::Follower(_) => return Err(ErrorCode::NotLeaderOrFollower),
         };
+        let follower = subscription.follower;
+        if subscription.leader_epoch == leader.leader_epoch()
+            && !leader.is_in_sync(follower, subscription.broker_epoch)
+            && !mutation::is_off("completeness")
+            && let Err(reason) =
+                state.completeness.on_subscribe(subscription, log.log_start_offset(), log.config().has_retention())
+        {
+            tracing::warn!(partition = %self.name, %follower, %reason, "a follower has to fetch everything again");
+            return Err(ErrorCode::PositionOutOfRange);
+        }
         let (position, actions) =
             leader.on_subscribe(subscription, log.epochs(), now_ms).map_err(FollowerError::code)?;
         if position == FetchPosition::Matches {
-            state.streams.insert(subscription.follower, Listener { dirty: Arc::clone(dirty), subscription: id });
+            state.streams.insert(follower, Listener { dirty: Arc::clone(dirty), subscription: id });
         }
         self.act(&mut guard, actions);
         // It has told where its log starts.

@@ -283,6 +283,14 @@ impl Cluster {
         manager.on_offline_known(&offline_partitions, reply.decided);
     }
 
+    /// The broker finds its replica damaged, and tells the controller of that and of the new beginning.
+    pub(super) async fn until_begun_anew(&self, broker: i32, id: TopicPartition) {
+        until("the loss is found", || self.broker(broker).manager.offline_partitions() == [id]).await;
+        self.report_offline(broker);
+        until("it begins anew", || self.broker(broker).manager.offline_partitions().is_empty()).await;
+        self.report_offline(broker);
+    }
+
     /// A dead broker's last heartbeat arrives late.
     pub(super) fn unfence(&self, id: i32) {
         let image = self.quorum.image();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use vltava_host::fs;
 use vltava_protocol::batch::{BatchBuilder, batches, records};
 use vltava_types::{BrokerId, ErrorCode, Offset, TimestampMs};
 
@@ -16,6 +17,13 @@ use crate::partition::{Acks, Partition, ReadRequest};
 /// Each of these rounds writes all keys, 100 KB.
 const ROUNDS: i64 = 60;
 const KEYS: i64 = 10;
+
+const FORGETS_AT_ONCE: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "1048576"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("delete.retention.ms", "0"),
+];
 
 fn round_of_keys(round: i64) -> Bytes {
     let mut builder = BatchBuilder::new();
@@ -37,6 +45,20 @@ fn value_of_deleted(value: Option<&[u8]>) -> Bytes {
 async fn write(leader: &Arc<Partition>, batch: &Bytes) {
     let appended = append(leader, Acks::All, batch).expect("it leads");
     leader.wait_for_acks(Acks::All, &appended).await.expect("committed");
+}
+
+/// Deletes the only record, and writes until compaction has removed the tombstone.
+async fn delete_and_forget(leader: &Arc<Partition>) {
+    write(leader, &value_of_deleted(None)).await;
+    let is_deletion_forgotten = || {
+        let read = leader.read(&from_offset(1)).expect("readable");
+        let first = batches(&read.records).next().expect("there is more").expect("whole batches");
+        first.header.base_offset > Offset(1)
+    };
+    let mut rounds = 0..1000;
+    while !is_deletion_forgotten() {
+        write(leader, &round_of_keys(rounds.next().expect("compaction is as fast"))).await;
+    }
 }
 
 /// The last round of each key, as a consumer of this replica has it, and the number of records it read.
@@ -112,13 +134,7 @@ async fn replicas_compact_by_themselves_through_elections_and_absences() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_was_away_does_not_bring_back_what_was_deleted_meanwhile() {
     let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-    let configs = [
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", "1048576"),
-        ("min.cleanable.dirty.ratio", "0.01"),
-        ("delete.retention.ms", "0"),
-    ];
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &configs));
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
     let leader = cluster.leader(id).await;
     write(&leader, &value_of_deleted(Some(b"value"))).await;
     cluster.kill_and_fence(2).await;
@@ -136,18 +152,34 @@ async fn a_replica_that_was_away_does_not_bring_back_what_was_deleted_meanwhile(
     assert_eq!(latest.len(), usize::try_from(KEYS).expect("a few"));
 }
 
+/// As after a disk has lied about its flushes, or was put back from a backup.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_fell_back_does_not_bring_back_what_was_deleted_meanwhile() {
+    let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
+    let leader = cluster.leader(id).await;
+    write(&leader, &value_of_deleted(Some(b"value"))).await;
+    let directory = cluster.replica(2, id).await.disk().log_dir.path().join("t-0");
+    let files = || fs::read_dir(&directory).expect("it is there").map(|file| file.expect("listed").path());
+    let backup: Vec<_> = files().filter_map(|path| Some((fs::read(&path).ok()?, path))).collect();
+    delete_and_forget(&leader).await;
+    cluster.kill_and_fence(2).await;
+    files().for_each(|path| fs::remove_if_present(&path).expect("removed"));
+    backup.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("written"));
+    cluster.start_broker(2).await;
+    cluster.until_begun_anew(2, id).await;
+    cluster.until_isr(id, &[1, 2]).await;
+    let replica = cluster.replica(2, id).await;
+    until("the replica has everything", || replica.high_watermark() == leader.high_watermark()).await;
+    assert_eq!(consume(&replica).0.get(&b"deleted"[..]), None);
+}
+
 /// Nobody waits for it meanwhile, and it may hear of neither change: its broker is down, or sees the last image only.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_was_taken_away_and_given_back_does_not_bring_back_what_was_deleted_meanwhile() {
     for is_down in [true, false] {
         let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("segment.bytes", "1048576"),
-            ("min.cleanable.dirty.ratio", "0.01"),
-            ("delete.retention.ms", "0"),
-        ];
-        let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &configs));
+        let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
         let leader = cluster.leader(id).await;
         write(&leader, &value_of_deleted(Some(b"value"))).await;
         if is_down {
@@ -159,16 +191,7 @@ async fn a_replica_that_was_taken_away_and_given_back_does_not_bring_back_what_w
         cluster.reassign(id, &[1]);
         // Nothing more reaches 2 in the new epoch.
         cluster.leader(id).await;
-        write(&leader, &value_of_deleted(None)).await;
-        let is_deletion_forgotten = || {
-            let read = leader.read(&from_offset(1)).expect("readable");
-            let first = batches(&read.records).next().expect("there is more").expect("whole batches");
-            first.header.base_offset > Offset(1)
-        };
-        let mut rounds = 0..1000;
-        while !is_deletion_forgotten() {
-            write(&leader, &round_of_keys(rounds.next().expect("compaction is as fast"))).await;
-        }
+        delete_and_forget(&leader).await;
         cluster.reassign(id, &[1, 2]);
         if is_down {
             cluster.start_broker(2).await;
@@ -322,13 +345,7 @@ async fn a_new_replica_keeps_what_it_has_until_there_is_a_leader_to_fetch_from()
 async fn a_move_between_directories_does_not_bring_back_what_was_deleted_meanwhile() {
     let properties = ["log.dirs=a,b", "log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"];
     let cluster = Cluster::start(1, &properties).await;
-    let configs = [
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", "1048576"),
-        ("min.cleanable.dirty.ratio", "0.01"),
-        ("delete.retention.ms", "0"),
-    ];
-    let id = partition_of(cluster.create_topic("t", &[&[1]], &configs));
+    let id = partition_of(cluster.create_topic("t", &[&[1]], &FORGETS_AT_ONCE));
     let leader = cluster.leader(id).await;
     write(&leader, &value_of_deleted(Some(b"value"))).await;
     let target = Arc::clone(&disks_of(&cluster, 1)[1]);

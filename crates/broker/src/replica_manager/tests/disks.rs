@@ -296,10 +296,27 @@ async fn trap_26_a_replica_that_lost_its_first_records_fetches_them_too() {
         assert!(cluster.shut_down(2).await);
     }
     cluster.start_broker(2).await;
-    until("the loss is found", || cluster.broker(2).manager.offline_partitions() == [id]).await;
-    cluster.report_offline(2);
-    until("it begins anew", || cluster.broker(2).manager.offline_partitions().is_empty()).await;
-    cluster.report_offline(2);
+    cluster.until_begun_anew(2, id).await;
+    cluster.until_isr(id, &[1, 2]).await;
+    cluster.until_equal(id, &values).await;
+}
+
+/// By itself the log looks like one whose oldest segment retention has deleted.
+#[tokio::test(flavor = "multi_thread")]
+async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_nothing_else() {
+    let mut cluster = Cluster::start(2, &["log.roll.ms=1"]).await;
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[("retention.ms", "-1")]));
+    let leader = cluster.leader(id).await;
+    let values = ["a", "b", "c"];
+    for value in values {
+        produce(&leader, &[value]).await.expect("both are in sync");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let directory = directory_of(&*cluster.replica(2, id).await);
+    cluster.kill_and_fence(2).await;
+    fs::remove_file(directory.join(format!("{:020}.log", 0))).expect("a segment for each record");
+    cluster.start_broker(2).await;
+    cluster.until_begun_anew(2, id).await;
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &values).await;
 }
