@@ -19,7 +19,7 @@ pub struct LoadedLog {
     pub partition: PartitionName,
     pub log: Log,
     pub recovery: RecoveryReport,
-    /// From the checkpoint, clamped to the log.
+    /// From the checkpoint, within the log. The log start if the disk has lost records.
     pub high_watermark: Offset,
     pub log_dir: Arc<LogDir>,
 }
@@ -250,7 +250,9 @@ impl LogDir {
         }
         // What is appended over a part that was lost was never cleaned.
         self.cleaned.lower(partition, log.log_end_offset())?;
-        let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
+        // A disk that has lost records may have lost a truncation before them: what is back at the end was never committed.
+        let believed = if recovery.lost_below.is_some() { Offset(0) } else { high_watermark };
+        let high_watermark = believed.clamp(log.log_start_offset(), log.log_end_offset());
         Ok(LoadedLog { partition: partition.clone(), log, recovery, high_watermark, log_dir: Arc::clone(self) })
     }
 }

@@ -80,6 +80,7 @@ async fn logs_and_checkpoints_come_back() {
             format!("{} {}..{}..{}\n", loaded.partition, offsets.0, offsets.1, offsets.2)
         })
         .collect();
+    // The last checkpoint lies beyond its log, and so says nothing of what is there.
     expect![[r#"
         orders-0 3..30..40
         orders-1 3..32..40
@@ -87,7 +88,7 @@ async fn logs_and_checkpoints_come_back() {
         orders-3 3..36..40
         orders-4 3..38..40
         orders-5 3..40..40
-        orders-6 3..40..40
+        orders-6 3..3..40
     "#]]
     .assert_eq(&story.concat());
 }
