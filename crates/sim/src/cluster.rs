@@ -140,6 +140,8 @@ impl Cluster {
             .max_message_latency(max_latency)
             // A segment is one write of a sender: HTTP/2 sends many small ones before it reads.
             .tcp_capacity(65_536)
+            // See `turn_clients_away`.
+            .ephemeral_ports(10_000..=u16::MAX)
             .build();
         let mut disks = BTreeMap::new();
         let mut processes = BTreeMap::new();
@@ -155,13 +157,13 @@ impl Cluster {
             processes.insert(i32::from(id), Rc::clone(&process));
             let machine = Machine::default();
             machines.insert(i32::from(id), machine.clone());
-            let outlives_brokers = options.outlives_brokers;
+            let (outlives_brokers, is_voter) = (options.outlives_brokers, id <= options.voters);
             sim.host(host_name(id), move || {
                 let run = run_broker(properties.clone(), host_name(id), mounted.clone(), Rc::clone(&process));
                 let (process, machine) = (Rc::clone(&process), machine.clone());
                 async move {
                     if process.is_gone.get() {
-                        return std::future::pending().await;
+                        return turn_clients_away(is_voter).await;
                     }
                     machine.boot();
                     let ending = Pausable::new(run).await;
@@ -421,6 +423,18 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
     .collect();
     properties.extend(options.properties.clone());
     properties
+}
+
+/// A machine without a process. Turmoil never frees the port of a connection that was refused, and clients try often enough to run
+/// out of them: theirs are taken and closed, as a proxy before a container does. Where other nodes come, nothing listens.
+async fn turn_clients_away(is_voter: bool) -> turmoil::Result {
+    if !is_voter {
+        return std::future::pending().await;
+    }
+    let listener = vltava_host::net::bind("0.0.0.0", CLIENT_PORT).await?;
+    loop {
+        drop(listener.accept().await?);
+    }
 }
 
 async fn run_broker(
