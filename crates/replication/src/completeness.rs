@@ -36,19 +36,19 @@ impl Completeness {
         }
     }
 
-    /// A follower that is not in sync subscribes to a log that begins at `log_start_offset`. With retention, each replica
-    /// deletes by itself, so that a later start proves nothing.
+    /// A follower that is not in sync subscribes to a log that begins at `log_start_offset`. Where `cleanup.policy` `may_delete`,
+    /// a later start proves nothing: retention is each replica's own, and a new leader may have missed a DeleteRecords.
     pub fn on_subscribe(
         &mut self,
         subscription: &FollowerSubscription,
         log_start_offset: Offset,
-        has_retention: bool,
+        may_delete: bool,
     ) -> Result<(), Incomplete> {
         if subscription.fetch_offset <= log_start_offset {
             self.since_empty.insert(subscription.follower, Offset(0));
             return Ok(());
         }
-        if !has_retention && log_start_offset == Offset(0) && log_start_offset < subscription.log_start_offset {
+        if !may_delete && log_start_offset == Offset(0) && log_start_offset < subscription.log_start_offset {
             return Err(Incomplete::LacksBeginning(subscription.log_start_offset));
         }
         let forgotten_below = *self.since_empty.get(&subscription.follower).unwrap_or(&self.forgotten_below);
@@ -82,9 +82,8 @@ mod tests {
 
     #[test]
     fn a_later_start_is_a_loss_only_where_nothing_is_deleted() {
-        let check = |start, has_retention| {
-            Completeness::default().on_subscribe(&holding(2, 5..9), Offset(start), has_retention)
-        };
+        let check =
+            |start, may_delete| Completeness::default().on_subscribe(&holding(2, 5..9), Offset(start), may_delete);
         assert_eq!(check(0, false), Err(Incomplete::LacksBeginning(Offset(5))));
         assert_eq!(check(0, true), Ok(()));
         assert_eq!(check(3, false), Ok(()));

@@ -32,12 +32,6 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// Whether segments are ever deleted for their age or the log's size.
-    #[must_use]
-    pub const fn has_retention(&self) -> bool {
-        self.delete_by_retention && (self.retention_ms >= 0 || self.retention_bytes >= 0)
-    }
-
     /// The longest time that the batches of a segment span, of which `jitter`, a random number, takes a part. However much
     /// `segment.jitter.ms` allows, some time is left: else each batch would get a segment of its own.
     #[must_use]

@@ -143,7 +143,7 @@ impl Partition {
             && !leader.is_in_sync(follower, subscription.broker_epoch)
             && !mutation::is_off("completeness")
             && let Err(reason) =
-                state.completeness.on_subscribe(subscription, log.log_start_offset(), log.config().has_retention())
+                state.completeness.on_subscribe(subscription, log.log_start_offset(), log.config().delete_by_retention)
         {
             tracing::warn!(partition = %self.name, %follower, %reason, "a follower has to fetch everything again");
             return Err(ErrorCode::PositionOutOfRange);

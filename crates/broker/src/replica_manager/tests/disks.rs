@@ -304,14 +304,17 @@ async fn trap_26_a_replica_that_lost_its_first_records_fetches_them_too() {
 /// By itself the log looks like one whose oldest segment retention has deleted.
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_nothing_else() {
-    let mut cluster = Cluster::start(2, &["log.roll.ms=1"]).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[("retention.ms", "-1")]));
+    let mut cluster = Cluster::start(2, &["log.roll.ms=1", "log.cleaner.enable=false"]).await;
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     let values = ["a", "b", "c"];
     for value in values {
         produce(&leader, &[value]).await.expect("both are in sync");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+    // Only now, since these records have no keys.
+    cluster.alter_topic(id.topic_id, ("cleanup.policy", "compact"));
+    until("the leader knows", || leader.is_compacted()).await;
     let directory = directory_of(&*cluster.replica(2, id).await);
     cluster.kill_and_fence(2).await;
     fs::remove_file(directory.join(format!("{:020}.log", 0))).expect("a segment for each record");
