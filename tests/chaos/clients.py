@@ -60,7 +60,14 @@ class IdempotentProducer(Worker):
             "bootstrap.servers": bootstrap, "enable.idempotence": True, "acks": "all", "linger.ms": 5,
             "delivery.timeout.ms": PATIENCE_MS, "queue.buffering.max.messages": 10_000,
             "socket.timeout.ms": 10_000, "request.timeout.ms": 8_000, "error_cb": self._failed, **QUIET,
+            "debug": "eos", "log_level": 7, "logger": self,
         })
+
+    def log(self, _level: int, template: str, *arguments: str) -> None:
+        """Of librdkafka's log, why it goes to another producer epoch: after that no broker can tell a batch that comes again."""
+        line = template % arguments
+        if "epoch bump" in line or "sequence" in line:
+            print(f"{time.strftime('%H:%M:%S')}  producer {self.name}: {line}", flush=True)
 
     def _failed(self, error: KafkaError) -> None:
         if error.fatal():
