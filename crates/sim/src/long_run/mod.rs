@@ -213,7 +213,7 @@ impl Run {
             cluster: &mut self.cluster,
             inspector: &mut self.inspector,
             ledger: &mut ledger,
-            requests: &self.context.requests,
+            request: &|op| self.context.request(op),
             brokers,
             now,
         };

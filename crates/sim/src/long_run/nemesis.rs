@@ -12,7 +12,6 @@ use super::cuts::state_of;
 use super::inspector::Inspector;
 use super::ledger::Ledger;
 use super::plan::{AdminOp, Aim, FailedFlushes, Fault, NetworkFault, Restarted};
-use super::workload::Requests;
 use crate::cluster::{Cluster, Ending, log_dir};
 use crate::network::{NetworkState, ordered};
 
@@ -68,7 +67,8 @@ pub struct World<'a> {
     pub cluster: &'a mut Cluster,
     pub inspector: &'a mut Inspector,
     pub ledger: &'a mut Ledger,
-    pub requests: &'a Requests,
+    /// Asks for an operation.
+    pub request: &'a dyn Fn(AdminOp),
     pub brokers: u16,
     pub now: Duration,
 }
@@ -76,10 +76,6 @@ pub struct World<'a> {
 impl World<'_> {
     fn all(&self) -> Vec<i32> {
         (1..=i32::from(self.brokers)).collect()
-    }
-
-    fn request(&self, op: AdminOp) {
-        self.requests.lock().expect("no holder panics").push_back(op);
     }
 
     fn crash(&mut self, broker: i32) {

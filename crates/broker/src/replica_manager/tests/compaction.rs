@@ -10,7 +10,7 @@ use vltava_protocol::batch::{BatchBuilder, batches, records};
 use vltava_types::{BrokerId, ErrorCode, Offset, TimestampMs};
 
 use super::cluster::{Cluster, append, partition_of, until};
-use super::disks::{copy_on, disks_of};
+use super::disks::{copy_on, directory_of, disks_of};
 use super::{MIN_ISR_2, corrupt, from_offset};
 use crate::partition::{Acks, Partition, ReadRequest};
 
@@ -159,7 +159,7 @@ async fn a_replica_that_fell_back_does_not_bring_back_what_was_deleted_meanwhile
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
     let leader = cluster.leader(id).await;
     write(&leader, &value_of_deleted(Some(b"value"))).await;
-    let directory = cluster.replica(2, id).await.disk().log_dir.path().join("t-0");
+    let directory = directory_of(&*cluster.replica(2, id).await);
     let files = || fs::read_dir(&directory).expect("it is there").map(|file| file.expect("listed").path());
     let backup: Vec<_> = files().filter_map(|path| Some((fs::read(&path).ok()?, path))).collect();
     delete_and_forget(&leader).await;

@@ -23,7 +23,7 @@ use crate::partition_config::PartitionConfig;
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
-fn directory_of(partition: &Partition) -> PathBuf {
+pub(super) fn directory_of(partition: &Partition) -> PathBuf {
     partition.disk().log_dir.path().join(partition.name().to_string())
 }
 

@@ -32,7 +32,7 @@ impl Decommission {
         if world.inspector.newest().partitions_hosted_by(BrokerId(broker)).next().is_some() {
             if self.next_drain <= world.now {
                 self.next_drain = world.now + ASK_AGAIN;
-                world.request(AdminOp::Drain { broker });
+                (world.request)(AdminOp::Drain { broker });
             }
         } else if may_go && world.cluster.is_up(broker) {
             self.is_gone = true;
@@ -46,7 +46,7 @@ impl Decommission {
             world
                 .ledger
                 .note(world.now, format!("broker {broker} is drained and gone, and will join with {disks} disks"));
-            world.request(AdminOp::Unregister { broker });
+            (world.request)(AdminOp::Unregister { broker });
         }
     }
 
