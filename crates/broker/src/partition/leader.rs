@@ -102,7 +102,7 @@ impl Partition {
 
     /// Waits until `appended` is as safe as `acks` asks: [`Acks::Leader`] for the leader's own log in the sense of its
     /// durability mode, [`Acks::All`] for the high watermark. The caller bounds the wait. Fails with
-    /// NOT_LEADER_OR_FOLLOWER when the leadership that appended ends (trap 15), and with
+    /// NOT_LEADER_OR_FOLLOWER when the leadership that appended ends, or may have ended unheard (trap 15), and with
     /// NOT_ENOUGH_REPLICAS_AFTER_APPEND when the ISR has become too small (trap 16) or can only become so.
     pub async fn wait_for_acks(&self, acks: Acks, appended: &Appended) -> Result<(), ErrorCode> {
         loop {
@@ -342,6 +342,11 @@ impl Partition {
         leader.too_few_alive(&*self.surroundings.cut_off()?, self.surroundings.now_ms())
     }
 
+    /// While the controller is silent: whether the others may have a quorum, and so another leader.
+    fn may_be_replaced(&self) -> bool {
+        self.surroundings.cut_off().is_some_and(|cut_off| !cut_off.precludes_other_quorum(self.surroundings.now_ms()))
+    }
+
     fn append(
         self: &Arc<Self>,
         state: &mut parking_lot::MutexGuard<'_, State>,
@@ -406,6 +411,8 @@ impl Partition {
             AckState::Pending if self.too_few_alive(leader).is_some() => {
                 ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend))
             }
+            // Clients send nothing to the next leader before they have this answer.
+            AckState::Pending if self.may_be_replaced() => ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
             AckState::Pending => ControlFlow::Continue(()),
             AckState::Committed => ControlFlow::Break(Ok(())),
             AckState::NotEnoughReplicas => ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend)),

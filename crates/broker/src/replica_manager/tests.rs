@@ -588,6 +588,20 @@ async fn trap_15_a_leader_that_is_only_cut_off_says_that_it_does_not_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn trap_15_a_leader_that_is_cut_off_sends_away_those_who_wait() {
+    let cluster = Cluster::start(3, &[]).await;
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[MIN_ISR_2]));
+    let former = cluster.leader(id).await;
+    cluster.broker(1).link.cut();
+    cluster.quorum.fence(BrokerId(1));
+    cluster.leader(id).await;
+    let appended = append(&former, Acks::All, &batch(&["a"])).expect("it does not know better");
+    cluster.end_session(1);
+    let outcome = tokio::time::timeout(Duration::from_secs(20), former.wait_for_acks(Acks::All, &appended)).await;
+    assert_eq!(outcome, Ok(Err(ErrorCode::NotLeaderOrFollower)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn trap_16_too_few_replicas_are_refused_before_the_append() {
     let mut cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[MIN_ISR_2]));
