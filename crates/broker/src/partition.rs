@@ -25,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 use vltava_host::clock;
 use vltava_metadata::controller::LogEnd;
-use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets};
+use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets, Resumption};
 use vltava_storage::{Log, PartitionName};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
@@ -129,6 +129,8 @@ struct State {
     streams: BTreeMap<BrokerId, Listener>,
     /// What followers are held against whenever this replica leads.
     completeness: Completeness,
+    /// As a leader: whose batches may come ahead of a retry.
+    resumption: Resumption,
     /// As a follower: the stream to the leader, for acknowledgements.
     upstream: Option<Listener>,
     /// The records last read for a follower, which the other followers are about to need.
@@ -199,6 +201,7 @@ impl Partition {
             next_waiter: 0,
             streams: BTreeMap::new(),
             completeness: Completeness::default(),
+            resumption: Resumption::default(),
             upstream: None,
             last_chunk: None,
             unflushed_since_ms: None,

@@ -11,6 +11,7 @@ mod fencing;
 mod follower;
 mod leader;
 mod producer_states;
+mod resumption;
 
 pub use completeness::{Completeness, Incomplete};
 pub use cut_off::{CutOff, MAX_SIGHTING_AGE_MS, Sighting, Sign};
@@ -26,3 +27,4 @@ pub use producer_states::{
     ActiveProducer, CompletedTransaction, Duplicate, LastRecord, ProducerBatch, ProducerSnapshotEntry, ProducerStates,
     RETAINED_BATCHES, SequenceCheck, SequenceError, TransactionMarker,
 };
+pub use resumption::Resumption;

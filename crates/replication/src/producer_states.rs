@@ -51,6 +51,9 @@ pub struct Duplicate {
 pub enum SequenceError {
     #[error("batch begins at sequence {found} where {expected} was expected")]
     OutOfOrderSequence { expected: Sequence, found: Sequence },
+    /// See [`crate::Resumption`].
+    #[error("batch begins at sequence {found}, and the one that begins at {expected} has to be sent again first")]
+    AheadOfRetry { expected: Sequence, found: Sequence },
     #[error("producer epoch {found} is older than {current}")]
     InvalidProducerEpoch { current: ProducerEpoch, found: ProducerEpoch },
 }
@@ -62,6 +65,8 @@ impl SequenceError {
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
+            // What clients retry and take for not written; Kafka uses it in that sense too (KIP-890).
+            Self::AheadOfRetry { .. } => ErrorCode::NotEnoughReplicas,
             Self::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         }
     }
@@ -324,6 +329,11 @@ impl ProducerStates {
             producer_epoch: entry.epoch,
         };
         self.producers.iter().map(|(&producer_id, entry)| (producer_id, last_record(entry))).collect()
+    }
+
+    /// Where the producer's last batch under its present epoch ends, inclusive.
+    pub(crate) fn last_offset(&self, producer_id: ProducerId) -> Option<Offset> {
+        Some(self.producers.get(&producer_id)?.batches.back()?.last_offset)
     }
 
     /// Every known producer, by id.

@@ -79,6 +79,15 @@ impl Partition {
         records: &Bytes,
         options: &AppendOptions,
     ) -> Result<Appended, AppendError> {
+        let outcome = self.check_and_append(records, options);
+        if let Err(AppendError::NotLeader | AppendError::NotEnoughReplicas(_) | AppendError::DiskFull) = outcome {
+            let state = &mut *self.state.lock();
+            state.resumption.on_interrupted(state.role.offsets().log_end_offset);
+        }
+        outcome
+    }
+
+    fn check_and_append(self: &Arc<Self>, records: &Bytes, options: &AppendOptions) -> Result<Appended, AppendError> {
         // Whoever is refused is refused before the records cost anything.
         let config = {
             let state = self.state.lock();
@@ -89,7 +98,7 @@ impl Partition {
         let (appended, must_flush) = {
             let mut state = self.state.lock();
             let leader_epoch = self.admit(&state, options, records.len())?.leader_epoch();
-            if let Some(first) = check_sequence(&state, &batch.header, leader_epoch)? {
+            if let Some(first) = check_sequence(&mut state, &batch.header, leader_epoch)? {
                 return Ok(first);
             }
             self.append(&mut state, batch, leader_epoch)?
@@ -435,7 +444,7 @@ impl Partition {
 
 /// Refuses what its producer should not have sent, and answers what it sent before with the first outcome (trap 20).
 fn check_sequence(
-    state: &State,
+    state: &mut State,
     header: &BatchHeader,
     leader_epoch: LeaderEpoch,
 ) -> Result<Option<Appended>, AppendError> {
@@ -453,7 +462,8 @@ fn check_sequence(
         timestamp: header.max_timestamp,
         is_transactional: header.is_transactional(),
     };
-    Ok(match log.producers().check(&batch)? {
+    let refusal = |error| state.resumption.on_refused(batch.producer_id, error, log.producers());
+    Ok(match log.producers().check(&batch).map_err(refusal)? {
         SequenceCheck::New => None,
         SequenceCheck::Duplicate(first) => Some(Appended {
             base_offset: first.base_offset,

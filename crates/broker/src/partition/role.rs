@@ -56,6 +56,7 @@ impl Partition {
                 }
                 self.settle_last_epoch(&mut state, leader_epoch);
                 let offsets = state.role.offsets();
+                state.resumption.on_interrupted(offsets.log_end_offset);
                 let Some(log) = &mut state.log else { return };
                 // From here on records carry this epoch, and everything older ends here (trap 1). What earlier leaders
                 // committed may reach beyond our high watermark, which stays as it is (trap 5).

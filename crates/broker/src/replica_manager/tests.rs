@@ -773,15 +773,17 @@ async fn trap_19_log_starts_are_checkpointed_from_time_to_time() {
     until("it is in the file", || checkpointed_log_starts(&cluster.broker(1).manager) == "0\n1\nt 0 1\n").await;
 }
 
+/// One record of an idempotent producer.
+fn sent(sequence: i32) -> bytes::Bytes {
+    let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
+    builder.append(TimestampMs(vltava_host::clock::now().value()), None, Some(b"v"), &[]);
+    builder.build()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_20_a_batch_sent_again_to_the_next_leader_is_still_a_duplicate() {
     let mut cluster = Cluster::start(3, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[MIN_ISR_2]));
-    let sent = |sequence: i32| {
-        let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
-        builder.append(TimestampMs(vltava_host::clock::now().value()), None, Some(b"v"), &[]);
-        builder.build()
-    };
     let leader = cluster.leader(id).await;
     for sequence in 0..3 {
         let appended = append(&leader, Acks::All, &sent(sequence)).expect("in sequence");
@@ -794,9 +796,27 @@ async fn trap_20_a_batch_sent_again_to_the_next_leader_is_still_a_duplicate() {
     assert!(again.duplicate);
     assert_eq!(again.base_offset, Offset(1));
     assert_eq!(leader.wait_for_acks(Acks::All, &again).await, Ok(()));
-    let gap = append(&leader, Acks::All, &sent(5)).expect_err("3 and 4 are missing");
-    assert_eq!(gap.code(), ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(append(&leader, Acks::All, &sent(3)).expect("next").base_offset, Offset(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trap_20_a_batch_that_comes_ahead_of_a_retry_is_told_to_come_again() {
+    let mut cluster = Cluster::start(2, &[]).await;
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
+    append(&cluster.leader(id).await, Acks::All, &sent(0)).expect("the first one");
+    cluster.until_equal(id, &["v"]).await;
+    cluster.kill_and_fence(1).await;
+    let leader = cluster.leader(id).await;
+    let send = |sequence| append(&leader, Acks::All, &sent(sequence)).map(drop).map_err(|error| error.code());
+    assert_eq!(send(2), Err(ErrorCode::NotEnoughReplicas), "1 may have gone to the last leader");
+    assert_eq!(send(1), Ok(()));
+    assert_eq!(send(3), Err(ErrorCode::OutOfOrderSequenceNumber), "nothing has happened to 2");
+
+    cluster.broker(2).manager.set_fenced(true);
+    assert_eq!(send(2), Err(ErrorCode::NotLeaderOrFollower));
+    cluster.broker(2).manager.set_fenced(false);
+    assert_eq!(send(3), Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!([send(2), send(3)], [Ok(()); 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
