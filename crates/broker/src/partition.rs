@@ -191,12 +191,13 @@ impl Partition {
         log.producers_mut().on_high_watermark(offsets.high_watermark);
         let is_unflushed = log.begin_flush().is_some();
         let role = Role::Follower(FollowerState::new(surroundings.node_id, None, LeaderEpoch::NONE, offsets));
+        let checkpointed_log_start = log.missing_from().unwrap_or(offsets.log_start_offset);
         let state = State {
             log: Some(log),
             role,
             leads_since: LeaderEpoch::NONE,
             config,
-            checkpointed_log_start: offsets.log_start_offset,
+            checkpointed_log_start,
             waiters: BTreeMap::new(),
             next_waiter: 0,
             streams: BTreeMap::new(),
@@ -399,6 +400,13 @@ impl Partition {
     fn checkpoint_log_start_if_moved(&self, state: &State) {
         if state.checkpointed_log_start != state.role.offsets().log_start_offset {
             self.surroundings.log_starts_moved.notify_one();
+        }
+    }
+
+    /// No leader has what the log may be [missing](Log::missing_from): it begins where it does.
+    fn accept_log_start(&self, state: &mut State) {
+        if state.log.as_mut().is_some_and(Log::accept_start) {
+            self.checkpoint_log_start_if_moved(state);
         }
     }
 

@@ -510,7 +510,8 @@ async fn load_all(
                         tracing::error!(partition = %log.partition, ?lost_below, ?hole_from, "the disk has lost records");
                     }
                     // The last copy may stay damaged for long, and that is to cost the other partitions nothing.
-                    if lost_below.is_some() || (hole_from.is_some() && !is_hole_known) {
+                    let has_new_hole = hole_from.is_some() && !is_hole_known;
+                    if lost_below.is_some() || has_new_hole || log.log.missing_from().is_some() {
                         epochs.insert(BrokerEpoch::NONE);
                     }
                 }

@@ -270,6 +270,7 @@ impl From<Subscribe> for messages::Subscribe {
             last_fetched_epoch: subscription.last_fetched_epoch.value(),
             durable_offset: subscription.durable_offset.value(),
             log_start_offset: subscription.log_start_offset.value(),
+            missing_below: subscription.missing_below.value(),
         }
     }
 }
@@ -289,6 +290,7 @@ fn read_subscribe(follower: BrokerId, message: messages::Subscribe) -> Result<Su
             last_fetched_epoch: LeaderEpoch(message.last_fetched_epoch),
             durable_offset: Offset(message.durable_offset),
             log_start_offset: Offset(message.log_start_offset),
+            missing_below: Offset(message.missing_below),
         },
     })
 }

@@ -12,7 +12,7 @@ use crate::FollowerSubscription;
 /// Why a follower has to fetch everything again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Incomplete {
-    #[error("its log begins at {0}, and nothing was deleted before that")]
+    #[error("its log begins at {0}, and it does not know that it has deleted what lies below")]
     LacksBeginning(Offset),
     /// It would keep for ever what those tombstones delete.
     #[error("it once had everything below {0}, where compaction may have removed tombstones since")]
@@ -36,20 +36,19 @@ impl Completeness {
         }
     }
 
-    /// A follower that is not in sync subscribes to a log that begins at `log_start_offset`. Where `cleanup.policy` `may_delete`,
-    /// a later start proves nothing: retention is each replica's own, and a new leader may have missed a DeleteRecords.
+    /// A follower that is not in sync subscribes to a log that begins at `log_start_offset`. A later start by itself
+    /// proves nothing: retention is each replica's own, and a new leader may have missed a DeleteRecords.
     pub fn on_subscribe(
         &mut self,
         subscription: &FollowerSubscription,
         log_start_offset: Offset,
-        may_delete: bool,
     ) -> Result<(), Incomplete> {
         if subscription.fetch_offset <= log_start_offset {
             self.since_empty.insert(subscription.follower, Offset(0));
             return Ok(());
         }
-        if !may_delete && log_start_offset == Offset(0) && log_start_offset < subscription.log_start_offset {
-            return Err(Incomplete::LacksBeginning(subscription.log_start_offset));
+        if log_start_offset < subscription.missing_below {
+            return Err(Incomplete::LacksBeginning(subscription.missing_below));
         }
         let forgotten_below = *self.since_empty.get(&subscription.follower).unwrap_or(&self.forgotten_below);
         if subscription.fetch_offset < forgotten_below {
@@ -77,22 +76,23 @@ mod tests {
             last_fetched_epoch: LeaderEpoch(0),
             durable_offset: Offset(log.end),
             log_start_offset: Offset(log.start),
+            missing_below: Offset(0),
         }
     }
 
     #[test]
     fn a_later_start_is_a_loss_only_where_nothing_is_deleted() {
-        let check =
-            |start, may_delete| Completeness::default().on_subscribe(&holding(2, 5..9), Offset(start), may_delete);
-        assert_eq!(check(0, false), Err(Incomplete::LacksBeginning(Offset(5))));
-        assert_eq!(check(0, true), Ok(()));
-        assert_eq!(check(3, false), Ok(()));
+        let check = |follower, start| Completeness::default().on_subscribe(follower, Offset(start));
+        let has_deleted = holding(2, 5..9);
+        let misses = FollowerSubscription { missing_below: Offset(5), ..holding(2, 0..9) };
+        assert_eq!(check(&has_deleted, 0), Ok(()));
+        assert_eq!(check(&misses, 4), Err(Incomplete::LacksBeginning(Offset(5))));
+        assert_eq!(check(&misses, 5), Ok(()));
     }
 
     #[test]
     fn a_follower_that_is_being_filled_goes_on_where_one_that_fell_back_may_not() {
-        let check =
-            |known: &mut Completeness, follower, end| known.on_subscribe(&holding(follower, 0..end), Offset(0), false);
+        let check = |known: &mut Completeness, follower, end| known.on_subscribe(&holding(follower, 0..end), Offset(0));
         let mut known = Completeness::default();
         known.on_cleaning(Offset(10));
         known.on_cleaning(Offset(0));

@@ -93,6 +93,7 @@ impl FollowerState {
             last_fetched_epoch: epochs.latest().map_or(LeaderEpoch::NONE, |latest| latest.epoch),
             durable_offset: self.offsets.durable_offset,
             log_start_offset: durable_log_start,
+            missing_below: Offset(0),
         }
     }
 

@@ -117,6 +117,8 @@ pub struct FollowerSubscription {
     pub durable_offset: Offset,
     /// What lies below is gone there, even after a crash.
     pub log_start_offset: Offset,
+    /// Where its log begins, if it does not know that it has deleted what lies below; otherwise 0.
+    pub missing_below: Offset,
 }
 
 /// How a follower's log relates to the leader's.

@@ -88,6 +88,7 @@ impl Story {
                     last_fetched_epoch: LeaderEpoch(number(3) as i32),
                     durable_offset: Offset(number(2)),
                     log_start_offset: Offset(0),
+                    missing_below: Offset(0),
                 };
                 match self.leader.on_subscribe(&subscription, &self.epochs, now) {
                     Ok((FetchPosition::Matches, actions)) => actions,

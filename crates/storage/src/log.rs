@@ -89,6 +89,8 @@ pub struct Log {
     /// The last batch was found to be newer than the checkpoint says, which is this: a new leader's, or damaged. As long as that
     /// is open, what is on disk stays as it is, for the next opening to find the same. See [`Log::settle_last_epoch`].
     pub(crate) doubted_epoch: Option<LeaderEpoch>,
+    /// See [`Log::missing_from`].
+    pub(crate) missing_from: Option<Offset>,
     /// The latest epoch has no records. Opening a log drops such an epoch, so that it need not be on disk.
     pub(crate) has_empty_epoch: bool,
     /// Everything is on disk that makes the next opening quick.
@@ -163,6 +165,7 @@ impl Log {
             epochs_version: 1,
             epochs_written: 1,
             doubted_epoch: None,
+            missing_from: None,
             has_empty_epoch: false,
             is_complete: true,
             producers: ProducerStates::default(),
@@ -217,6 +220,18 @@ impl Log {
     #[must_use]
     pub const fn log_start_offset(&self) -> Offset {
         self.log_start_offset
+    }
+
+    /// The checkpointed log start, if the log was found to begin later: a crash came between retention and its checkpoint, or the disk
+    /// has lost the oldest segments. Only another replica can tell whether that matters. Holds until the start moves or is accepted.
+    #[must_use]
+    pub const fn missing_from(&self) -> Option<Offset> {
+        self.missing_from
+    }
+
+    /// Nobody has what is [missing](Log::missing_from). Returns whether anything was.
+    pub const fn accept_start(&mut self) -> bool {
+        self.missing_from.take().is_some()
     }
 
     /// The offset that the next record gets.
@@ -283,6 +298,7 @@ impl Log {
             return Ok(false);
         }
         self.log_start_offset = offset;
+        self.missing_from = None;
         // What nobody may read needs no flush.
         self.recovery_point = self.recovery_point.max(offset);
         if Arc::make_mut(&mut self.epochs).truncate_from_start(offset) {

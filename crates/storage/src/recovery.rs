@@ -153,6 +153,7 @@ impl Log {
             epochs_version: EPOCHS_FOUND,
             epochs_written,
             doubted_epoch,
+            missing_from: (options.log_start_offset < log_start_offset).then_some(options.log_start_offset),
             has_empty_epoch: false,
             is_complete,
             producers,

@@ -139,6 +139,7 @@ impl Log {
         directory.sync().at(&self.directory)?;
         self.active = ActiveSegment::new(&self.config);
         self.log_start_offset = offset;
+        self.missing_from = None;
         self.recovery_point = offset;
         self.log_end_offset = offset;
         self.producers.clear();

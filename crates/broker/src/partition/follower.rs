@@ -73,8 +73,8 @@ impl Partition {
         if follower.leader() != Some(leader) || self.is_unusable() {
             return None;
         }
-        let epochs = state.log.as_ref()?.epochs();
-        let subscription = follower.subscription(epochs, broker_epoch, stream, state.durable_log_start());
+        let log = state.log.as_ref()?;
+        let mut subscription = follower.subscription(log.epochs(), broker_epoch, stream, state.durable_log_start());
         if self.is_outdated.load(Ordering::Acquire) {
             // Nothing that is here counts, and nothing is acknowledged, until the leader has answered.
             state.upstream = None;
@@ -85,6 +85,9 @@ impl Partition {
                 log_start_offset: Offset(0),
                 ..subscription
             });
+        }
+        if log.missing_from().is_some() {
+            subscription.missing_below = log.log_start_offset();
         }
         let upstream = Listener { dirty: Arc::clone(dirty), subscription: id };
         if subscription.durable_offset < subscription.fetch_offset {
@@ -166,6 +169,7 @@ impl Partition {
             self.execute(&mut state, action)?;
         }
         // The leader answers a subscription, and so knows what this log holds.
+        self.accept_log_start(&mut state);
         if self.begins_anew.swap(false, Ordering::AcqRel) {
             self.surroundings.offline_changed.notify_one();
         }

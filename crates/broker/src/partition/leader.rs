@@ -151,8 +151,7 @@ impl Partition {
         if subscription.leader_epoch == leader.leader_epoch()
             && !leader.is_in_sync(follower, subscription.broker_epoch)
             && !mutation::is_off("completeness")
-            && let Err(reason) =
-                state.completeness.on_subscribe(subscription, log.log_start_offset(), log.config().delete_by_retention)
+            && let Err(reason) = state.completeness.on_subscribe(subscription, log.log_start_offset())
         {
             tracing::warn!(partition = %self.name, %follower, %reason, "a follower has to fetch everything again");
             return Err(ErrorCode::PositionOutOfRange);

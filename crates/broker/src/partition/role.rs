@@ -55,6 +55,7 @@ impl Partition {
                     state.leads_since = leader_epoch;
                 }
                 self.settle_last_epoch(&mut state, leader_epoch);
+                self.accept_log_start(&mut state);
                 let offsets = state.role.offsets();
                 state.resumption.on_interrupted(offsets.log_end_offset);
                 let Some(log) = &mut state.log else { return };

@@ -42,6 +42,8 @@ impl Partition {
         let log_start_offset = log.log_start_offset();
         let deleted = deleted.inspect_err(|error| self.disk.read().on_error(error))?;
         self.on_log_start_moved(&mut state, log_start_offset);
+        // Until then a start could not tell this from a loss.
+        self.checkpoint_log_start_if_moved(&state);
         Ok(deleted)
     }
 
@@ -60,9 +62,8 @@ impl Partition {
     /// takes the log to another one, which has its own files.
     pub(crate) fn log_start_to_checkpoint(&self, disk: &Arc<Disk>) -> Option<LogCheckpoint> {
         let state = self.state.lock();
-        let log_start_offset = state.role.offsets().log_start_offset;
-        let log = self.checkpointed_log(disk, &state).filter(|_| state.checkpointed_log_start != log_start_offset)?;
-        Some(log.checkpoint_at(log_start_offset))
+        let checkpoint = log_start_checkpoint(self.checkpointed_log(disk, &state)?, &state);
+        (checkpoint.offset != state.checkpointed_log_start).then_some(checkpoint)
     }
 
     /// The checkpoint file has this log start, durably, unless the log was truncated meanwhile.
@@ -81,9 +82,8 @@ impl Partition {
     /// The offsets that every checkpoint of the log has, whether they are news or not: its high watermark and its start.
     pub(crate) fn offsets_to_checkpoint(&self, disk: &Arc<Disk>) -> Option<(LogCheckpoint, LogCheckpoint)> {
         let state = self.state.lock();
-        let offsets = state.role.offsets();
         let log = self.checkpointed_log(disk, &state)?;
-        Some((log.checkpoint_at(offsets.high_watermark), log.checkpoint_at(offsets.log_start_offset)))
+        Some((log.checkpoint_at(state.role.offsets().high_watermark), log_start_checkpoint(log, &state)))
     }
 
     /// The recovery point, ready to be checkpointed, if it was not checkpointed yet.
@@ -138,6 +138,11 @@ impl Partition {
         })?;
         Ok(log.recovery_checkpoint().filter(|_| !self.is_corrupt.load(Ordering::Acquire)))
     }
+}
+
+/// What is missing at the log's beginning is to be missed by the next start too.
+fn log_start_checkpoint(log: &Log, state: &State) -> LogCheckpoint {
+    log.checkpoint_at(log.missing_from().unwrap_or(state.role.offsets().log_start_offset))
 }
 
 impl Flushable for Partition {

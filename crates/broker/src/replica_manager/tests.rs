@@ -150,6 +150,7 @@ fn subscription(
         last_fetched_epoch: if fetch_offset == 0 { LeaderEpoch::NONE } else { leader_epoch },
         durable_offset: Offset(fetch_offset),
         log_start_offset: Offset(0),
+        missing_below: Offset(0),
     }
 }
 

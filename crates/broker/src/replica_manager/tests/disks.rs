@@ -12,7 +12,7 @@ use vltava_metadata::configs::Configs;
 use vltava_protocol::batch::BatchBuilder;
 use vltava_replication::EpochEndOffset;
 use vltava_storage::{Flush, Flushable, FutureLog, StorageError};
-use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
+use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
 
 use super::cluster::{Cluster, append, batch, partition_of, produce, read_all, until};
 use super::{MIN_ISR_2, follower_with_one_more, from_offset};
@@ -304,7 +304,7 @@ async fn trap_26_a_replica_that_lost_its_first_records_fetches_them_too() {
 /// By itself the log looks like one whose oldest segment retention has deleted.
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_nothing_else() {
-    let mut cluster = Cluster::start(2, &["log.roll.ms=1", "log.cleaner.enable=false"]).await;
+    let mut cluster = Cluster::start(2, &["log.roll.ms=1"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     let values = ["a", "b", "c"];
@@ -312,13 +312,17 @@ async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_noth
         produce(&leader, &[value]).await.expect("both are in sync");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // Only now, since these records have no keys.
-    cluster.alter_topic(id.topic_id, ("cleanup.policy", "compact"));
-    until("the leader knows", || leader.is_compacted()).await;
     let directory = directory_of(&*cluster.replica(2, id).await);
     cluster.kill_and_fence(2).await;
     fs::remove_file(directory.join(format!("{:020}.log", 0))).expect("a segment for each record");
+    // A run without a leader, whose end writes all checkpoints, makes it no less of a loss.
+    drop(leader);
+    assert!(cluster.shut_down(1).await);
     cluster.start_broker(2).await;
+    cluster.replica(2, id).await;
+    assert!(cluster.shut_down(2).await);
+    cluster.start_broker(1).await;
+    assert_eq!(cluster.start_broker(2).await, BrokerEpoch::NONE, "it may not count as whole");
     cluster.until_begun_anew(2, id).await;
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &values).await;
@@ -782,19 +786,22 @@ async fn trap_12_settings_that_arrive_during_a_move_withdraw_the_voucher_of_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "it holds up the broker's own checkpoints, which wait on another thread")]
 async fn trap_19_a_log_start_that_moves_with_its_log_is_checkpointed_where_that_is() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("retention.ms", "1000")]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("it leads");
     let [a, b]: [Arc<Disk>; 2] = disks_of(&cluster, 1).try_into().unwrap_or_else(|_| panic!("there are two"));
-    // Nobody waits for what retention does, so that it is not checkpointed at once.
+    assert!(leader.relocate(copied(&leader, &b), &b).expect("the disks work").is_none());
+    // The broker would checkpoint what retention does at once, beginning with this disk.
+    let _held_up = a.log_start_checkpoint.lock();
     leader.clean_up(TimestampMs(vltava_host::clock::now().value() + 10_000), i64::MAX).expect("the disk works");
-    let copy = copied(&leader, &b);
-    let (moved, manager, target) = (Arc::clone(&leader), Arc::clone(&cluster.broker(1).manager), Arc::clone(&b));
+    let copy = copied(&leader, &a);
+    let (moved, manager, target) = (Arc::clone(&leader), Arc::clone(&cluster.broker(1).manager), Arc::clone(&a));
     let finish = move || assert!(moved.relocate(copy, &target).expect("the disks work").is_none());
-    one_after_the_other(&leader, finish, move || assert!(manager.checkpoint_log_starts(&a))).await;
-    assert!(leader.log_start_to_checkpoint(&b).is_some(), "nobody has written it to the file of this disk");
+    one_after_the_other(&leader, finish, move || assert!(manager.checkpoint_log_starts(&b))).await;
+    assert!(leader.log_start_to_checkpoint(&a).is_some(), "nobody has written it to the file of this disk");
 }
 
 #[tokio::test(flavor = "multi_thread")]
