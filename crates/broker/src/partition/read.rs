@@ -343,6 +343,10 @@ impl Partition {
         if !self.is_serving() || (is_follower(state) && !allow_follower) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        // A consumer that is told OFFSET_OUT_OF_RANGE skips records which the leader may have (trap 18).
+        if log.missing_from().is_some() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         Ok(log)
     }
 }

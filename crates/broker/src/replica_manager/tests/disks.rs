@@ -12,13 +12,15 @@ use vltava_metadata::configs::Configs;
 use vltava_protocol::batch::BatchBuilder;
 use vltava_replication::EpochEndOffset;
 use vltava_storage::{Flush, Flushable, FutureLog, StorageError};
-use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
+use vltava_types::{
+    BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition,
+};
 
 use super::cluster::{Cluster, append, batch, partition_of, produce, read_all, until};
 use super::{MIN_ISR_2, follower_with_one_more, from_offset};
 use crate::coordinator::log::CoordinatorLog;
 use crate::disk::Disk;
-use crate::partition::{Acks, Partition};
+use crate::partition::{Acks, Partition, ReadRequest};
 use crate::partition_config::PartitionConfig;
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
@@ -319,7 +321,8 @@ async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_noth
     drop(leader);
     assert!(cluster.shut_down(1).await);
     cluster.start_broker(2).await;
-    cluster.replica(2, id).await;
+    let read = cluster.replica(2, id).await.read(&ReadRequest { allow_follower: true, ..from_offset(0) });
+    assert_eq!(read.map(drop), Err(ErrorCode::NotLeaderOrFollower), "nobody is to skip what it lacks");
     assert!(cluster.shut_down(2).await);
     cluster.start_broker(1).await;
     assert_eq!(cluster.start_broker(2).await, BrokerEpoch::NONE, "it may not count as whole");
