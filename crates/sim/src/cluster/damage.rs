@@ -17,12 +17,7 @@ const EPOCH_CHANCE: u64 = 4;
 impl Cluster {
     /// Turns a bit over in each of so many segments of the broker's partitions, which must have no process.
     pub fn flip_bits(&mut self, broker: i32, segments: usize) {
-        // A disk without power, or without partitions, has nothing to offer.
-        let in_log_dir = |disk| find_segments(Path::new(&log_dir(broker, disk))).unwrap_or_default();
-        let disks = 0..self.disks(broker).len();
-        let mut found: Vec<_> = disks
-            .flat_map(|disk| in_log_dir(disk).into_iter().map(move |(path, length)| (disk, path, length)))
-            .collect();
+        let mut found = self.segments_of(broker);
         for _ in 0..segments.min(found.len()) {
             let (disk, path, length) = found.swap_remove(self.random.below(found.len() as u64) as usize);
             let segment = fs::read(&path).unwrap_or_default();
@@ -35,6 +30,28 @@ impl Cluster {
                 self.disk(broker, disk).flip_bit(&path, position, bit).expect("the file was found");
             }
         }
+    }
+
+    /// Removes so many segments of the broker's partitions, which must have no process. Every second time they are the oldest of
+    /// their logs, which looks like the work of retention.
+    pub fn lose_segments(&mut self, broker: i32, segments: usize) {
+        let mut found: Vec<_> = self.segments_of(broker).into_iter().map(|(_, path, _)| path).collect();
+        if self.random.below(2) == 0 {
+            found.sort();
+            found.dedup_by(|later, oldest| later.parent() == oldest.parent());
+        }
+        for _ in 0..segments.min(found.len()) {
+            let path = found.swap_remove(self.random.below(found.len() as u64) as usize);
+            fs::remove_file(&path).expect("the file was found");
+        }
+    }
+
+    /// Each with its disk and its length.
+    fn segments_of(&self, broker: i32) -> Vec<(usize, PathBuf, u64)> {
+        // A disk without power, or without partitions, has nothing to offer.
+        let in_log_dir = |disk| find_segments(Path::new(&log_dir(broker, disk))).unwrap_or_default();
+        let disks = 0..self.disks(broker).len();
+        disks.flat_map(|disk| in_log_dir(disk).into_iter().map(move |(path, length)| (disk, path, length))).collect()
     }
 
     /// Of a batch's leader epoch: no CRC covers it, and by it replicas decide what to cut off.

@@ -285,7 +285,10 @@ impl Inspector {
             replica.stored = offsets.durable_offset.min(offsets.high_watermark);
         }
         let committed_to = self.committed_to.entry(id).or_default();
-        *committed_to = (*committed_to).max(offsets.high_watermark);
+        // The high watermark of a log that has lost its beginning is where it begins now, committed or not.
+        if offsets.log_start_offset < offsets.high_watermark || !self.tampered.contains(&(broker, id)) {
+            *committed_to = (*committed_to).max(offsets.high_watermark);
+        }
     }
 
     /// What was on a disk and committed when a process ended is there when the next one begins.

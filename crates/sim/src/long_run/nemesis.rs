@@ -184,7 +184,10 @@ impl Nemesis {
                 self.mends_bits = false;
                 world.cluster.disk(*broker, *disk).set_faults(Faults { syncs_lie: true, ..Faults::default() });
             }
-            Fault::PageLoss(broker) | Fault::WipedDisk(broker, _) | Fault::BitFlips(broker, _) => {
+            Fault::PageLoss(broker)
+            | Fault::WipedDisk(broker, _)
+            | Fault::BitFlips(broker, _)
+            | Fault::LostSegments(broker, _) => {
                 if !self.may_take_a_copy(world) {
                     return;
                 }
@@ -197,6 +200,7 @@ impl Nemesis {
                 }
                 match fault {
                     Fault::BitFlips(_, logs) => world.cluster.flip_bits(*broker, *logs),
+                    Fault::LostSegments(_, segments) => world.cluster.lose_segments(*broker, *segments),
                     Fault::WipedDisk(_, Some(disk)) => world.cluster.disk(*broker, *disk).wipe(),
                     Fault::WipedDisk(_, None) => world.cluster.disks(*broker).iter().for_each(SimDisk::wipe),
                     _ => {}

@@ -151,6 +151,8 @@ pub enum Fault {
     WipedDisk(i32, Option<usize>),
     /// The process is killed, and meanwhile bits of so many logs turn over.
     BitFlips(i32, usize),
+    /// The process is killed, and meanwhile the files of so many segments vanish.
+    LostSegments(i32, usize),
     Network(NetworkFault),
 }
 
@@ -173,7 +175,7 @@ impl Fault {
     /// Whether it takes from a disk what was safely on it.
     #[must_use]
     pub const fn is_of_a_bad_disk(&self) -> bool {
-        matches!(self, Self::WipedDisk(..) | Self::BitFlips(..) | Self::LyingDisk(..))
+        matches!(self, Self::WipedDisk(..) | Self::BitFlips(..) | Self::LostSegments(..) | Self::LyingDisk(..))
     }
 
     /// Whether processes end by it.
@@ -188,7 +190,8 @@ impl Fault {
             | Self::LyingDisk(..)
             | Self::PageLoss(_)
             | Self::WipedDisk(..)
-            | Self::BitFlips(..) => true,
+            | Self::BitFlips(..)
+            | Self::LostSegments(..) => true,
             // Its process ends when it holds no replica.
             Self::Decommission(_) => false,
             Self::Pause(_) | Self::SlowDisk(..) | Self::FullDisk(..) | Self::ClockSkew(..) | Self::Network(_) => false,
@@ -232,6 +235,7 @@ impl Fault {
             Self::PageLoss(broker) => Self::PageLoss(rename(*broker)),
             Self::WipedDisk(broker, disk) => Self::WipedDisk(rename(*broker), *disk),
             Self::BitFlips(broker, logs) => Self::BitFlips(rename(*broker), *logs),
+            Self::LostSegments(broker, segments) => Self::LostSegments(rename(*broker), *segments),
             Self::Network(network) => Self::Network(network.renamed(rename)),
         }
     }

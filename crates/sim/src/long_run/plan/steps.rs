@@ -138,6 +138,7 @@ fn fault(draw: &mut Draw, kind: u64, plan: &Plan) -> Fault {
             Some(broker) if draw.one_in(3) => Fault::WipedDisk(broker, draw.one_in(2).then_some(disk)),
             // Raft's log needs disks that do not lie, and so the one with the metadata does not.
             Some(broker) if plan.data_disks > 0 && draw.one_in(2) => Fault::LyingDisk(broker, log_disk(draw, plan)),
+            Some(broker) if draw.one_in(3) => Fault::LostSegments(broker, 1 + draw.below(4) as usize),
             Some(broker) => Fault::BitFlips(broker, 1 + draw.below(4) as usize),
             None => Fault::Kill(vec![one]),
         },

@@ -1,4 +1,5 @@
-//! Reads the newest records from any replica (KIP-392), in sync or not: whatever one serves is committed.
+//! Reads the newest records from any replica (KIP-392), in sync or not: whatever one serves is committed, and none has
+//! a reader skip what is kept.
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use vltava_types::{ErrorCode, Offset};
 
 use super::{Context, now};
 use crate::long_run::ledger::Stage;
+use crate::long_run::plan::{TopicKind, TopicPlan};
 
 /// The first in which topics go by their identity.
 const FETCH_VERSION: i16 = 13;
@@ -31,13 +33,21 @@ pub async fn run(context: Context) {
 }
 
 async fn read(context: &Context, client: &mut Client, random: &mut Generator) -> Option<()> {
-    let name = &choose(random, &context.plan.topics)?.name;
+    let TopicPlan { name, kind, .. } = choose(random, &context.plan.topics)?;
     let topic = client.metadata(Some(&[name]), false).await.ok()?.topics.pop()?;
     let partition = choose(random, &topic.partitions)?;
     let replica = *choose(random, &partition.replica_nodes)?;
     let key = (name.clone(), partition.partition_index);
     let offset = context.ledger().latest_floor(&key) - random.below(MAX_LOOK_BACK) as i64;
-    for record in fetch_from(client, replica, topic.topic_id, key.1, Offset(offset.max(0))).await.ok()? {
+    let fetched = fetch_from(client, replica, topic.topic_id, key.1, Offset(offset.max(0))).await;
+    if *kind == TopicKind::Kept && matches!(fetched, Err(ClientError::Refused(ErrorCode::OffsetOutOfRange))) {
+        context.ledger().violate(
+            now(),
+            "out-of-range",
+            format!("broker {replica} sends a reader of {key:?} away from {offset}"),
+        );
+    }
+    for record in fetched.ok()? {
         context.ledger().read(&format!("a reader of broker {replica}"), &key, &record.into(), now());
     }
     Some(())
