@@ -66,7 +66,7 @@ class IdempotentProducer(Worker):
     def log(self, _level: int, template: str, *arguments: str) -> None:
         """Of librdkafka's log, why it goes to another producer epoch: after that no broker can tell a batch that comes again."""
         line = template % arguments
-        if "epoch bump" in line or "sequence" in line:
+        if "epoch bump" in line or "sequence number" in line:
             print(f"{time.strftime('%H:%M:%S')}  producer {self.name}: {line}", flush=True)
 
     def _failed(self, error: KafkaError) -> None:
