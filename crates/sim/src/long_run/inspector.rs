@@ -155,7 +155,7 @@ impl Inspector {
         let inspected = self.inspect(&running);
         for (id, partition, inspection) in &inspected {
             self.check_offsets(*id, partition, inspection, &mut found);
-            self.check_stored(*id, partition, inspection, &mut found);
+            self.check_stored(*id, partition, inspection, plan, &mut found);
             if let Some(leads) = &inspection.leads {
                 let told = self.told_leaders.entry(partition.id()).or_default();
                 *told = (*told).max(leads.partition_epoch);
@@ -292,7 +292,14 @@ impl Inspector {
     }
 
     /// What was on a disk and committed when a process ended is there when the next one begins.
-    fn check_stored(&mut self, broker: i32, partition: &Arc<Partition>, seen: &Inspection, found: &mut Found) {
+    fn check_stored(
+        &mut self,
+        broker: i32,
+        partition: &Arc<Partition>,
+        seen: &Inspection,
+        plan: &Plan,
+        found: &mut Found,
+    ) {
         let (id, name) = (partition.id(), partition.name());
         let Some(image) = self.newest.partition(id.topic_id, id.partition) else { return };
         if !may_be_elected(image, broker) {
@@ -302,7 +309,12 @@ impl Inspector {
         if self.tampered.contains(&(broker, id)) || seen.log.is_none() {
             return;
         }
-        if seen.offsets.log_end_offset < stored {
+        // A compacted log that was being filled is dropped as soon as a leader answers, which may be before this first look.
+        let topic = plan.topic(&self.newest.topics[&id.topic_id].name);
+        let is_dropped = topic.is_none_or(|topic| topic.kind == TopicKind::Compacted)
+            && !may_be_elected(image, broker)
+            && partition.disk().log_dir.is_begun_anew(name);
+        if seen.offsets.log_end_offset < stored && !is_dropped {
             let end = seen.offsets.log_end_offset;
             found.push(("lost-stored", format!("{name}: broker {broker} had {stored} on disk, and has {end}")));
         }
