@@ -31,12 +31,13 @@ pub async fn run(context: Context) {
     let mut ids = BTreeSet::new();
     while context.stage() < Stage::Draining {
         life += 1;
-        let outcome = live(&context, &mut client, life, random.below(30), &mut ids).await;
+        let rest = Duration::from_millis(random.below(5_000));
+        let outcome = live(&context, &mut client, life, random.below(30), rest, &mut ids).await;
         if let Err(error) = outcome {
             context.ledger().note(now(), format!("life {life} of {TOPIC}: {error}"));
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
-        tokio::time::sleep(Duration::from_millis(random.below(5_000))).await;
+        tokio::time::sleep(Duration::from_millis(random.below(300))).await;
     }
 }
 
@@ -47,6 +48,7 @@ async fn live(
     client: &mut Client,
     life: u64,
     values: u64,
+    rest: Duration,
     ids: &mut Ids,
 ) -> Result<(), ClientError> {
     let topic_id = create(context, client, ids).await?;
@@ -62,6 +64,8 @@ async fn live(
             Err(error) => return Err(error),
         }
     }
+    // Most of the time it exists, so that a broker which ends in one life starts in another.
+    tokio::time::sleep(rest).await;
     read(context, client, life, topic_id, &acknowledged).await?;
     delete(context, client, topic_id).await
 }
