@@ -1,5 +1,6 @@
 """What a run says at its end: how long writes paused at each kind of fault, and what was written before, during and after."""
 
+import math
 from bisect import bisect_left
 from collections import defaultdict
 from typing import NamedTuple
@@ -41,12 +42,12 @@ def histogram(pauses: list[float]) -> str:
     counts = [0] * (len(BOUNDS) + 1)
     for pause in pauses:
         counts[bisect_left(BOUNDS, pause)] += 1
-    lines, lower = [], 0.0
+    lines, scale = [], 60 / max(60, *counts)
     used = [index for index, count in enumerate(counts) if count]
     for index in range(used[0] if used else 0, (used[-1] if used else -1) + 1):
         lower = BOUNDS[index - 1] if index else 0.0
         upper = f"{BOUNDS[index]:>5g}" if index < len(BOUNDS) else "    …"
-        lines.append(f"    {lower:>5g} –{upper} s  {counts[index]:>4}  {'█' * min(60, counts[index])}")
+        lines.append(f"    {lower:>5g} –{upper} s  {counts[index]:>4}  {'█' * math.ceil(counts[index] * scale)}")
     return "\n".join(lines)
 
 
