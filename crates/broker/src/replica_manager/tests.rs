@@ -761,10 +761,10 @@ async fn trap_19_a_log_that_begins_anew_forgets_the_start_that_it_checkpointed()
     until("the start is in the file again", is_checkpointed).await;
 }
 
-/// Nobody waits for what retention does, so that it is left to the next round.
+/// Until then a start could not tell it from a loss.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_19_log_starts_are_checkpointed_from_time_to_time() {
-    let cluster = Cluster::start(1, &["log.flush.start.offset.checkpoint.interval.ms=100"]).await;
+async fn trap_19_what_retention_deletes_is_checkpointed_at_once() {
+    let cluster = Cluster::start(1, &["log.flush.start.offset.checkpoint.interval.ms=60000"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("retention.ms", "1000")]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("it leads");
