@@ -1,37 +1,25 @@
-//! The broker: request paths, partition owners, coordinator shells.
+//! The broker: listeners, request paths, coordinator shells.
 //!
 //! Everything that a client touches. [`server`] accepts connections and [`api`] answers requests, one file per API. A
 //! request takes one cluster image at its start and uses it to the end. The quorum is reached through
 //! [`controller::Controller`] only.
 
 pub mod api;
-mod cleaner_config;
-mod cold_reads;
-pub mod config;
-mod connection;
-pub mod controller;
-pub mod coordinator;
-mod dirty_set;
-pub mod disk;
-mod fenced_lately;
-mod fetch_sessions;
-pub mod group_lag;
-mod isr;
+mod fetch;
+pub mod groups;
 pub mod lifecycle;
 pub mod metrics;
-pub mod partition;
-mod partition_config;
+mod network;
 mod producer_ids;
-mod quota;
-mod read_replica;
-mod replica_fetcher;
-pub mod replica_manager;
-mod replica_stream;
-pub mod server;
+mod shards;
 pub mod topic_creation;
-mod unsent_records;
 
-pub use connection::ConnectionInfo;
+pub use api::ConnectionInfo;
+pub use groups as coordinator;
+pub use groups::lag as group_lag;
+pub use network::server;
+pub use vltava_config as config;
+pub use vltava_replica::{controller, disk, partition, replica_manager};
 
 use std::sync::Arc;
 
@@ -44,17 +32,17 @@ use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::config::BrokerConfig;
-use crate::connection::LargeFrames;
 use crate::controller::Controller;
-use crate::coordinator::GroupCoordinators;
-use crate::fenced_lately::FencedLately;
-use crate::fetch_sessions::FetchSessions;
-use crate::group_lag::GroupLags;
+use crate::fetch::sessions::FetchSessions;
+use crate::fetch::unsent_records::UnsentRecords;
+use crate::groups::GroupCoordinators;
+use crate::groups::lag::GroupLags;
+use crate::lifecycle::fenced_lately::FencedLately;
 use crate::metrics::Metrics;
+use crate::network::connection::LargeFrames;
 use crate::producer_ids::ProducerIds;
 use crate::replica_manager::ReplicaManager;
 use crate::topic_creation::TopicCreation;
-use crate::unsent_records::UnsentRecords;
 
 /// How long a client is kept waiting at most until this broker has applied what was decided. On a slow disk a thousand logs
 /// take longer than the client waits: it would ask once more, and be told that its topic exists.

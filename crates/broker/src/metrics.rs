@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-
-/// Durations from 100 µs to about 13 s, each bucket twice as long as the one before.
-const DURATION_BUCKETS: (f64, f64, u16) = (0.0001, 2.0, 18);
+use prometheus_client::metrics::histogram::Histogram;
+use vltava_replica::metrics::duration_histogram;
+pub use vltava_replica::metrics::{FlushDurations, LogDirLabel};
 
 /// Shared by all connections of one broker. Cheap to clone: clones count together.
 #[derive(Clone, Debug)]
@@ -36,18 +35,4 @@ impl Metrics {
     pub(crate) fn on_answered(&self, api: &'static str, duration: Duration) {
         self.request_duration.get_or_create(&ApiLabel { api }).observe(duration.as_secs_f64());
     }
-}
-
-/// How long flushes took, by log directory: each flush makes durable what one log has appended.
-pub type FlushDurations = Family<LogDirLabel, Histogram, fn() -> Histogram>;
-
-/// Which log directory.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct LogDirLabel {
-    pub log_dir: String,
-}
-
-pub(crate) fn duration_histogram() -> Histogram {
-    let (start, factor, count) = DURATION_BUCKETS;
-    Histogram::new(exponential_buckets(start, factor, count))
 }

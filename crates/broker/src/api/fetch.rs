@@ -23,10 +23,10 @@ use crate::Broker;
 use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
-use crate::fetch_sessions::{PartitionKey, PartitionNews, Plan, Position, SessionRequest, TopicKey};
+use crate::fetch::read_replica::{Candidate, preferred_follower};
+use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, Position, SessionRequest, TopicKey};
+use crate::fetch::unsent_records::MAX_SHARE;
 use crate::partition::{Isolation, Partition, ReadRequest, ReadResult};
-use crate::read_replica::{Candidate, preferred_follower};
-use crate::unsent_records::MAX_SHARE;
 
 /// An ordinary consumer, and a debugging one. All other replica ids are those of brokers.
 const CONSUMER: i32 = -1;

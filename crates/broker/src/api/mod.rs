@@ -46,6 +46,7 @@ pub(crate) mod routing;
 mod sync_group;
 mod unregister_broker;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
@@ -58,7 +59,6 @@ use vltava_storage::FileRegion;
 
 use crate::Broker;
 pub use crate::api::catch_up::Patience;
-use crate::connection::ConnectionInfo;
 
 /// What every handler is given besides its request.
 pub struct RequestContext<'a> {
@@ -69,6 +69,14 @@ pub struct RequestContext<'a> {
     pub client_id: Option<&'a str>,
     pub connection: &'a ConnectionInfo,
     pub patience: &'a Patience,
+}
+
+/// Who asks, and over which listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionInfo {
+    pub peer: SocketAddr,
+    /// The client is told the endpoints that brokers advertise under this name.
+    pub listener: String,
 }
 
 /// How a connection goes on after a request has begun.

@@ -18,7 +18,7 @@ use vltava_types::{
 
 use super::cluster::{Cluster, append, batch, partition_of, produce, read_all, until};
 use super::{MIN_ISR_2, follower_with_one_more, from_offset};
-use crate::coordinator::log::CoordinatorLog;
+use crate::coordinator_log::CoordinatorLog;
 use crate::disk::Disk;
 use crate::partition::{Acks, Partition, ReadRequest};
 use crate::partition_config::PartitionConfig;

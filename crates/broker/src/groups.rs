@@ -2,13 +2,10 @@
 //!
 //! [`GroupCoordinators`] follows the images that are in force with the replica manager, starts a shard where leadership
 //! begins and ends it where leadership does, and takes requests to the shard that holds their group. A shard
-//! ([`shard`]) lives for one leader epoch: whatever happened under another leader in between is read from the log
+//! (`shards::shard`) lives for one leader epoch: whatever happened under another leader in between is read from the log
 //! again.
 
-pub(crate) mod log;
-mod shard;
-#[cfg(test)]
-mod tests;
+pub mod lag;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -36,8 +33,8 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, To
 
 use crate::config::{BrokerConfig, GroupSettings};
 use crate::replica_manager::ReplicaManager;
+use crate::shards::shard::{Asker, Shard, ShardOptions};
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
-use shard::{Asker, Shard, ShardOptions};
 
 /// All groups whose coordinator is this broker.
 pub struct GroupCoordinators {

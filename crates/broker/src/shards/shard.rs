@@ -33,7 +33,7 @@ const SERVING_RETRY: Duration = Duration::from_millis(20);
 
 /// How a shard does its work.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ShardOptions {
+pub(crate) struct ShardOptions {
     /// `offsets.commit.timeout.ms`
     pub commit_timeout: Duration,
     /// `offsets.load.buffer.size`
@@ -41,7 +41,7 @@ pub(super) struct ShardOptions {
 }
 
 /// A request to a coordinator: how to make the event of it, and where the answer goes.
-pub(super) enum Request<C: Coordinator> {
+pub(crate) enum Request<C: Coordinator> {
     Ask {
         event: Box<dyn FnOnce(Token) -> C::Event + Send>,
         answer: oneshot::Sender<Outcome<C::Response>>,
@@ -52,7 +52,7 @@ pub(super) enum Request<C: Coordinator> {
 }
 
 /// The way to a running shard. Dropping it ends the shard.
-pub(super) struct Shard<C: Coordinator> {
+pub(crate) struct Shard<C: Coordinator> {
     pub leader_epoch: LeaderEpoch,
     requests: mpsc::Sender<Request<C>>,
     is_loaded: Arc<AtomicBool>,
@@ -60,7 +60,7 @@ pub(super) struct Shard<C: Coordinator> {
 }
 
 /// Asks a shard without holding on to it.
-pub(super) struct Asker<C: Coordinator> {
+pub(crate) struct Asker<C: Coordinator> {
     requests: mpsc::Sender<Request<C>>,
     is_loaded: Arc<AtomicBool>,
 }

@@ -40,7 +40,6 @@ pub use relocation::FutureReplica;
 use relocation::Relocation;
 
 use crate::cold_reads::ColdReads;
-use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::disk::{Disk, Room};
 use crate::isr;
@@ -50,6 +49,7 @@ use crate::partition_config::PartitionConfig;
 use crate::quota::Quota;
 use crate::replica_fetcher::{FetcherContext, Fetchers};
 use crate::replica_stream::{self, Rates, Throttle};
+use vltava_config::BrokerConfig;
 
 /// Threads that flush the logs of one directory.
 const FLUSH_THREADS: usize = 16;

@@ -18,7 +18,7 @@ use vltava_types::{
 
 use vltava_replication::{FetchPosition, FollowerSubscription};
 
-use crate::coordinator::log::CoordinatorLog;
+use crate::coordinator_log::CoordinatorLog;
 use crate::dirty_set::DirtySet;
 use crate::partition::{Acks, AppendError, Isolation, Reach, ReadRequest};
 use cluster::{Cluster, append, batch, checkpointed_log_starts, partition_of, produce, read_all, until};

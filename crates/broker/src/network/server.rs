@@ -23,9 +23,10 @@ use vltava_host::task::{self, JoinHandle};
 use vltava_peer::server::{Acceptor, Offered};
 
 use crate::Broker;
+use crate::api::ConnectionInfo;
 use crate::config::{BrokerConfig, HostPort, Listener};
-use crate::connection::{self, ConnectionInfo};
-use crate::server::limits::{ConnectionLimits, Slot, affordable_connections};
+use crate::network::server::limits::{ConnectionLimits, Slot, affordable_connections};
+use crate::network::{connection, stopped};
 
 /// A failing `accept` (no file descriptors left) is retried after this.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -174,12 +175,6 @@ async fn admit(stream: TcpStream, info: ConnectionInfo, peers: Option<Acceptor>,
         },
     };
     connection::serve(broker, info, stream, first_bytes, shared.stopping).await;
-}
-
-/// Completes when the server stops.
-pub(crate) async fn stopped(stopping: &mut watch::Receiver<bool>) {
-    // An error means that the server is gone altogether.
-    let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 
 /// The broker, once clients may be served.

@@ -10,7 +10,7 @@ use vltava_replication::{Durability, ReplicationConfig};
 use vltava_storage::LogConfig;
 use vltava_types::TimestampMs;
 
-use crate::config::BrokerConfig;
+use vltava_config::BrokerConfig;
 
 /// A topic's settings, and what follows from them for the log and for replication.
 #[derive(Clone, Debug, PartialEq)]

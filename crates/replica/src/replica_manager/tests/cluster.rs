@@ -31,10 +31,10 @@ use vltava_types::{
     TopicPartition,
 };
 
-use crate::config::BrokerConfig;
 use crate::controller::{Controller, ControllerUnavailable, QuorumStatus, Voters};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Isolation, Partition, ReadRequest};
 use crate::replica_manager::ReplicaManager;
+use vltava_config::BrokerConfig;
 
 /// How long anything may take that should happen at once.
 const PATIENCE: Duration = Duration::from_secs(20);

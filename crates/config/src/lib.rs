@@ -6,6 +6,7 @@
 
 mod listeners;
 mod reader;
+mod replica_selector;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use vltava_types::BrokerId;
 
-pub use crate::read_replica::ReplicaSelector;
+pub use replica_selector::ReplicaSelector;
 
 pub use listeners::{HostPort, Listener, SecurityProtocol};
 use listeners::{bare_host_port, client_listeners, parse_listeners, peer_listener, security_protocols};

@@ -11,7 +11,6 @@
 mod reader;
 mod writer;
 
-use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,25 +26,17 @@ use vltava_host::task;
 use vltava_protocol::frame::{self, Header, Incoming};
 
 use crate::Broker;
-use crate::api::{self, Answer, Patience, Refusal, RequestContext, api_versions};
-pub(crate) use crate::connection::reader::LargeFrames;
-use crate::connection::reader::{Frame, FrameReader, ReadError};
-use crate::connection::writer::{AnswerQueue, answer_queue};
-use crate::server::stopped;
+use crate::api::{self, Answer, ConnectionInfo, Patience, Refusal, RequestContext, api_versions};
+pub(crate) use crate::network::connection::reader::LargeFrames;
+use crate::network::connection::reader::{Frame, FrameReader, ReadError};
+use crate::network::connection::writer::{AnswerQueue, answer_queue};
+use crate::network::stopped;
 
 /// A connection whose client leaves more than this unread begins no further request.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 
 /// How long a closing connection may still write answers that are due.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Who asks, and over which listener.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectionInfo {
-    pub peer: SocketAddr,
-    /// The client is told the endpoints that brokers advertise under this name.
-    pub listener: String,
-}
 
 /// Serves a connection until its client closes it, breaks the protocol or says nothing for too long, or until
 /// `stopping`. `first_bytes` were read already. Never panics, whatever a handler does.

@@ -4,28 +4,6 @@
 
 use vltava_types::{BrokerId, Offset};
 
-/// `replica.selector.class`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ReplicaSelector {
-    /// Unset, or Kafka's `LeaderSelector`: everybody reads from the leader.
-    #[default]
-    Leader,
-    /// Kafka's `RackAwareReplicaSelector`: from a replica in the consumer's rack, if there is one.
-    RackAware,
-}
-
-impl ReplicaSelector {
-    /// By the name of Kafka's class; `None` for any other, which cannot be loaded here.
-    #[must_use]
-    pub fn from_class(name: &str) -> Option<Self> {
-        match name {
-            "org.apache.kafka.common.replica.LeaderSelector" => Some(Self::Leader),
-            "org.apache.kafka.common.replica.RackAwareReplicaSelector" => Some(Self::RackAware),
-            _ => None,
-        }
-    }
-}
-
 /// A follower that is in sync and has the record that the consumer wants next.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {

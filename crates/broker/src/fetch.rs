@@ -1,0 +1,5 @@
+//! State and decisions behind Fetch: sessions, the preferred read replica, and the memory of unsent responses.
+
+pub(crate) mod read_replica;
+pub(crate) mod sessions;
+pub(crate) mod unsent_records;

@@ -1,0 +1,12 @@
+//! Listeners and client connections. The server starts connections, and connections call [`crate::api`].
+
+pub(crate) mod connection;
+pub mod server;
+
+use tokio::sync::watch;
+
+/// Completes when the server stops.
+async fn stopped(stopping: &mut watch::Receiver<bool>) {
+    // An error means that the server is gone altogether.
+    let _ = stopping.wait_for(|stopping| *stopping).await;
+}

@@ -1,0 +1,6 @@
+//! Runs a pure coordinator on one partition of its internal topic: loads, decides, appends, and replies after commit.
+
+pub(crate) mod log;
+pub(crate) mod shard;
+#[cfg(test)]
+mod tests;

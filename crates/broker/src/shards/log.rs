@@ -1,0 +1,84 @@
+//! The log under a coordinator, and how its state is read back from it.
+
+use bytes::Bytes;
+use vltava_coordinator::{Coordinator, LogRecord};
+use vltava_protocol::batch::{self, BatchBuilder, BatchError, RecordError};
+use vltava_types::{ErrorCode, Offset, TimestampMs};
+
+pub(crate) use vltava_replica::coordinator_log::CoordinatorLog;
+
+/// How large a batch becomes before a decision's records are split: below the default `message.max.bytes`.
+const MAX_BATCH_BYTES: usize = 512 * 1024;
+
+/// How far a batch of the coordinators' topics may decompress.
+const MAX_UNCOMPRESSED_BYTES: usize = 64 * 1024 * 1024;
+
+/// Why a coordinator's state could not be read back.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoadError {
+    #[error("the log cannot be read: {0}")]
+    Log(ErrorCode),
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+}
+
+/// A decision's records as batches, split where one would become too large.
+pub(super) fn to_batches(records: &[LogRecord], timestamp: TimestampMs) -> Vec<(Bytes, &[LogRecord])> {
+    let mut batches = Vec::new();
+    let mut rest = records;
+    while !rest.is_empty() {
+        let mut builder = BatchBuilder::new();
+        let mut count = 0;
+        for record in rest {
+            let size = BatchBuilder::record_size_bound(Some(&record.key), record.value.as_deref(), &[]);
+            if count > 0 && builder.uncompressed_size() + size > MAX_BATCH_BYTES {
+                break;
+            }
+            builder.append(timestamp, Some(&record.key), record.value.as_deref(), &[]);
+            count += 1;
+        }
+        let (batch, others) = rest.split_at(count);
+        batches.push((builder.build(), batch));
+        rest = others;
+    }
+    batches
+}
+
+/// Replays whole batches from `next_offset` on, and returns where the next read begins.
+///
+/// A record that cannot be understood is skipped with an error in the log: the other groups of the partition must not
+/// be held hostage by it. A batch that cannot be read ends the load.
+pub(super) fn replay_batches<C: Coordinator>(
+    coordinator: &mut C,
+    bytes: &Bytes,
+    mut next_offset: Offset,
+) -> Result<Offset, LoadError> {
+    for view in batch::batches(bytes) {
+        let view = match view {
+            Err(BatchError::Incomplete { .. }) => break,
+            view => view?,
+        };
+        // Markers end transactions, which do not reach this topic yet.
+        if !view.header.is_control() {
+            let whole = bytes.slice(view.position..view.position + view.header.size());
+            for record in batch::records(&whole, MAX_UNCOMPRESSED_BYTES)? {
+                let record = record?;
+                if record.offset >= next_offset {
+                    replay_record(coordinator, record);
+                }
+            }
+        }
+        next_offset = next_offset.max(view.header.next_offset());
+    }
+    Ok(next_offset)
+}
+
+fn replay_record<C: Coordinator>(coordinator: &mut C, record: batch::Record) {
+    let offset = record.offset;
+    let record = LogRecord { key: record.key.unwrap_or_default(), value: record.value };
+    if let Err(error) = coordinator.replay(&record) {
+        tracing::error!(%offset, "skipped a record of a coordinator's log: {error}");
+    }
+}

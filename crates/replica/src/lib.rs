@@ -1,0 +1,19 @@
+//! The replicas of one broker: partitions, replica streams, ISR changes and log directories.
+//!
+//! [`replica_manager::ReplicaManager`] applies metadata images and owns every [`partition::Partition`]. This crate knows
+//! no Kafka request, and reaches the metadata quorum through [`controller::Controller`] only.
+
+mod cleaner_config;
+mod cold_reads;
+pub mod controller;
+pub mod coordinator_log;
+mod dirty_set;
+pub mod disk;
+mod isr;
+pub mod metrics;
+pub mod partition;
+mod partition_config;
+mod quota;
+mod replica_fetcher;
+pub mod replica_manager;
+mod replica_stream;
