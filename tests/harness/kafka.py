@@ -1,0 +1,78 @@
+"""Apache Kafka nodes on the loopback interface, with the interface and the settings of `processes.Cluster`."""
+
+import os
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+
+from .processes import Broker, Cluster
+
+CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
+
+#: The options of kafka-server-start.sh and kafka-run-class.sh. Benchmarks use these.
+PRODUCTION_JVM = (
+    "-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent", "-XX:MaxInlineLevel=15", "-Djava.awt.headless=true",
+)
+
+#: The least CPU time for a short-lived process. Functional tests use these.
+QUICK_START_JVM = (
+    "-Xmx1G", "-Xms512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
+    "-Djava.awt.headless=true",
+)
+
+
+def class_path() -> str:
+    """Kafka's jars, from the file that TOOLS_CLASS_PATH names."""
+    return Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
+
+
+def java_command(main: str, *arguments: str, jvm_options: Sequence[str] = QUICK_START_JVM) -> list[str]:
+    """The command that runs a class or a source file with Kafka's jars. The JVM is killed when its parent ends."""
+    return ["setpriv", "--pdeathsig", "KILL", "java", *jvm_options, "-cp", class_path(), main, *arguments]
+
+
+class KafkaNode(Broker):
+    """One Kafka process, configured like the given Vltava node except for the `vltava.*` settings."""
+
+    def __init__(self, like: Broker, jvm_options: Sequence[str]) -> None:
+        settings = {name: value for name, value in like.settings.items() if not name.startswith("vltava.")}
+        super().__init__(like.node_id, like.directory, settings, like.port)
+        self.jvm_options = jvm_options
+
+    def start(self) -> None:
+        """Formats the log directory if it is new, starts the process and returns. Call on the main thread only."""
+        assert not self.runs(), f"node {self.node_id} is already running"
+        self.directory.mkdir(parents=True, exist_ok=True)
+        file = self.directory / "server.properties"
+        file.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()))
+        if not Path(self.settings["log.dirs"].split(",")[0], "meta.properties").exists():
+            command = java_command("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file))
+            formatted = subprocess.run(command, capture_output=True, text=True, check=False)
+            assert formatted.returncode == 0, formatted.stdout + formatted.stderr
+        with self.log_file.open("ab") as log:
+            self.process = subprocess.Popen(
+                java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options),
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
+            )
+
+
+class KafkaCluster(Cluster):
+    """Kafka nodes in combined mode. `overrides` are broker settings; `_` in a name stands for `.`."""
+
+    def __init__(self, directory: Path, brokers: int = 1, jvm_options: Sequence[str] = QUICK_START_JVM,
+                 **overrides: str) -> None:
+        settings = {
+            # Vltava lowers these to the number of brokers by itself.
+            "offsets.topic.replication.factor": str(min(brokers, 3)),
+            "transaction.state.log.replication.factor": str(min(brokers, 3)),
+            "transaction.state.log.min.isr": "2" if brokers >= 3 else "1",
+            **overrides,
+        }
+        super().__init__(directory, brokers, False, None, None, None, **settings)
+        self.brokers = [KafkaNode(broker, jvm_options) for broker in self.brokers]
+
+    def start(self, timeout: float = 240.0) -> "KafkaCluster":
+        """Starts the nodes that are not running and waits until all of them serve."""
+        super().start(timeout)
+        return self
