@@ -31,8 +31,6 @@ macro_rules! refusals {
 
 refusals! {
     17 SaslHandshakeResponse IllegalSaslState;
-    25 AddOffsetsToTxnResponse UnsupportedVersion;
-    26 EndTxnResponse UnsupportedVersion;
     29 DescribeAclsResponse SecurityDisabled;
     36 SaslAuthenticateResponse IllegalSaslState;
     38 CreateDelegationTokenResponse DelegationTokenAuthDisabled;
@@ -41,9 +39,6 @@ refusals! {
     41 DescribeDelegationTokenResponse DelegationTokenAuthDisabled;
     48 DescribeClientQuotasResponse UnsupportedVersion;
     50 DescribeUserScramCredentialsResponse UnsupportedVersion;
-    57 UpdateFeaturesResponse UnsupportedVersion;
-    66 ListTransactionsResponse UnsupportedVersion;
-    68 ConsumerGroupHeartbeatResponse UnsupportedVersion;
     71 GetTelemetrySubscriptionsResponse UnsupportedVersion;
     72 PushTelemetryResponse UnsupportedVersion;
     76 ShareGroupHeartbeatResponse UnsupportedVersion;
@@ -88,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_consumer_of_the_newer_protocol_is_told() {
-        let frame = refuse(68, 0, 5).expect("an answer");
+        let frame = refuse(88, 0, 5).expect("an answer");
         // Length, correlation id, tagged fields, throttle time, error code.
         assert_eq!(frame[4..15], [0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 35]);
     }

@@ -77,6 +77,11 @@ apis! {
     // Version 6 (KIP-939) is unstable in 4.3 and hidden there too.
     InitProducerId = 22, 0..=5, flexible from 2;
     OffsetForLeaderEpoch = 23, 2..=4, flexible from 4;
+    AddPartitionsToTxn = 24, 0..=5, flexible from 3;
+    AddOffsetsToTxn = 25, 0..=4, flexible from 3;
+    EndTxn = 26, 0..=5, flexible from 3;
+    WriteTxnMarkers = 27, 1..=2, flexible from 1;
+    TxnOffsetCommit = 28, 0..=5, flexible from 3;
     DescribeConfigs = 32, 1..=4, flexible from 4;
     AlterConfigs = 33, 0..=2, flexible from 2;
     AlterReplicaLogDirs = 34, 1..=2, flexible from 2;
@@ -89,9 +94,14 @@ apis! {
     ListPartitionReassignments = 46, 0..=0, flexible from 0;
     OffsetDelete = 47, 0..=0, flexible from NEVER;
     DescribeQuorum = 55, 0..=2, flexible from 0;
+    UpdateFeatures = 57, 0..=2, flexible from 0;
     DescribeCluster = 60, 0..=2, flexible from 0;
     DescribeProducers = 61, 0..=0, flexible from 0;
     UnregisterBroker = 64, 0..=0, flexible from 0;
+    DescribeTransactions = 65, 0..=0, flexible from 0;
+    ListTransactions = 66, 0..=2, flexible from 0;
+    ConsumerGroupHeartbeat = 68, 0..=1, flexible from 0;
+    ConsumerGroupDescribe = 69, 0..=1, flexible from 0;
     ListConfigResources = 74, 0..=1, flexible from 0;
     DescribeTopicPartitions = 75, 0..=0, flexible from 0;
 }

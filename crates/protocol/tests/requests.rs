@@ -27,6 +27,11 @@ macro_rules! with_request_type {
             ListPartitionReassignments ListPartitionReassignmentsRequest, OffsetDelete OffsetDeleteRequest,
             DescribeQuorum DescribeQuorumRequest, DescribeCluster DescribeClusterRequest,
             DescribeProducers DescribeProducersRequest, UnregisterBroker UnregisterBrokerRequest,
+            AddPartitionsToTxn AddPartitionsToTxnRequest, AddOffsetsToTxn AddOffsetsToTxnRequest,
+            EndTxn EndTxnRequest, WriteTxnMarkers WriteTxnMarkersRequest,
+            TxnOffsetCommit TxnOffsetCommitRequest, UpdateFeatures UpdateFeaturesRequest,
+            DescribeTransactions DescribeTransactionsRequest, ListTransactions ListTransactionsRequest,
+            ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest, ConsumerGroupDescribe ConsumerGroupDescribeRequest,
             ListConfigResources ListConfigResourcesRequest, DescribeTopicPartitions DescribeTopicPartitionsRequest)
     };
     (@arms $api:expr, $Request:ident => $body:expr; $($key:ident $ty:ident),*) => {
@@ -108,6 +113,11 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         21 DeleteRecords 0-2
         22 InitProducerId 0-5
         23 OffsetForLeaderEpoch 2-4
+        24 AddPartitionsToTxn 0-5
+        25 AddOffsetsToTxn 0-4
+        26 EndTxn 0-5
+        27 WriteTxnMarkers 1-2
+        28 TxnOffsetCommit 0-5
         32 DescribeConfigs 1-4
         33 AlterConfigs 0-2
         34 AlterReplicaLogDirs 1-2
@@ -120,9 +130,14 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         46 ListPartitionReassignments 0-0
         47 OffsetDelete 0-0
         55 DescribeQuorum 0-2
+        57 UpdateFeatures 0-2
         60 DescribeCluster 0-2
         61 DescribeProducers 0-0
         64 UnregisterBroker 0-0
+        65 DescribeTransactions 0-0
+        66 ListTransactions 0-2
+        68 ConsumerGroupHeartbeat 0-1
+        69 ConsumerGroupDescribe 0-1
         74 ListConfigResources 0-1
         75 DescribeTopicPartitions 0-0
     "#]]
@@ -166,8 +181,8 @@ fn headers_that_cannot_be_served() {
     assert_eq!(told(frame(18, -1, false, &[])), "too new 77");
     assert_eq!(told(frame(3, 99, true, &[])), "version 99 of Metadata is not supported");
     assert_eq!(told(frame(0, 2, false, &[])), "version 2 of Produce is not supported");
-    assert_eq!(told(frame(68, 0, true, &[])), "not built 68");
-    assert_eq!(told(frame(68, 9, true, &[])), "unknown or unsupported api key 68 (version 9)");
+    assert_eq!(told(frame(88, 0, true, &[])), "not built 88");
+    assert_eq!(told(frame(88, 9, true, &[])), "unknown or unsupported api key 88 (version 9)");
     assert_eq!(told(frame(4, 0, false, &[])), "unknown or unsupported api key 4 (version 0)");
     assert_eq!(told(frame(-7, 0, false, &[])), "unknown or unsupported api key -7 (version 0)");
     assert_eq!(told(frame(3, 1, false, &[])), "Metadata 1");
