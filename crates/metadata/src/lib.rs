@@ -7,6 +7,7 @@
 pub mod codec;
 pub mod configs;
 pub mod controller;
+pub mod features;
 mod image;
 mod record;
 

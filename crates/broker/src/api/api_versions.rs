@@ -1,6 +1,7 @@
 //! ApiVersions: what this broker speaks. The one request whose client may not know yet what it may send.
 
 use bytes::Bytes;
+use vltava_metadata::features;
 use vltava_protocol::frame;
 use vltava_protocol::make;
 use vltava_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
@@ -20,15 +21,17 @@ pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -
     let api_keys = ApiKey::ALL.iter().copied().filter(|api| is_served(*api)).map(describe).collect();
     let mut response = make!(ApiVersionsResponse { api_keys });
     if context.version >= 3 {
-        // A feature's levels start at 1 here. Below version 4 no feature with minimum 0 may be named (KAFKA-17492).
-        let features = context.image.features.iter();
-        response.supported_features = features
-            .clone()
-            .map(|(name, level)| {
-                make!(SupportedFeatureKey { name: name.as_str().into(), min_version: 1, max_version: *level })
+        // Clients below version 4 cannot read a range that starts at 0 (KAFKA-17492).
+        response.supported_features = features::ALL
+            .iter()
+            .filter(|feature| context.version >= 4 || feature.min_level > 0)
+            .map(|feature| {
+                let name = feature.name.into();
+                make!(SupportedFeatureKey { name, min_version: feature.min_level, max_version: feature.max_level })
             })
             .collect();
-        response.finalized_features = features
+        let finalized = context.image.features.iter();
+        response.finalized_features = finalized
             .map(|(name, level)| {
                 let name = name.as_str().into();
                 make!(FinalizedFeatureKey { name, max_version_level: *level, min_version_level: *level })
