@@ -3,13 +3,17 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine as _;
+use base64::display::Base64Display;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
 use crate::PartitionIndex;
 
 /// A 128-bit identity in network byte order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const ENCODED_LENGTH: usize = 22;
 
 /// The text is not 22 characters of URL-safe base64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,14 +41,7 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = u128::from_be_bytes(self.0);
-        let mut text = [0u8; 22];
-        for (i, character) in text.iter_mut().enumerate() {
-            // 21 full groups of six bits, then the last two bits padded to six.
-            let group = if i < 21 { bits >> (122 - 6 * i) } else { bits << 4 };
-            *character = ALPHABET[(group & 0x3f) as usize];
-        }
-        formatter.write_str(std::str::from_utf8(&text).expect("the alphabet is ASCII"))
+        fmt::Display::fmt(&Base64Display::new(&self.0, &URL_SAFE_NO_PAD), formatter)
     }
 }
 
@@ -58,22 +55,11 @@ impl FromStr for Uuid {
     type Err = ParseUuidError;
 
     fn from_str(text: &str) -> Result<Self, ParseUuidError> {
-        let text = text.as_bytes();
-        if text.len() != 22 {
+        if text.len() != ENCODED_LENGTH {
             return Err(ParseUuidError);
         }
-        let mut bits: u128 = 0;
-        for (i, character) in text.iter().enumerate() {
-            let group = ALPHABET.iter().position(|c| c == character).ok_or(ParseUuidError)? as u128;
-            if i < 21 {
-                bits = (bits << 6) | group;
-            } else if group & 0x0f == 0 {
-                bits = (bits << 2) | (group >> 4);
-            } else {
-                return Err(ParseUuidError);
-            }
-        }
-        Ok(Self(bits.to_be_bytes()))
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| ParseUuidError)?;
+        bytes.try_into().map(Self).map_err(|_| ParseUuidError)
     }
 }
 
@@ -158,5 +144,11 @@ mod tests {
     fn text_with_stray_low_bits_is_refused() {
         assert!("AAAAAAAAAAAAAAAAAAAAAB".parse::<Uuid>().is_err());
         assert!("short".parse::<Uuid>().is_err());
+    }
+
+    #[test]
+    fn the_alphabet_is_url_safe() {
+        assert_eq!(Uuid([0xfb; 16]).to_string(), "-_v7-_v7-_v7-_v7-_v7-w");
+        assert!("+/v7+/v7+/v7+/v7+/v7+w".parse::<Uuid>().is_err());
     }
 }
