@@ -109,7 +109,7 @@ fn write_durably(path: &Path, contents: &[u8]) -> io::Result<()> {
 pub fn drop_from_cache(file: &File, position: u64, bytes: u64) -> io::Result<()> {
     #[cfg(not(vltava_sim))]
     if let Some(bytes) = std::num::NonZeroU64::new(bytes) {
-        rustix::fs::fadvise(file, position, Some(bytes), rustix::fs::Advice::DontNeed)?;
+        crate::os::drop_from_cache(file, position, bytes)?;
     }
     #[cfg(vltava_sim)]
     crate::disk::drop_from_cache(file, position, bytes)?;
@@ -121,8 +121,7 @@ pub fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     #[cfg(not(vltava_sim))]
     {
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
-        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes)?;
-        Ok(())
+        crate::os::allocate(&file, bytes)
     }
     #[cfg(vltava_sim)]
     {
@@ -136,8 +135,7 @@ pub fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
 pub fn sync_file_system(path: &Path) -> io::Result<bool> {
     #[cfg(not(vltava_sim))]
     {
-        rustix::fs::syncfs(OpenOptions::new().read(true).open(path)?)?;
-        Ok(true)
+        crate::os::sync_file_system(path)
     }
     #[cfg(vltava_sim)]
     {
@@ -178,12 +176,9 @@ pub fn is_in_memory(file: &File, position: u64, length: usize) -> bool {
     const STRIDE: usize = 128 << 10;
     #[cfg(not(vltava_sim))]
     {
+        // A file system that cannot tell is read as if it could.
         let is_cached = |offset: usize| {
-            let mut byte = [0];
-            let buffers = &mut [io::IoSliceMut::new(&mut byte)];
-            let flags = rustix::io::ReadWriteFlags::NOWAIT;
-            // A file system that cannot tell is read as if it could.
-            rustix::io::preadv2(file, buffers, position + offset as u64, flags) != Err(rustix::io::Errno::AGAIN)
+            crate::os::read_cached(file, &mut [0], position + offset as u64) != Err(rustix::io::Errno::AGAIN)
         };
         (0..length).step_by(STRIDE).all(is_cached) && (length == 0 || is_cached(length - 1))
     }
@@ -240,8 +235,7 @@ impl Drop for MayWaitAgain {
 pub fn read_exact_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<()> {
     #[cfg(not(vltava_sim))]
     if !MAY_WAIT.get() {
-        let buffers = &mut [io::IoSliceMut::new(buffer)];
-        match rustix::io::preadv2(file, buffers, position, rustix::io::ReadWriteFlags::NOWAIT) {
+        match crate::os::read_cached(file, buffer, position) {
             Ok(count) if count == buffer.len() => return Ok(()),
             Ok(_) | Err(rustix::io::Errno::AGAIN) => return Err(io::ErrorKind::WouldBlock.into()),
             // A file system that cannot tell is read as if it could.
@@ -274,8 +268,13 @@ pub fn are_too_many_open(error: &io::Error) -> bool {
 pub fn raise_max_open_files() -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    // Where this is refused, the limit stays what it is.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+    // macOS reports no hard limit, but may refuse a soft limit above its OPEN_MAX.
+    const OPEN_MAX: u64 = 10_240;
+    if raise(limit.maximum).is_err() && limit.current.is_some_and(|current| current < OPEN_MAX) {
+        // Where this is refused, the limit stays what it is.
+        let _ = raise(Some(OPEN_MAX));
+    }
     max_open_files()
 }
 

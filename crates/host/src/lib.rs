@@ -16,5 +16,8 @@ pub mod fs;
 #[cfg(vltava_sim)]
 pub mod machine;
 pub mod net;
+#[cfg(not(vltava_sim))]
+mod os;
+pub mod process;
 pub mod random;
 pub mod task;

@@ -82,10 +82,7 @@ impl FileSink for OwnedWriteHalf {
         let stream: &TcpStream = self.as_ref();
         // So that one fast client does not keep the thread for long.
         const MAX_AT_ONCE: usize = 1 << 20;
-        let send = || {
-            let mut position = position;
-            Ok(rustix::fs::sendfile(stream, file, Some(&mut position), length.min(MAX_AT_ONCE))?)
-        };
+        let send = || crate::os::send_file(stream, file, position, length.min(MAX_AT_ONCE));
         stream.async_io(tokio::io::Interest::WRITABLE, send).await
     }
 }

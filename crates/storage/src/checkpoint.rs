@@ -193,7 +193,6 @@ mod tests {
     use std::sync::mpsc;
     use std::time::Duration;
 
-    use rustix::fs::{CWD, Mode, mkfifoat};
     use vltava_host::fs;
     use vltava_types::{Offset, PartitionIndex};
 
@@ -223,7 +222,7 @@ mod tests {
         let checkpoint = OffsetCheckpoint::open(directory.path().join("slow")).expect("a missing file is empty");
         let partition = |index| PartitionName::new("orders", PartitionIndex(index));
         let pipe = directory.path().join("slow.tmp");
-        mkfifoat(CWD, &pipe, Mode::RUSR | Mode::WUSR).expect("created");
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo runs").success());
         // More than a pipe takes while nobody reads it.
         let news = (0..10_000).map(|index| (partition(index), Offset(7)));
         let seen = std::thread::scope(|scope| {

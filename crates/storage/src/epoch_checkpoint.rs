@@ -82,7 +82,9 @@ impl EpochCheckpoint {
                 false => fs::write(&self.path, contents),
             };
             outcome.unless_full(&self.path)?;
-            *written = epochs.version;
+            // An unflushed write blocks older versions, but not the durable write of the same one, which follows if the
+            // file system cannot be synced as a whole.
+            *written = if durably { epochs.version } else { epochs.version - 1 };
         }
         Ok(())
     }
@@ -157,5 +159,17 @@ mod tests {
         ] {
             assert_eq!(parse(text.as_bytes()), None, "{text:?}");
         }
+    }
+
+    #[test]
+    fn an_unflushed_write_does_not_replace_the_durable_one() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let checkpoint = EpochCheckpoint::new(directory.path());
+        checkpoint.write_unflushed(&version(3, &[(1, 0)])).expect("written");
+        vltava_host::fs::remove_file(&checkpoint.path).expect("removed");
+        checkpoint.write(&version(2, &[])).expect("skipped");
+        assert!(!checkpoint.path.exists());
+        checkpoint.write(&version(3, &[(1, 0)])).expect("written");
+        assert_eq!(vltava_host::fs::read_to_string(&checkpoint.path).expect("the file"), "0\n1\n1 0\n");
     }
 }

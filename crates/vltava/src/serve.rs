@@ -108,9 +108,7 @@ fn announce(config: &BrokerConfig) {
 
 /// Asks the kernel for SIGTERM once the parent is gone, however it went.
 fn end_with(parent: i32) -> anyhow::Result<()> {
-    #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
-        .context("cannot follow the parent process")?;
+    vltava_host::process::terminate_with_parent().context("cannot follow the parent process")?;
     let current = rustix::process::getppid().map(rustix::process::Pid::as_raw_pid);
     // The parent may have gone before the kernel was asked.
     anyhow::ensure!(current == Some(parent), "the parent process {parent} is gone");

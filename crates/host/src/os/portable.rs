@@ -1,0 +1,57 @@
+//! Fallbacks that use POSIX calls only.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::num::NonZeroU64;
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::{Signal, getpid, getppid, kill_process};
+
+const MAX_COPY_BYTES: usize = 256 << 10;
+
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// No portable call evicts pages, so later reads may still come from the page cache.
+pub fn drop_from_cache(_file: &File, _position: u64, _bytes: NonZeroU64) -> io::Result<()> {
+    Ok(())
+}
+
+/// Writes zeros, because `ftruncate` would leave a sparse file that reserves nothing.
+pub fn allocate(mut file: &File, bytes: u64) -> io::Result<()> {
+    io::copy(&mut io::repeat(0).take(bytes), &mut file)?;
+    file.sync_data()
+}
+
+/// POSIX `sync` may return before the data is on disk, so the caller must flush each file.
+pub fn sync_file_system(_path: &Path) -> io::Result<bool> {
+    Ok(false)
+}
+
+/// An ordinary read, which blocks if the data is not cached.
+pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> rustix::io::Result<usize> {
+    rustix::io::pread(file, buffer, position)
+}
+
+/// Copies through a buffer. The next call reads again what the socket did not accept.
+pub fn send_file(socket: impl AsFd, file: &File, position: u64, length: usize) -> io::Result<usize> {
+    let mut buffer = vec![0; length.min(MAX_COPY_BYTES)];
+    match file.read_at(&mut buffer, position)? {
+        0 => Ok(0),
+        count => Ok(rustix::io::write(socket, &buffer[..count])?),
+    }
+}
+
+/// Polls the parent's id, which changes when the process is orphaned.
+pub fn terminate_with_parent() -> io::Result<()> {
+    let parent = getppid();
+    std::thread::Builder::new().name("parent-watch".to_owned()).spawn(move || {
+        while getppid() == parent {
+            std::thread::sleep(PARENT_POLL_INTERVAL);
+        }
+        kill_process(getpid(), Signal::TERM).expect("a process may signal itself");
+    })?;
+    Ok(())
+}
