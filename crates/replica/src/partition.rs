@@ -14,11 +14,12 @@ mod leader;
 mod read;
 mod relocation;
 mod role;
+mod status;
 mod surroundings;
 mod upkeep;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -44,10 +45,8 @@ pub(crate) use leader::{Reach, ThrottledSides};
 pub use read::{Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
+use status::{Event, Status};
 pub use surroundings::Surroundings;
-
-/// No leader epoch: see [`Partition::step_down`].
-const STEPPED_DOWN: i32 = i32::MIN;
 
 /// Who leads, as this replica knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,28 +73,8 @@ pub struct Partition {
     /// Another one after the log was moved. Taken within the lock of `state`, never around it.
     disk: RwLock<Arc<Disk>>,
     surroundings: Arc<Surroundings>,
-    /// Whether the replica was not given up, for whoever must not wait for the lock.
-    has_log: AtomicBool,
-    /// Something that was written and checked cannot be read any more. Nothing is served from this log (trap 26).
-    is_corrupt: AtomicBool,
-    /// Metadata from this offset on was decided by a controller that knows of it; `i64::MAX` while none does.
-    damage_known_since: AtomicI64,
-    /// Since when no other replica is known to have what cannot be read here, so that the rest is served: a moment of
-    /// [`Surroundings::now_ms`], or `i64::MAX`.
-    refuses_damage_since: AtomicI64,
-    /// A corrupt log was emptied, and the leader may not have heard of it: it may still believe in what was here.
-    begins_anew: AtomicBool,
-    /// See [`Partition::set_outdated`].
-    is_outdated: AtomicBool,
-    /// The controller has refused a proposal of this leader because there is a newer epoch: whoever leads in that one
-    /// commits without us. Until the image comes that says who it is.
-    is_deposed: AtomicBool,
-    /// The leader epoch of the role, or [`STEPPED_DOWN`].
-    serves_in: AtomicI32,
-    /// As a follower: what lies below is on the disk of every replica, as the leader of this epoch told last.
-    replicated_offset: AtomicI64,
-    /// Whether it is among [`Surroundings::restless`].
-    is_restless: AtomicBool,
+    /// Locked only within [`Partition::status`] and [`Partition::transition`], never over I/O.
+    status: Mutex<Status>,
     myself: Weak<Partition>,
     state: Mutex<State>,
     /// Rung, for everybody, whenever an acknowledgement may have become possible or impossible.
@@ -212,16 +191,7 @@ impl Partition {
             name,
             disk: RwLock::new(disk),
             surroundings,
-            has_log: AtomicBool::new(true),
-            is_corrupt: AtomicBool::new(false),
-            damage_known_since: AtomicI64::new(i64::MAX),
-            refuses_damage_since: AtomicI64::new(i64::MAX),
-            begins_anew: AtomicBool::new(false),
-            is_outdated: AtomicBool::new(false),
-            is_deposed: AtomicBool::new(false),
-            serves_in: AtomicI32::new(LeaderEpoch::NONE.value()),
-            replicated_offset: AtomicI64::new(0),
-            is_restless: AtomicBool::new(false),
+            status: Mutex::new(Status::OPENED),
             myself: Weak::clone(myself),
             state: Mutex::new(state),
             acknowledged: Notify::new(),
@@ -293,8 +263,7 @@ impl Partition {
     /// partition, and the session must not end because one of them waits for its disk: the lock is not taken.
     #[must_use]
     pub fn is_online(&self) -> bool {
-        let is_filled = !self.begins_anew.load(Ordering::Acquire) && self.has_log.load(Ordering::Acquire);
-        is_filled && !self.is_unusable() && !self.has_stepped_down()
+        self.status().is_online() && !self.has_disk_failed()
     }
 
     #[must_use]
@@ -380,7 +349,7 @@ impl Partition {
     }
 
     fn stir(&self) {
-        if !self.is_restless.swap(true, Ordering::AcqRel) {
+        if self.transition(Event::TickScheduled) {
             self.surroundings.restless.lock().push(Weak::clone(&self.myself));
         }
     }
@@ -437,8 +406,19 @@ impl Partition {
 
     /// Whether clients may be answered, also from what is remembered of the log.
     pub(crate) fn is_serving(&self) -> bool {
-        let is_deposed = self.is_deposed.load(Ordering::Acquire) || self.has_stepped_down();
-        self.surroundings.is_serving() && !is_deposed && !self.is_unusable()
+        self.surroundings.is_serving() && self.status().is_serving() && !self.has_disk_failed()
+    }
+
+    fn status(&self) -> Status {
+        *self.status.lock()
+    }
+
+    /// Applies `event` to the replica's status. Returns whether the status changed.
+    fn transition(&self, event: Event) -> bool {
+        let mut status = self.status.lock();
+        let before = *status;
+        *status = before.after(event);
+        *status != before
     }
 }
 

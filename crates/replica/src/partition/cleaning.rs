@@ -1,8 +1,6 @@
 //! A partition's log under the cleaner: what may be compacted, and putting the result in place. Leaders and followers
 //! compact alike, each its own log, and only what is committed.
 
-use std::sync::atomic::Ordering;
-
 use vltava_storage::{
     CleanableRange, CleanedSegment, CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, Log, StorageError,
     cleanable_range,
@@ -10,6 +8,7 @@ use vltava_storage::{
 use vltava_types::{Offset, TimestampMs};
 
 use super::read::last_stable_offset;
+use super::status::Event;
 use super::{Partition, Role, State};
 use crate::disk::Writer;
 
@@ -47,7 +46,7 @@ impl Partition {
             let last_stable_offset = last_stable_offset(log, state.role.offsets().high_watermark);
             let replicated_offset = match &state.role {
                 Role::Leader(leader) => leader.replicated_offset(),
-                Role::Follower(_) => Offset(self.replicated_offset.load(Ordering::Relaxed)),
+                Role::Follower(_) => self.status().replicated_offset,
             };
             let pass = self.range_of(&state, log, now).map(|(range, min_ratio)| {
                 range.is_due(min_ratio).then(|| {
@@ -63,7 +62,7 @@ impl Partition {
 
     /// The leader says that what lies below is on the disk of every replica.
     pub(crate) fn on_replicated(&self, replicated_offset: Offset) {
-        self.replicated_offset.store(replicated_offset.value(), Ordering::Relaxed);
+        self.transition(Event::Replicated(replicated_offset));
     }
 
     /// Whether so many bytes may be written to new copies of segments. The reserve is not for them.

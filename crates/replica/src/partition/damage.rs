@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use vltava_storage::StorageError;
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, Offset};
 
+use super::status::{Event, Integrity};
 use super::{Partition, Role, State};
 
 /// How long a coordinator waits for another copy of what it cannot read: as long as elections wait for a replica that is away.
@@ -30,19 +31,14 @@ pub fn on_damage(me: BrokerId, counted_on: impl IntoIterator<Item = BrokerId>) -
 impl Partition {
     /// Whether something has to be done about what cannot be read, as soon as other replicas allow.
     pub(super) fn is_damaged(&self) -> bool {
-        let flags = [&self.is_corrupt, &self.begins_anew];
-        flags.into_iter().any(|flag| flag.load(Ordering::Acquire)) || self.refuses_damage()
-    }
-
-    fn refuses_damage(&self) -> bool {
-        self.refuses_damage_since.load(Ordering::Acquire) < i64::MAX
+        self.status().needs_repair()
     }
 
     /// Whether nobody is waited for any more who may hold what is damaged here: there is no other replica, or for a while none has
     /// come back with it.
     pub(crate) fn is_damage_final(&self) -> bool {
-        let since = self.refuses_damage_since.load(Ordering::Acquire);
-        let has_waited = self.surroundings.now_ms().saturating_sub(since) >= LONGEST_WAIT_MS;
+        let waited_since = |since_ms| self.surroundings.now_ms().saturating_sub(since_ms) >= LONGEST_WAIT_MS;
+        let has_waited = matches!(self.status().integrity, Integrity::LastCopy { since_ms } if waited_since(since_ms));
         has_waited || matches!(&self.state.lock().role, Role::Leader(leader) if !leader.has_followers())
     }
 
@@ -69,14 +65,14 @@ impl Partition {
     }
 
     fn note_damage(&self, damage: Damage, error: &dyn Display) {
-        let (was_known, what) = match damage {
-            Damage::GiveUp => (self.is_corrupt.swap(true, Ordering::AcqRel), "the log is corrupt and no longer served"),
+        let (event, what) = match damage {
+            Damage::GiveUp => (Event::Corrupted, "the log is corrupt and no longer served"),
             Damage::Refuse => (
-                self.refuses_damage_since.fetch_min(self.surroundings.now_ms(), Ordering::AcqRel) < i64::MAX,
+                Event::LastCopyCorrupted { now_ms: self.surroundings.now_ms() },
                 "the log is corrupt, and there is no other copy: the rest is served",
             ),
         };
-        if !was_known {
+        if self.transition(event) {
             tracing::error!(partition = %self.name, %error, "{what}");
             self.surroundings.offline_changed.notify_one();
         }
@@ -102,17 +98,16 @@ impl Partition {
 
     /// There is another copy now of what cannot be read here.
     pub(crate) fn reconsider_damage(&self) {
-        if self.refuses_damage() && self.damage() == Damage::GiveUp && !self.is_corrupt.swap(true, Ordering::AcqRel) {
+        let is_last_copy = matches!(self.status().integrity, Integrity::LastCopy { .. });
+        if is_last_copy && self.damage() == Damage::GiveUp && self.transition(Event::Corrupted) {
             tracing::error!(partition = %self.name, "the log is corrupt, and there is another copy: no longer served");
         }
     }
 
     /// No other copy is within reach: what can be read of this one is served.
     pub(crate) fn refuse_damage(&self) {
-        if self.is_corrupt.load(Ordering::Acquire) {
+        if self.transition(Event::NoOtherCopy { now_ms: self.surroundings.now_ms() }) {
             tracing::error!(partition = %self.name, "there is no other copy than this one, which is damaged");
-            self.refuses_damage_since.store(self.surroundings.now_ms(), Ordering::Release);
-            self.end_damage();
             // A flush that was due meanwhile was passed over, and nobody else may ever ask for it.
             self.mark_dirty();
         }
@@ -121,14 +116,14 @@ impl Partition {
     /// The replica was created empty in the place of one that is gone: until the leader has answered, it may believe in
     /// what was here.
     pub(crate) fn mark_begun_anew(&self) {
-        self.begins_anew.store(true, Ordering::Release);
+        self.transition(Event::Emptied);
         self.stir();
     }
 
     /// Begins a corrupt log anew, if this replica follows somebody who has it all. The caller has made sure that the
     /// controller no longer counts on this replica. Returns whether there is anything to fetch now.
     pub(crate) fn begin_anew_if_corrupt(&self) -> bool {
-        if !self.is_corrupt.load(Ordering::Acquire) {
+        if !self.status().is_corrupt() {
             return false;
         }
         let mut guard = self.state.lock();
@@ -152,29 +147,20 @@ impl Partition {
             upstream.mark();
         }
         tracing::warn!(partition = %self.name, "begins anew after corruption");
-        self.begins_anew.store(true, Ordering::Release);
-        self.refuses_damage_since.store(i64::MAX, Ordering::Release);
-        self.end_damage();
+        self.transition(Event::Emptied);
         true
     }
 
     /// The controller was told that this replica does not work, and has not let it into the ISR since. What it has decided
     /// until then is in the metadata up to `decided`.
     pub(crate) fn on_damage_known(&self, decided: MetadataOffset) {
-        if self.is_corrupt.load(Ordering::Acquire) {
-            self.damage_known_since.fetch_min(decided.value(), Ordering::AcqRel);
-        }
+        self.transition(Event::CorruptionReported(decided));
     }
 
     /// Whether this image shows if the controller counts on the damaged replica. An older one may not show that it has joined
     /// the ISR, which is the leader's doing.
     pub(crate) fn is_damage_known_at(&self, offset: MetadataOffset) -> bool {
-        self.damage_known_since.load(Ordering::Acquire) <= offset.value()
-    }
-
-    fn end_damage(&self) {
-        self.damage_known_since.store(i64::MAX, Ordering::Release);
-        self.is_corrupt.store(false, Ordering::Release);
+        matches!(self.status().integrity, Integrity::Corrupt { reported_at: Some(reported) } if reported <= offset)
     }
 
     /// The log is about to lose what it holds: until it is in sync again, it is not to be taken for whole.
@@ -184,7 +170,11 @@ impl Partition {
     }
 
     pub(super) fn is_unusable(&self) -> bool {
-        self.disk.read().has_failed.load(Ordering::Acquire) || self.is_corrupt.load(Ordering::Acquire)
+        self.has_disk_failed() || self.status().is_corrupt()
+    }
+
+    pub(super) fn has_disk_failed(&self) -> bool {
+        self.disk.read().has_failed.load(Ordering::Acquire)
     }
 }
 

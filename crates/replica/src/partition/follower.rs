@@ -1,7 +1,6 @@
 //! What only a follower does: take what the leader sends, in order and checked.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use vltava_peer::replica::Acknowledge;
@@ -13,6 +12,7 @@ use vltava_storage::{Log, StorageError};
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use super::leader::must_flush;
+use super::status::Event;
 use super::{Listener, Partition, ReplicaOffline, Role, State};
 use crate::dirty_set::DirtySet;
 use crate::disk::Writer;
@@ -75,7 +75,7 @@ impl Partition {
         }
         let log = state.log.as_ref()?;
         let mut subscription = follower.subscription(log.epochs(), broker_epoch, stream, state.durable_log_start());
-        if self.is_outdated.load(Ordering::Acquire) {
+        if self.status().is_outdated {
             // Nothing that is here counts, and nothing is acknowledged, until the leader has answered.
             state.upstream = None;
             return Some(FollowerSubscription {
@@ -102,12 +102,12 @@ impl Partition {
     /// taken away and given back, or half of it from an earlier leader. It is dropped as soon as there is a leader to fetch from,
     /// and not before: it may be the last copy.
     pub(crate) fn set_outdated(&self, is_outdated: bool) {
-        self.is_outdated.store(is_outdated, Ordering::Release);
+        self.transition(Event::Outdated(is_outdated));
     }
 
     /// The leader has answered in this epoch. Returns whether the log was outdated and is gone: the replica subscribes again.
     pub(crate) fn drop_if_outdated(&self, leader_epoch: LeaderEpoch) -> bool {
-        let is_outdated = || self.is_outdated.load(Ordering::Acquire);
+        let is_outdated = || self.status().is_outdated;
         if !is_outdated() {
             return false;
         }
@@ -170,7 +170,7 @@ impl Partition {
         }
         // The leader answers a subscription, and so knows what this log holds.
         self.accept_log_start(&mut state);
-        if self.begins_anew.swap(false, Ordering::AcqRel) {
+        if self.transition(Event::LeaderResponded) {
             self.surroundings.offline_changed.notify_one();
         }
         let LogOffsets { log_end_offset, durable_offset, .. } = state.role.offsets();

@@ -15,6 +15,7 @@ use vltava_replication::{
 use vltava_storage::{ReadLimits, StorageError, WarmRead};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, mutation};
 
+use super::status::Event;
 use super::{Acks, AppendError, AppendOptions, Appended, Listener, Partition, Role, State, wall_clock};
 use crate::dirty_set::DirtySet;
 use crate::partition_config::PartitionConfig;
@@ -311,7 +312,7 @@ impl Partition {
             // It may be long until this broker has stored the image that says so, and its session lasts meanwhile. The next
             // leader commits without us once we have left the ISR, so nobody may be told anything here (trap 15).
             if code == Some(ErrorCode::FencedLeaderEpoch) && leader_epoch == leader.leader_epoch() {
-                self.is_deposed.store(true, Ordering::Release);
+                self.transition(Event::Deposed);
             }
             let actions = leader.on_isr_rejected(leader_epoch, partition_epoch, rejection, self.surroundings.now_ms());
             self.act(&mut state, actions);

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 use vltava_replication::{BrokerStatus, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment};
 use vltava_types::{BrokerId, LeaderEpoch, mutation};
 
 use super::read::current_epoch;
-use super::{Listener, Partition, STEPPED_DOWN, State};
+use super::status::Event;
+use super::{Listener, Partition, State};
 use crate::partition_config::PartitionConfig;
 
 pub(super) enum Role {
@@ -147,7 +147,7 @@ impl Partition {
         let now_ms = self.surroundings.now_ms();
         let mut state = self.state.lock();
         // Before anything is looked at: what stirs it from here on enters it again.
-        self.is_restless.store(false, Ordering::Release);
+        self.transition(Event::Ticked);
         if let Role::Leader(leader) = &mut state.role {
             let actions = leader.on_tick(now_ms);
             self.act(&mut state, actions);
@@ -165,15 +165,10 @@ impl Partition {
     /// leads: the controller may have decided that long before this broker hears of it (trap 15). Takes no lock, which may be
     /// held by somebody who waits for the disk.
     pub(crate) fn step_down(&self, leader_epoch: LeaderEpoch) {
-        let epoch = leader_epoch.value();
-        if self.serves_in.compare_exchange(epoch, STEPPED_DOWN, Ordering::AcqRel, Ordering::Acquire).is_ok() {
+        if self.transition(Event::DiskHung(leader_epoch)) {
             tracing::error!(partition = %self.name, %leader_epoch, "the disk hangs: another replica is to lead");
             self.surroundings.offline_changed.notify_one();
         }
-    }
-
-    pub(super) fn has_stepped_down(&self) -> bool {
-        self.serves_in.load(Ordering::Acquire) == STEPPED_DOWN
     }
 
     /// Whom the controller may take for in sync, if this replica leads.
@@ -192,10 +187,7 @@ impl Partition {
 
     pub(super) fn change_role(&self, state: &mut MutexGuard<'_, State>, role: Role) {
         state.role = role;
-        self.is_deposed.store(false, Ordering::Release);
-        self.serves_in.store(current_epoch(state).value(), Ordering::Release);
-        // Replicas may have been added since it was told.
-        self.replicated_offset.store(0, Ordering::Relaxed);
+        self.transition(Event::RoleChanged(current_epoch(state)));
         self.wake_all(state);
         // They subscribe again in the new epoch.
         state.streams.clear();

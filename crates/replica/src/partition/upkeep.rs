@@ -2,12 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 use vltava_storage::{Flush, Flushable, Log, LogCheckpoint, RecoveryCheckpoint, StorageError};
 use vltava_types::{Offset, TimestampMs};
 
+use super::status::Event;
 use super::{Partition, ReplicaOffline, Role, State};
 use crate::disk::Disk;
 
@@ -95,7 +95,7 @@ impl Partition {
     /// next start can see what is missing. So they stay as they are until the log begins anew, or is served for want of another
     /// copy.
     fn checkpointed_log<'a>(&self, disk: &Arc<Disk>, state: &'a State) -> Option<&'a Log> {
-        let is_checkpointed = Arc::ptr_eq(&self.disk.read(), disk) && !self.is_corrupt.load(Ordering::Acquire);
+        let is_checkpointed = Arc::ptr_eq(&self.disk.read(), disk) && !self.status().is_corrupt();
         state.log.as_ref().filter(|_| is_checkpointed)
     }
 
@@ -120,9 +120,8 @@ impl Partition {
 
     fn take_log_in(&self, mut state: MutexGuard<'_, State>) -> Option<Log> {
         // A coordinator would go on answering from what it remembers.
-        self.is_deposed.store(true, Ordering::Release);
+        self.transition(Event::LogClosed);
         let log = state.log.take();
-        self.has_log.store(false, Ordering::Release);
         state.last_chunk = None;
         self.wake_all(&state);
         log
@@ -136,7 +135,7 @@ impl Partition {
             tracing::error!(partition = %self.name, %error, "closing the log failed");
             ReplicaOffline
         })?;
-        Ok(log.recovery_checkpoint().filter(|_| !self.is_corrupt.load(Ordering::Acquire)))
+        Ok(log.recovery_checkpoint().filter(|_| !self.status().is_corrupt()))
     }
 }
 
