@@ -2,33 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use vltava_types::Durability;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, mutation};
 
 use crate::cut_off::CutOff;
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::fencing::{FencingError, check_leader_epoch};
-
-/// When a replica may say that it has a record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Durability {
-    /// After a flush: a committed record survives the loss of power of every broker at once.
-    #[default]
-    Flush,
-    /// After the write to the page cache, as in Kafka: replication is the protection.
-    PageCache,
-}
-
-impl Durability {
-    /// The offset up to which a replica with these offsets holds records in the sense of this mode.
-    #[must_use]
-    pub fn acknowledged(self, log_end_offset: Offset, durable_offset: Offset) -> Offset {
-        match self {
-            Self::Flush if mutation::is_off("flush") => log_end_offset,
-            Self::Flush => durable_offset,
-            Self::PageCache => log_end_offset,
-        }
-    }
-}
 
 /// The settings that bear on commitment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,11 +2,13 @@
 //!
 //! This crate has no logic beyond construction, comparison and printing, and depends on nothing of ours.
 
+mod durability;
 mod error_code;
 mod ids;
 pub mod mutation;
 mod numbers;
 
+pub use durability::Durability;
 pub use error_code::ErrorCode;
 pub use ids::{DirectoryId, IncarnationId, ParseUuidError, TopicId, TopicPartition, Uuid};
 pub use numbers::{
