@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
 
 use super::reader::Reader;
+use crate::{BrokerConfig, Roles};
 
 /// One listener of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +58,7 @@ impl HostPort {
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         self.host.eq_ignore_ascii_case("localhost")
-            || self.host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+            || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 }
 
@@ -70,22 +72,23 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// `host:port`, `:port` or `[v6]:port`.
+/// `host:port`, `:port` or `[v6]:port`. As in Kafka, a leading `NAME://` is skipped.
 pub(super) fn bare_host_port(text: &str) -> Option<HostPort> {
+    let text = text.split_once("://").map_or(text, |(_, address)| address);
     let (host, port) = text.trim().rsplit_once(':')?;
     let port = port.parse().ok()?;
     let host = match host.strip_prefix('[') {
         Some(rest) => rest.strip_suffix(']')?,
-        None if host.contains(':') => return None,
+        None if host.contains(':') && host.parse::<Ipv6Addr>().is_err() => return None,
         None => host,
     };
     Some(HostPort { host: host.to_owned(), port })
 }
 
 /// `NAME://host:port`, in order, each name once. Names are upper-cased as Kafka does.
-pub(super) fn parse_listeners(reader: &mut Reader<'_>, property: &str, default: &str) -> Vec<(String, HostPort)> {
+pub(super) fn parse_listeners(reader: &mut Reader, property: &str) -> Vec<(String, HostPort)> {
     let mut listeners: Vec<(String, HostPort)> = Vec::new();
-    for text in reader.list(property, default) {
+    for text in reader.values().list(property) {
         let parsed = text
             .split_once("://")
             .and_then(|(name, address)| Some((name.trim().to_ascii_uppercase(), bare_host_port(address)?)))
@@ -95,7 +98,7 @@ pub(super) fn parse_listeners(reader: &mut Reader<'_>, property: &str, default: 
                 reader.problem(format!("{property} names listener {name} twice"));
             }
             Some((name, address)) => {
-                let taken = listeners.iter().find(|(_, other)| other.port == address.port && address.port != 0);
+                let taken = listeners.iter().find(|(_, other)| ports_collide(other, &address));
                 if property == "listeners"
                     && let Some((other, _)) = taken
                 {
@@ -109,12 +112,24 @@ pub(super) fn parse_listeners(reader: &mut Reader<'_>, property: &str, default: 
     listeners
 }
 
+/// An IPv4 and an IPv6 address may use the same port (KIP-797).
+fn ports_collide(first: &HostPort, second: &HostPort) -> bool {
+    let is_ipv4 = |address: &HostPort| address.host.parse::<IpAddr>().ok().map(|ip| ip.is_ipv4());
+    let families_differ = is_ipv4(first).zip(is_ipv4(second)).is_some_and(|(first, second)| first != second);
+    first.port == second.port && first.port != 0 && !families_differ
+}
+
+/// `controller.listener.names`, upper-cased like all listener names.
+pub(super) fn controller_listener_names(reader: &Reader) -> Vec<String> {
+    reader.values().list("controller.listener.names").iter().map(|name| name.to_ascii_uppercase()).collect()
+}
+
 /// `listener.security.protocol.map`, or Kafka's default, in which a protocol's name maps to itself.
-pub(super) fn security_protocols(reader: &mut Reader<'_>) -> BTreeMap<String, String> {
-    let default = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
+pub(super) fn security_protocols(reader: &mut Reader) -> BTreeMap<String, String> {
     let is_default = reader.raw("listener.security.protocol.map").is_none();
     let mut protocols = BTreeMap::new();
-    for pair in reader.list("listener.security.protocol.map", default) {
+    let map = reader.values().text("listener.security.protocol.map").unwrap_or_default();
+    for pair in map.split(',').filter(|pair| !pair.trim().is_empty()) {
         match pair.split_once(':') {
             Some((name, protocol)) => {
                 protocols.insert(name.trim().to_ascii_uppercase(), protocol.trim().to_ascii_uppercase());
@@ -124,7 +139,7 @@ pub(super) fn security_protocols(reader: &mut Reader<'_>) -> BTreeMap<String, St
     }
     // As Kafka does for controller listeners when no map is given: a name of one's own is plaintext.
     if is_default {
-        for name in reader.list("controller.listener.names", "") {
+        for name in controller_listener_names(reader) {
             protocols.entry(name).or_insert_with(|| "PLAINTEXT".to_owned());
         }
     }
@@ -133,7 +148,7 @@ pub(super) fn security_protocols(reader: &mut Reader<'_>) -> BTreeMap<String, St
 
 /// The listeners that are not controller listeners, with what is advertised for each.
 pub(super) fn client_listeners(
-    reader: &mut Reader<'_>,
+    reader: &mut Reader,
     bound: &[(String, HostPort)],
     advertised: &[(String, HostPort)],
     controller_names: &[String],
@@ -145,7 +160,9 @@ pub(super) fn client_listeners(
             reader.problem(format!("advertised.listeners has {name}, which listeners does not have"));
         }
     }
-    for (name, _) in bound {
+    // A broker connects to the first controller listener even if it does not bind it.
+    let outgoing = controller_names.first().filter(|name| protocols.contains_key(*name));
+    for name in bound.iter().map(|(name, _)| name).chain(outgoing) {
         match protocols.get(name).map(String::as_str) {
             Some("PLAINTEXT") => {}
             Some(other @ ("SSL" | "SASL_PLAINTEXT" | "SASL_SSL")) => {
@@ -169,7 +186,7 @@ pub(super) fn client_listeners(
 
 /// Where gRPC answers: the first controller listener that is bound, or else the inter-broker listener.
 pub(super) fn peer_listener(
-    reader: &mut Reader<'_>,
+    reader: &mut Reader,
     bound: &[(String, HostPort)],
     advertised: &[(String, HostPort)],
     controller_names: &[String],
@@ -207,4 +224,66 @@ fn advertised_address(name: &str, bind: &HostPort, advertised: &[(String, HostPo
         address.host = host_name.to_owned();
     }
     address
+}
+
+/// The listener named, or the one that `security.inter.broker.protocol` names, or the only one there is.
+pub(super) fn read_inter_broker_listener(reader: &mut Reader, roles: Roles, listeners: &[Listener]) -> String {
+    let by_protocol = reader.raw("security.inter.broker.protocol").map(str::to_owned);
+    let named = reader.values().text("inter.broker.listener.name").map(|name| name.to_ascii_uppercase());
+    if !roles.broker {
+        return String::new();
+    }
+    if named.is_some() && by_protocol.is_some() {
+        reader.problem(
+            "inter.broker.listener.name and security.inter.broker.protocol exclude each other: set one".to_owned(),
+        );
+    }
+    let name = match (named.or(by_protocol), listeners) {
+        (Some(name), _) => name,
+        (None, [only]) => only.name.clone(),
+        (None, _) => "PLAINTEXT".to_owned(),
+    };
+    if !listeners.is_empty() && !listeners.iter().any(|listener| listener.name == name) {
+        reader.problem(format!(
+            "brokers would talk to each other over listener {name}, which listeners does not have: \
+             set inter.broker.listener.name to one of {}",
+            listeners.iter().map(|listener| listener.name.as_str()).collect::<Vec<_>>().join(", ")
+        ));
+    }
+    name
+}
+
+/// Advertised addresses that clients or other nodes cannot reach from elsewhere, in plain words.
+pub(super) fn addresses_that_cannot_work(config: &BrokerConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let spans_machines =
+        config.quorum.voters.iter().any(|(voter, address)| *voter != config.node_id && !address.is_loopback());
+    for listener in &config.listeners {
+        if listener.advertised.is_wildcard() {
+            warnings.push(format!(
+                "clients of listener {} will be told {}, which is no address they can connect to: \
+                 set advertised.listeners to a name or address of this machine",
+                listener.name, listener.advertised
+            ));
+        } else if listener.bind.is_loopback() && !listener.advertised.is_loopback() {
+            warnings.push(format!(
+                "listener {0} advertises {1} but is bound to {2}, which other machines cannot reach: \
+                 set listeners={0}://:{3} to open it",
+                listener.name, listener.advertised, listener.bind, listener.bind.port
+            ));
+        } else if listener.advertised.is_loopback() && spans_machines {
+            warnings.push(format!(
+                "clients of listener {} will be told {}, but other voters are on other machines, from where that \
+                 address leads back to themselves: set advertised.listeners to an address reachable from there",
+                listener.name, listener.advertised
+            ));
+        } else if listener.advertised.is_loopback() && listener.bind.is_wildcard() {
+            warnings.push(format!(
+                "clients of listener {} will be told {}: this works on this machine only, although the listener is \
+                 open to others",
+                listener.name, listener.advertised
+            ));
+        }
+    }
+    warnings
 }

@@ -1,17 +1,24 @@
+mod compatibility;
+
 use std::collections::BTreeMap;
 
 use expect_test::{Expect, expect};
 
-use super::BrokerConfig;
+use super::{BrokerConfig, ConfigError, ReadConfig};
 
-/// Reads `name=value` lines and prints what the operator would see of the outcome.
-fn check(properties: &str, expected: Expect) {
+/// Reads `name=value` lines.
+fn read(properties: &str) -> Result<ReadConfig, ConfigError> {
     let properties: BTreeMap<String, String> = properties
         .lines()
         .filter_map(|line| line.trim().split_once('='))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
-    let text = match BrokerConfig::from_properties(&properties, "this-machine") {
+    BrokerConfig::from_properties(&properties, "this-machine")
+}
+
+/// Prints what the operator would see of the outcome.
+fn check(properties: &str, expected: Expect) {
+    let text = match read(properties) {
         Ok(read) => {
             let config = read.config;
             let mut lines = vec![format!(
@@ -162,15 +169,13 @@ fn all_problems_are_told_at_once() {
          socket.request.max.bytes=99999999999
          broker.session.timeout.ms=100",
         expect![[r#"
-            error: node.id has "one", which is not a whole number
-            error: process.roles has "observer"; it knows broker and controller
+            error: Invalid value yes for configuration auto.create.topics.enable: Expected value to be either true or false
+            error: Invalid value one for configuration node.id: Not a number of type INT
+            error: Invalid value 0 for configuration num.partitions: Value must be at least 1
+            error: Invalid value broker,observer for configuration process.roles: String must be one of: broker, controller
+            error: Invalid value 99999999999 for configuration socket.request.max.bytes: Not a number of type INT
             error: listeners has "oops"; a listener is written NAME://host:port
-            error: listener SSL is SSL, which is not built yet: only PLAINTEXT is
-            error: controller.quorum.voters is needed: list every voter as id@host:port, separated by commas
-            error: socket.request.max.bytes has "99999999999", which is out of range
-            error: broker.session.timeout.ms must be longer than broker.heartbeat.interval.ms, or every broker is fenced
-            error: auto.create.topics.enable has "yes"; it must be true or false
-            error: num.partitions must be at least 1"#]],
+            error: listener SSL is SSL, which is not built yet: only PLAINTEXT is"#]],
     );
 }
 
@@ -200,13 +205,17 @@ fn ipv6_addresses_are_read_with_brackets() {
 }
 
 #[test]
-fn a_misspelt_name_is_an_error_and_an_unhonoured_one_a_warning() {
+fn misspelt_and_unhonoured_names_are_warnings() {
     check(
         "log.retention.hour=1
          surely.not.a.setting=1",
         expect![[r#"
-            error: log.retention.hour is no setting of Kafka's or of Vltava's; did you mean log.retention.hours?
-            error: surely.not.a.setting is no setting of Kafka's or of Vltava's"#]],
+            node 1 broker=true controller=true
+            PLAINTEXT on localhost:9092 told localhost:9092
+            peer PLAINTEXT on localhost:9092 told localhost:9092 shared=true
+            voter 1@localhost:9092
+            warning: log.retention.hour is not a broker setting and is ignored; did you mean log.retention.hours?
+            warning: surely.not.a.setting is not a broker setting and is ignored"#]],
     );
     check(
         "num.io.threads=8",

@@ -10,6 +10,8 @@
 //! [`ConfigDef::is_honoured`] tells them apart.
 
 mod broker;
+mod conflicts;
+mod connection_limits;
 mod define;
 mod describe;
 mod group;
@@ -17,20 +19,24 @@ mod resolve;
 mod topic;
 mod topic_config;
 mod value;
+mod values;
 
 #[cfg(test)]
 mod tests;
 
+pub use conflicts::{Conflict, broker_conflicts};
+pub use connection_limits::{InvalidOverride, per_ip_overrides};
 pub use define::{BrokerSynonym, ConfigDef, ConfigType, DynamicScope, Importance, Valid};
 pub use describe::{ConfigEntry, ConfigSource, ConfigSynonym};
 pub use resolve::{Configs, Resolved};
 pub use topic_config::{CompressionType, TimestampType, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, split_list};
+pub use values::Values;
 
 /// The configs of a broker, in alphabetical order; those of Vltava last.
 #[must_use]
 pub fn broker_configs() -> &'static [ConfigDef] {
-    broker::TABLE
+    &broker::TABLE
 }
 
 /// The configs of a topic.
@@ -49,12 +55,14 @@ pub fn group_configs() -> &'static [ConfigDef] {
 /// that it overrides.
 #[must_use]
 pub fn broker_config(name: &str) -> Option<&'static ConfigDef> {
-    find(broker::TABLE, name).or_else(|| {
+    let table = broker_configs();
+    let exact = |name: &str| table.binary_search_by_key(&name, |config| config.name).ok().map(|index| &table[index]);
+    exact(name).or_else(|| {
         let (_listener, name) = name.strip_prefix("listener.name.")?.split_once('.')?;
-        find(broker::TABLE, name).or_else(|| {
+        exact(name).or_else(|| {
             // SASL settings of a listener carry the mechanism too.
             let (_mechanism, name) = name.split_once('.')?;
-            find(broker::TABLE, name)
+            exact(name)
         })
     })
 }
@@ -117,21 +125,6 @@ fn nearest(names: impl Iterator<Item = &'static str>, wanted: &str) -> Option<&'
     let most = wanted.len().div_ceil(4);
     // No distance is less than the difference of the lengths, and whoever asks may ask for something very long.
     let possible = names.filter(|name| name.len().abs_diff(wanted.len()) <= most);
-    let (distance, name) = possible.map(|name| (edit_distance(name, wanted), name)).min()?;
+    let (distance, name) = possible.map(|name| (strsim::levenshtein(name, wanted), name)).min()?;
     (distance <= most).then_some(name)
-}
-
-fn edit_distance(left: &str, right: &str) -> usize {
-    let right = right.as_bytes();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, left) in left.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, &right) in right.iter().enumerate() {
-            let substituted = diagonal + usize::from(left != right);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
 }

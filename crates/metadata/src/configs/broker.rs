@@ -1,27 +1,51 @@
-//! The configs of a broker.
+//! The configs of a broker: the only source of their types, defaults and bounds.
 //!
 //! These defaults differ from Kafka's: `listeners`, `log.dir`, `node.id`, `process.roles`,
 //! `broker.heartbeat.interval.ms`, `broker.session.timeout.ms` and `controller.quorum.election.timeout.ms`. Settings
 //! that Vltava does not act on yet carry no documentation.
 
+mod consumer_groups;
+mod security;
+mod transactions;
+
+use std::sync::LazyLock;
+
 use super::define::Importance::{High, Low, Medium};
 use super::define::{
-    ConfigDef, Valid, boolean, class, double, int, list, long, password, short, string, unset_class, unset_int,
+    ConfigDef, DynamicScope, Valid, boolean, double, int, list, long, short, string, unset_class, unset_int,
     unset_list, unset_long, unset_string,
 };
 
-/// In alphabetical order, ours last.
-pub(super) const TABLE: &[ConfigDef] = &[
-    int("add.partitions.to.txn.retry.backoff.max.ms", "100", High),
-    int("add.partitions.to.txn.retry.backoff.ms", "20", High),
+/// All broker configs, sorted by name.
+pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
+    let mut table = [GENERAL, consumer_groups::TABLE, security::TABLE, transactions::TABLE].concat();
+    table.sort_by_key(|config| config.name);
+    table
+});
+
+/// Dynamic in Kafka, but read only at start-up here.
+const NEED_RESTART: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.recovery.threads.per.data.dir"];
+
+impl ConfigDef {
+    /// Whether this broker config concerns encryption, authentication, authorization or a policy.
+    #[must_use]
+    pub fn is_security_setting(&self) -> bool {
+        security::TABLE.iter().any(|config| config.name == self.name)
+    }
+
+    /// Whether a running broker applies a change of this broker config.
+    #[must_use]
+    pub fn applies_without_restart(&self) -> bool {
+        self.is_honoured && self.dynamic != DynamicScope::ReadOnly && !NEED_RESTART.contains(&self.name)
+    }
+}
+
+const GENERAL: &[ConfigDef] = &[
     unset_list("advertised.listeners", High)
         .honoured()
         .says("The listeners as clients are told of them; listeners where it is not set."),
-    boolean("allow.everyone.if.no.acl.found", "false", Low),
-    unset_class("alter.config.policy.class.name", Low),
     int("alter.log.dirs.replication.quota.window.num", "11", Low),
     int("alter.log.dirs.replication.quota.window.size.seconds", "1", Low),
-    string("authorizer.class.name", "", Low),
     boolean("auto.create.topics.enable", "true", High)
         .honoured()
         .says("Whether asking for an unknown topic creates it."),
@@ -51,7 +75,6 @@ pub(super) const TABLE: &[ConfigDef] = &[
     list("config.providers", "", Low),
     int("connection.failed.authentication.delay.ms", "100", Low),
     long("connections.max.idle.ms", "600000", Medium).honoured().says("An idle connection is closed after so long."),
-    long("connections.max.reauth.ms", "0", Medium),
     boolean("controlled.shutdown.enable", "true", Medium)
         .honoured()
         .says("Whether leadership moves away before the broker stops."),
@@ -63,6 +86,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     list("controller.quorum.bootstrap.servers", "", High).honoured().says("Where the quorum can be found."),
     int("controller.quorum.election.backoff.max.ms", "1000", High),
     int("controller.quorum.election.timeout.ms", "500", High)
+        .at_least(0)
         .honoured()
         .says("Without a leader for so long, a voter stands for election."),
     int("controller.quorum.fetch.max.bytes", "1048576", Low),
@@ -75,14 +99,9 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("controller.quota.window.size.seconds", "1", Low),
     int("controller.socket.timeout.ms", "30000", Medium),
     list("cordoned.log.dirs", "", Medium).per_broker(),
-    unset_class("create.topic.policy.class.name", Low),
     int("default.replication.factor", "1", Medium)
         .honoured()
         .says("Replicas of a topic created without saying how many."),
-    long("delegation.token.expiry.check.interval.ms", "3600000", Low),
-    long("delegation.token.expiry.time.ms", "86400000", Medium),
-    long("delegation.token.max.lifetime.ms", "604800000", Medium),
-    password("delegation.token.secret.key", Medium),
     int("delete.records.purgatory.purge.interval.requests", "1", Medium),
     boolean("delete.topic.enable", "true", High).honoured().says("Whether topics can be deleted."),
     unset_list("early.start.listeners", High),
@@ -94,24 +113,6 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("What each leader sends at most, in bytes per second, to this broker's throttled replicas until they are in sync."),
-    int("group.consumer.assignment.interval.ms", "1000", Medium),
-    list("group.consumer.assignors", "uniform,range", Medium),
-    int("group.consumer.heartbeat.interval.ms", "5000", Medium),
-    int("group.consumer.max.assignment.interval.ms", "15000", Medium),
-    int("group.consumer.max.heartbeat.interval.ms", "15000", Medium),
-    int("group.consumer.max.session.timeout.ms", "60000", Medium),
-    int("group.consumer.max.size", "2147483647", Medium),
-    string("group.consumer.migration.policy", "bidirectional", Medium),
-    int("group.consumer.min.assignment.interval.ms", "0", Medium),
-    int("group.consumer.min.heartbeat.interval.ms", "5000", Medium),
-    int("group.consumer.min.session.timeout.ms", "45000", Medium),
-    int("group.consumer.regex.refresh.interval.ms", "600000", Medium).internal(),
-    int("group.consumer.session.timeout.ms", "45000", Medium),
-    int("group.coordinator.append.linger.ms", "-1", Medium),
-    int("group.coordinator.background.threads", "2", High),
-    int("group.coordinator.cached.buffer.max.bytes", "1048588", Medium),
-    list("group.coordinator.rebalance.protocols", "Classic,Consumer,Streams", Medium),
-    int("group.coordinator.threads", "4", High),
     int("group.initial.rebalance.delay.ms", "3000", Medium)
         .honoured()
         .says("How long a new group waits for more members."),
@@ -165,6 +166,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("kafka.metrics.polling.interval.secs", "10", Low),
     list("kafka.metrics.reporters", "", Low),
     long("leader.imbalance.check.interval.seconds", "300", High)
+        .at_least(1)
         .honoured()
         .says("How often the controller looks for leaders that are not preferred."),
     int("leader.imbalance.per.broker.percentage", "10", High)
@@ -189,6 +191,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .says("Where the broker listens, as name://host:port."),
     long("log.cleaner.backoff.ms", "15000", Medium)
+        .at_least(0)
         .cluster_wide()
         .honoured()
         .says("How long the cleaner pauses when no log is due."),
@@ -207,6 +210,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .says("How full the dedupe buffer becomes, from 0 to 1."),
     int("log.cleaner.io.buffer.size", "524288", Medium)
+        .at_least(0)
         .cluster_wide()
         .honoured()
         .says("How much the cleaner reads at once."),
@@ -239,7 +243,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("What happens to old segments: delete, compact or both."),
-    list("log.dir", "./vltava-data", High).honoured().says("The log directory; log.dirs counts first."),
+    list("log.dir", "vltava-data", High).honoured().says("The log directory; log.dirs counts first."),
     long("log.dir.failure.timeout.ms", "30000", Low),
     unset_list("log.dirs", High).honoured().says("The directories that hold the logs."),
     long("log.flush.interval.messages", "9223372036854775807", High)
@@ -247,11 +251,13 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("A log is flushed to disk after so many records."),
-    unset_long("log.flush.interval.ms", High).cluster_wide().honoured().says("A log is flushed to disk after so long."),
-    int("log.flush.offset.checkpoint.interval.ms", "60000", High).honoured()
+    unset_long("log.flush.interval.ms", High).at_least(0).cluster_wide().honoured().says("A log is flushed to disk after so long."),
+    int("log.flush.offset.checkpoint.interval.ms", "60000", High)
+        .at_least(0).honoured()
         .says("How often recovery points are written, from which recovery after a crash begins."),
-    long("log.flush.scheduler.interval.ms", "9223372036854775807", High).cluster_wide().honoured(),
-    int("log.flush.start.offset.checkpoint.interval.ms", "60000", High).honoured()
+    long("log.flush.scheduler.interval.ms", "9223372036854775807", High).at_least(0).cluster_wide().honoured(),
+    int("log.flush.start.offset.checkpoint.interval.ms", "60000", High)
+        .at_least(0).honoured()
         .says("How often the first offsets of logs are written down."),
     int("log.index.interval.bytes", "4096", Medium)
         .at_least(0)
@@ -331,7 +337,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("The most connections from one address."),
-    string("max.connections.per.ip.overrides", "", Medium).cluster_wide(),
+    string("max.connections.per.ip.overrides", "", Medium)
+        .cluster_wide()
+        .honoured()
+        .says("Limits that replace max.connections.per.ip for single IP addresses, as address:count,..."),
     int("max.incremental.fetch.session.cache.slots", "1000", Medium).at_least(0).honoured()
         .says("The most incremental fetch sessions (KIP-227) that the broker keeps."),
     int("max.request.partition.size.limit", "2000", Medium),
@@ -352,7 +361,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("metadata.max.retention.ms", "604800000", High),
     list("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter", Low).cluster_wide(),
     int("metrics.num.samples", "2", Low),
-    string("metrics.recording.level", "info", Low),
+    string("metrics.recording.level", "INFO", Low),
     long("metrics.sample.window.ms", "30000", Low),
     int("min.insync.replicas", "1", High)
         .at_least(1)
@@ -377,7 +386,6 @@ pub(super) const TABLE: &[ConfigDef] = &[
     unset_int("num.replica.alter.log.dirs.threads", High),
     int("num.replica.fetchers", "1", High).at_least(1).cluster_wide(),
     int("offset.metadata.max.bytes", "4096", High)
-        .at_least(0)
         .honoured()
         .says("The most metadata of one committed offset."),
     int("offsets.commit.timeout.ms", "5000", High).at_least(1).honoured()
@@ -397,16 +405,9 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .says("Replicas of __consumer_offsets, at most the live brokers."),
     int("offsets.topic.segment.bytes", "104857600", High)
-        // Kafka takes less here, and then refuses to create the topic, again and again.
-        .at_least(1 << 20)
+        .at_least(1)
         .honoured()
         .says("The segment size of __consumer_offsets."),
-    class(
-        "principal.builder.class",
-        "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
-        Medium,
-    )
-    .per_broker(),
     list("process.roles", "broker,controller", High)
         .list_of(&["broker", "controller"])
         .honoured()
@@ -456,6 +457,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     string("remote.log.storage.manager.impl.prefix", "rsm.config.", Medium),
     boolean("remote.log.storage.system.enable", "false", Medium),
     long("replica.alter.log.dirs.io.max.bytes.per.second", "9223372036854775807", Medium)
+        .at_least(0)
         .cluster_wide()
         .honoured()
         .says("How fast replicas that move to other log directories are copied, in bytes per second, all together."),
@@ -468,6 +470,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("replica.high.watermark.checkpoint.interval.ms", "5000", High).honoured()
         .says("How often high watermarks are written down."),
     long("replica.lag.time.max.ms", "30000", High)
+        .at_least(0)
         .honoured()
         .says("A follower that was not caught up for so long leaves the ISR."),
     unset_string("replica.selector.class", Medium)
@@ -478,68 +481,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("replication.quota.window.num", "11", Low),
     int("replication.quota.window.size.seconds", "1", Low),
     int("request.timeout.ms", "30000", High).honoured().says("How long a request to another node may take."),
-    unset_class("sasl.client.callback.handler.class", Medium),
-    list("sasl.enabled.mechanisms", "GSSAPI", Medium).per_broker(),
-    password("sasl.jaas.config", Medium).per_broker(),
-    string("sasl.kerberos.kinit.cmd", "/usr/bin/kinit", Medium).per_broker(),
-    long("sasl.kerberos.min.time.before.relogin", "60000", Medium).per_broker(),
-    list("sasl.kerberos.principal.to.local.rules", "DEFAULT", Medium).per_broker(),
-    unset_string("sasl.kerberos.service.name", Medium).per_broker(),
-    double("sasl.kerberos.ticket.renew.jitter", "0.05", Medium).per_broker(),
-    double("sasl.kerberos.ticket.renew.window.factor", "0.80", Medium).per_broker(),
-    unset_class("sasl.login.callback.handler.class", Medium),
-    unset_class("sasl.login.class", Medium),
-    unset_int("sasl.login.connect.timeout.ms", Low),
-    unset_int("sasl.login.read.timeout.ms", Low),
-    short("sasl.login.refresh.buffer.seconds", "300", Medium).per_broker(),
-    short("sasl.login.refresh.min.period.seconds", "60", Medium).per_broker(),
-    double("sasl.login.refresh.window.factor", "0.80", Medium).per_broker(),
-    double("sasl.login.refresh.window.jitter", "0.05", Medium).per_broker(),
-    long("sasl.login.retry.backoff.max.ms", "10000", Low),
-    long("sasl.login.retry.backoff.ms", "100", Low),
-    string("sasl.mechanism.controller.protocol", "GSSAPI", High),
-    string("sasl.mechanism.inter.broker.protocol", "GSSAPI", Medium).per_broker(),
-    string("sasl.oauthbearer.assertion.algorithm", "RS256", Medium),
-    unset_string("sasl.oauthbearer.assertion.claim.aud", Medium),
-    int("sasl.oauthbearer.assertion.claim.exp.seconds", "300", Low),
-    unset_string("sasl.oauthbearer.assertion.claim.iss", Medium),
-    boolean("sasl.oauthbearer.assertion.claim.jti.include", "false", Medium),
-    int("sasl.oauthbearer.assertion.claim.nbf.seconds", "60", Low),
-    unset_string("sasl.oauthbearer.assertion.claim.sub", Medium),
-    unset_string("sasl.oauthbearer.assertion.file", Medium),
-    unset_string("sasl.oauthbearer.assertion.private.key.file", Medium),
-    password("sasl.oauthbearer.assertion.private.key.passphrase", Medium),
-    unset_string("sasl.oauthbearer.assertion.template.file", Medium),
-    unset_string("sasl.oauthbearer.client.credentials.client.id", Medium),
-    password("sasl.oauthbearer.client.credentials.client.secret", Medium),
-    int("sasl.oauthbearer.clock.skew.seconds", "30", Low),
-    list("sasl.oauthbearer.expected.audience", "", High),
-    unset_string("sasl.oauthbearer.expected.issuer", High),
-    long("sasl.oauthbearer.jwks.endpoint.refresh.ms", "3600000", Low),
-    long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "10000", Low),
-    long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", "100", Low),
-    unset_string("sasl.oauthbearer.jwks.endpoint.url", Medium),
-    class(
-        "sasl.oauthbearer.jwt.retriever.class",
-        "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
-        Medium,
-    ),
-    class(
-        "sasl.oauthbearer.jwt.validator.class",
-        "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
-        Medium,
-    ),
-    unset_string("sasl.oauthbearer.scope", Medium),
-    string("sasl.oauthbearer.scope.claim.name", "scope", Low),
-    string("sasl.oauthbearer.sub.claim.name", "sub", Low),
-    unset_string("sasl.oauthbearer.token.endpoint.url", Medium),
-    unset_class("sasl.server.callback.handler.class", Medium),
-    int("sasl.server.max.receive.size", "524288", Medium),
     string("security.inter.broker.protocol", "PLAINTEXT", Medium)
         .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .honoured()
         .says("The protocol of the listener that brokers use among themselves, where inter.broker.listener.name is not set."),
-    unset_string("security.providers", Low),
     long("server.max.startup.time.ms", "9223372036854775807", Medium).internal(),
     int("share.coordinator.append.linger.ms", "-1", Medium),
     int("share.coordinator.cached.buffer.max.bytes", "1048588", Medium),
@@ -561,42 +506,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("socket.receive.buffer.bytes", "102400", High),
     int("socket.request.max.bytes", "104857600", High).at_least(1).honoured().says("The largest request."),
     int("socket.send.buffer.bytes", "102400", High),
-    boolean("ssl.allow.dn.changes", "false", Low),
-    boolean("ssl.allow.san.changes", "false", Low),
-    list("ssl.cipher.suites", "", Medium).per_broker(),
-    string("ssl.client.auth", "none", Medium).one_of(&["required", "requested", "none"]).per_broker(),
-    list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3", Medium).per_broker(),
-    string("ssl.endpoint.identification.algorithm", "https", Low).per_broker(),
-    unset_class("ssl.engine.factory.class", Low).per_broker(),
-    password("ssl.key.password", Medium).per_broker(),
-    unset_string("ssl.keymanager.algorithm", Medium).per_broker(),
-    password("ssl.keystore.certificate.chain", Medium).per_broker(),
-    password("ssl.keystore.key", Medium).per_broker(),
-    unset_string("ssl.keystore.location", Medium).per_broker(),
-    password("ssl.keystore.password", Medium).per_broker(),
-    string("ssl.keystore.type", "JKS", Medium).per_broker(),
-    string("ssl.principal.mapping.rules", "DEFAULT", Low).per_broker(),
-    string("ssl.protocol", "TLSv1.3", Medium).per_broker(),
-    unset_string("ssl.provider", Medium).per_broker(),
-    unset_string("ssl.secure.random.implementation", Low).per_broker(),
-    unset_string("ssl.trustmanager.algorithm", Medium).per_broker(),
-    password("ssl.truststore.certificates", Medium).per_broker(),
-    unset_string("ssl.truststore.location", Medium).per_broker(),
-    password("ssl.truststore.password", Medium).per_broker(),
-    string("ssl.truststore.type", "JKS", Medium).per_broker(),
-    unset_string("super.users", Low),
     int("telemetry.max.bytes", "1048576", Low),
-    int("transaction.abort.timed.out.transaction.cleanup.interval.ms", "10000", Low),
-    int("transaction.max.timeout.ms", "900000", High),
-    boolean("transaction.partition.verification.enable", "true", Low).cluster_wide(),
-    int("transaction.remove.expired.transaction.cleanup.interval.ms", "3600000", Low),
-    int("transaction.state.log.load.buffer.size", "5242880", High),
-    int("transaction.state.log.min.isr", "2", High).at_least(1),
-    int("transaction.state.log.num.partitions", "50", High).at_least(1),
-    short("transaction.state.log.replication.factor", "3", High).at_least(1),
-    int("transaction.state.log.segment.bytes", "104857600", High),
-    boolean("transaction.two.phase.commit.enable", "false", Low),
-    int("transactional.id.expiration.ms", "604800000", High),
     boolean("unclean.leader.election.enable", "false", High)
         .cluster_wide()
         .honoured()

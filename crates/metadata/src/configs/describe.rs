@@ -165,7 +165,7 @@ impl Configs<'_> {
             .collect()
     }
 
-    fn describe_broker_config(&self, name: &str) -> ConfigEntry {
+    pub(super) fn describe_broker_config(&self, name: &str) -> ConfigEntry {
         let config = broker_config(name);
         // As in Kafka, what is unknown might be a secret.
         let is_sensitive = config.is_none_or(ConfigDef::is_sensitive);

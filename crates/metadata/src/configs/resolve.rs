@@ -68,12 +68,42 @@ impl<'a> Configs<'a> {
     /// A number among this broker's configs; the default where the value cannot be read.
     #[must_use]
     pub fn broker_number(&self, name: &str) -> Option<i64> {
-        let config = broker_config(name)?;
-        let parsed = self.broker_value(name).value.and_then(|value| config.parse(&value).ok());
-        match parsed.or_else(|| config.parse(config.default?).ok()) {
-            Some(ConfigValue::Number(number)) => Some(number),
+        match self.broker_parsed(name)? {
+            ConfigValue::Number(number) => Some(number),
             _ => None,
         }
+    }
+
+    /// One config of this broker, typed; the default where the value is invalid.
+    #[must_use]
+    pub fn broker_parsed(&self, name: &str) -> Option<ConfigValue> {
+        broker_config(name)?.parse_or_default(self.places(name).next().map(|(value, _)| value))
+    }
+
+    /// One warning for each static setting that a dynamic config overrides with another value.
+    #[must_use]
+    pub fn override_warnings(&self) -> Vec<String> {
+        let warning = |(name, given): (&String, &String)| {
+            let config = broker_config(name).filter(|config| config.applies_without_restart())?;
+            let winner = self.describe_broker_config(name).synonyms.into_iter().next()?;
+            let entity = match winner.source {
+                ConfigSource::DynamicBroker => format!("--entity-name {}", self.broker_id),
+                ConfigSource::DynamicDefaultBroker => "--entity-default".to_owned(),
+                _ => return None,
+            };
+            let (stored_name, stored, given) = (winner.name, winner.value?, given.trim());
+            let change = match stored_name == *name {
+                true if config.parse(&stored) == config.parse(given) => return None,
+                true if given.contains(',') => format!("--add-config '{name}=[{given}]'"),
+                true => format!("--add-config {name}={given}"),
+                false => format!("--delete-config {stored_name}"),
+            };
+            Some(format!(
+                "{name}={given} is overridden by the cluster's stored {stored_name}={stored}; to change that, run: \
+                 kafka-configs --bootstrap-server HOST:PORT --alter --entity-type brokers {entity} {change}"
+            ))
+        };
+        self.properties.iter().filter_map(warning).collect()
     }
 
     pub(super) fn resolve_topic_config(&self, config: &ConfigDef, overrides: &ConfigImage) -> Resolved {
@@ -120,7 +150,7 @@ fn is_valid(synonym: &BrokerSynonym, value: &str) -> bool {
 fn scaled(synonym: &BrokerSynonym, value: &str) -> String {
     match value.trim().parse::<i64>() {
         // Any negative time means "without bound".
-        Ok(number) if synonym.scale > 1 && number < 0 => "-1".to_owned(),
+        Ok(number) if number < 0 && (synonym.scale > 1 || synonym.name == "log.retention.ms") => "-1".to_owned(),
         Ok(number) if synonym.scale > 1 => number.saturating_mul(synonym.scale).to_string(),
         _ => value.to_owned(),
     }

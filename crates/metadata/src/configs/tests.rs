@@ -233,3 +233,35 @@ fn secrets_are_never_shown() {
     assert!(shown.contains("ssl.key.password") && shown.contains("my.own.secret"));
     assert!(!shown.contains("hunter2"));
 }
+
+#[test]
+fn any_negative_retention_is_unlimited() {
+    for setting in ["file log.retention.ms=-2", "file log.retention.minutes=-5", "default log.retention.ms=-2"] {
+        let (image, properties) = places(setting);
+        let configs = Configs { image: &image, broker_id: BrokerId(1), properties: &properties };
+        assert_eq!(configs.topic(TOPIC).retention_ms, -1, "{setting}");
+    }
+}
+
+#[test]
+fn topic_defaults_equal_the_defaults_of_their_broker_synonyms() {
+    let defaults = broker_configs().iter().filter_map(|config| Some((config.name.into(), config.default?.into())));
+    let configs = Configs { image: &ClusterImage::default(), broker_id: BrokerId(1), properties: &defaults.collect() };
+    assert_eq!(configs.topic(TOPIC), TopicConfig::default());
+}
+
+#[test]
+fn static_settings_that_dynamic_ones_override_are_reported() {
+    let (image, properties) = places(
+        "file min.insync.replicas=2
+         default min.insync.replicas=1
+         file log.retention.hours=1
+         broker log.retention.ms=5
+         file max.connections=7
+         default max.connections=7",
+    );
+    let configs = Configs { image: &image, broker_id: BrokerId(1), properties: &properties };
+    expect![[r#"
+        log.retention.hours=1 is overridden by the cluster's stored log.retention.ms=5; to change that, run: kafka-configs --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-name 1 --delete-config log.retention.ms
+        min.insync.replicas=2 is overridden by the cluster's stored min.insync.replicas=1; to change that, run: kafka-configs --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config min.insync.replicas=2"#]].assert_eq(&configs.override_warnings().join("\n"));
+}

@@ -1,5 +1,7 @@
 //! Reading values as Kafka's `ConfigDef` reads them, with its messages.
 
+use std::collections::BTreeSet;
+
 use super::define::{ConfigDef, ConfigType, Valid};
 
 /// A value that has been read and found valid.
@@ -50,18 +52,20 @@ impl ConfigDef {
             ConfigType::Int => number::<i32>(trimmed).ok_or_else(|| invalid(not_a_number("INT")))?,
             ConfigType::Short => number::<i16>(trimmed).ok_or_else(|| invalid(not_a_number("SHORT")))?,
             ConfigType::Long => number::<i64>(trimmed).ok_or_else(|| invalid(not_a_number("LONG")))?,
-            ConfigType::Double => match trimmed.parse() {
-                Ok(number) => ConfigValue::Double(number),
-                Err(_) => return Err(invalid(not_a_number("DOUBLE"))),
-            },
+            ConfigType::Double => double(trimmed).ok_or_else(|| invalid(not_a_number("DOUBLE")))?,
             ConfigType::String | ConfigType::Class => ConfigValue::Text(trimmed.to_owned()),
             ConfigType::Password => ConfigValue::Text(text.to_owned()),
-            ConfigType::List => ConfigValue::List(split_list(trimmed)),
+            ConfigType::List => ConfigValue::List(distinct(split_list(trimmed))),
         };
         match self.valid.check(&value) {
             Ok(()) => Ok(value),
             Err(problem) => Err(invalid(problem)),
         }
+    }
+
+    /// The value of `text` if it is set and valid, otherwise the default.
+    pub(super) fn parse_or_default(&self, text: Option<&str>) -> Option<ConfigValue> {
+        text.into_iter().chain(self.default).find_map(|text| self.parse(text).ok())
     }
 }
 
@@ -78,6 +82,19 @@ pub fn split_list(text: &str) -> Vec<String> {
 fn number<T: std::str::FromStr + Into<i64>>(text: &str) -> Option<ConfigValue> {
     // Java's parsers take a leading plus sign, as Rust's do.
     text.parse::<T>().ok().map(|number| ConfigValue::Number(number.into()))
+}
+
+fn double(text: &str) -> Option<ConfigValue> {
+    // Java accepts the type suffix of a literal.
+    let without_suffix = || text.strip_suffix(['d', 'D', 'f', 'F'])?.parse().ok();
+    text.parse().ok().or_else(without_suffix).map(ConfigValue::Double)
+}
+
+/// Drops repeated elements, as Kafka does.
+fn distinct(mut list: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    list.retain(|element| seen.insert(element.clone()));
+    list
 }
 
 fn not_a_number(config_type: &str) -> String {
@@ -114,13 +131,7 @@ impl Valid {
             }
             (Self::OneOf(values), ConfigValue::Text(text)) => one_of(values, text),
             (Self::ListOf(values), ConfigValue::List(list)) => {
-                for (index, element) in list.iter().enumerate() {
-                    one_of(values, element)?;
-                    if list[..index].contains(element) {
-                        return Err("Configuration must not contain duplicate values".to_owned());
-                    }
-                }
-                Ok(())
+                list.iter().try_for_each(|element| one_of(values, element))
             }
             (Self::NotEmpty, ConfigValue::List(list)) if list.is_empty() => Err("List must not be empty".to_owned()),
             (Self::NotEmpty, ConfigValue::Text(text)) if text.is_empty() => Err("String must be non-empty".to_owned()),
@@ -145,7 +156,7 @@ fn throttled_replicas(list: &[String]) -> Result<(), String> {
             [partition, broker].iter().all(|id| !id.is_empty() && id.bytes().all(|digit| digit.is_ascii_digit()))
         })
     };
-    if list == ["*"] || list.iter().all(is_pair) {
+    if list == ["*"] || list.iter().all(|element| element.is_empty() || is_pair(element)) {
         return Ok(());
     }
     Err("must be the literal '*' or a list of replicas in the following format: \

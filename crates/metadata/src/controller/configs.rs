@@ -8,8 +8,8 @@ use super::draft::{Draft, error};
 use super::growth;
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
 use crate::configs::{
-    ConfigDef, ConfigType, DynamicScope, broker_config, group_config, split_list, topic_config,
-    validate_topic_overrides,
+    ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
+    topic_config, validate_topic_overrides,
 };
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
@@ -174,7 +174,8 @@ fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&Str
                 }
             }
             check_scopes(resource, changed)?;
-            check_values(resource, after, changed)
+            check_values(resource, after, changed)?;
+            check_applicable(resource, after, changed)
         }
         ConfigResource::ClientMetrics(_) => Ok(()),
     }
@@ -198,6 +199,39 @@ fn check_scopes(resource: &ConfigResource, changed: &[&String]) -> Result<(), Co
         return Err(error(ErrorCode::InvalidRequest, message));
     }
     Ok(())
+}
+
+/// Refuses a change of broker configs that running brokers would not apply. Such a config can still be deleted.
+fn check_applicable(
+    resource: &ConfigResource,
+    after: &ConfigImage,
+    changed: &[&String],
+) -> Result<(), ControllerError> {
+    for (name, value) in changed.iter().filter_map(|name| after.get_key_value(*name)) {
+        if let Some(reason) = why_not_applied(resource, name, value) {
+            return Err(error(ErrorCode::InvalidRequest, format!("Cannot update {name} dynamically: {reason}.")));
+        }
+    }
+    let mut conflicts = broker_conflicts(after).into_iter();
+    let caused = conflicts.find(|conflict| changed.iter().any(|name| conflict.names.contains(&name.as_str())));
+    caused.map_or(Ok(()), |conflict| Err(error(ErrorCode::InvalidRequest, conflict.message)))
+}
+
+fn why_not_applied(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+    let reason = match broker_config(name) {
+        None if name.starts_with("vltava.") => "it is not a Vltava setting",
+        Some(config) if !config.is_honoured || config.name != name => "it has no effect in Vltava",
+        Some(config) if !config.applies_without_restart() => "set it in the properties file and restart the broker",
+        Some(_) if name == UNCLEAN_LEADER_ELECTION && *resource != ConfigResource::ClusterDefault => {
+            "it applies to a topic or to all brokers, not to one broker"
+        }
+        Some(_) if name == "max.connections.per.ip.overrides" => {
+            return per_ip_overrides(value).find_map(Result::err).map(|invalid| invalid.to_string());
+        }
+        // As in Kafka, unknown names are stored: external tools keep their own settings there.
+        _ => return None,
+    };
+    Some(reason.to_owned())
 }
 
 fn check_values(resource: &ConfigResource, after: &ConfigImage, changed: &[&String]) -> Result<(), ControllerError> {

@@ -1,0 +1,128 @@
+//! Files that Kafka starts with, and the few that must stop the start.
+
+use expect_test::expect;
+
+use super::{check, read};
+
+fn refusal(properties: &str) -> String {
+    read(properties).expect_err(properties).to_string()
+}
+
+#[test]
+fn kafkas_heartbeat_interval_never_changes_the_session_timeout() {
+    for (properties, expected) in [
+        ("broker.heartbeat.interval.ms=2000", (500, 2000)),
+        ("broker.heartbeat.interval.ms=2000\nbroker.session.timeout.ms=9000", (2000, 9000)),
+        ("broker.session.timeout.ms=400", (100, 400)),
+        ("broker.heartbeat.interval.ms=0\nbroker.session.timeout.ms=-1", (500, 2000)),
+    ] {
+        let lifecycle = read(properties).unwrap().config.lifecycle;
+        assert_eq!((lifecycle.heartbeat_interval.as_millis(), lifecycle.session_timeout.as_millis()), expected);
+    }
+}
+
+#[test]
+fn listener_names_are_case_insensitive() {
+    check(
+        "listeners=inside://a:1,Outside://a:2,controller://a:3
+         listener.security.protocol.map=inside:plaintext,outside:PLAINTEXT,controller:PLAINTEXT
+         inter.broker.listener.name=inside
+         controller.listener.names=controller",
+        expect![[r#"
+            node 1 broker=true controller=true
+            INSIDE on a:1 told a:1
+            OUTSIDE on a:2 told a:2
+            peer CONTROLLER on a:3 told a:3 shared=false
+            voter 1@a:3"#]],
+    );
+}
+
+#[test]
+fn zero_retention_is_refused_unless_a_finer_unit_overrides_it() {
+    for unit in ["ms", "minutes", "hours"] {
+        assert!(refusal(&format!("log.retention.{unit}=0")).contains("would delete every record"));
+    }
+    assert!(read("log.retention.hours=0\nlog.retention.minutes=5").is_ok());
+}
+
+#[test]
+fn an_unknown_vltava_name_is_an_error() {
+    check(
+        "vltava.durabilty=flush",
+        expect!["error: vltava.durabilty is not a Vltava setting; did you mean vltava.durability?"],
+    );
+}
+
+#[test]
+fn a_topic_config_name_suggests_the_brokers() {
+    assert!(read("max.message.bytes=1").unwrap().warnings[0].ends_with("did you mean message.max.bytes?"));
+}
+
+#[test]
+fn security_settings_stop_the_start_without_showing_their_values() {
+    for name in [
+        "authorizer.class.name",
+        "create.topic.policy.class.name",
+        "listener.name.plaintext.plain.sasl.jaas.config",
+        "ssl.keystore.password",
+        "super.users",
+    ] {
+        let message = refusal(&format!("{name}=secret"));
+        assert!(message.starts_with(&format!("{name} is a security setting")) && !message.contains("secret"));
+    }
+    assert!(refusal("allow.everyone.if.no.acl.found=false").contains("security setting"));
+    assert!(read("authorizer.class.name=\nssl.client.auth=none\nallow.everyone.if.no.acl.found=true").is_ok());
+}
+
+#[test]
+fn a_broker_does_not_use_plaintext_towards_an_ssl_controller() {
+    check(
+        "controller.quorum.voters=9@c:9093
+         controller.listener.names=CONTROLLER
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+        expect!["error: listener CONTROLLER is SSL, which is not built yet: only PLAINTEXT is"],
+    );
+}
+
+#[test]
+fn a_zookeeper_era_file_starts_one_broker() {
+    check(
+        "broker.id=0
+         port=9094
+         inter.broker.protocol.version=2.8
+         zookeeper.connect=localhost:2181",
+        expect![[r#"
+            node 0 broker=true controller=true
+            PLAINTEXT on localhost:9094 told localhost:9094
+            peer PLAINTEXT on localhost:9094 told localhost:9094 shared=true
+            voter 0@localhost:9094
+            warning: host.name and port were removed from Kafka; using listeners=PLAINTEXT://localhost:9094
+            warning: inter.broker.protocol.version was removed from Kafka and is ignored
+            warning: zookeeper.connect is ignored: Vltava needs no ZooKeeper, and this broker runs alone. To add brokers to its cluster, give each of them controller.quorum.voters=0@localhost:9094. For a quorum that survives a failure, list three brokers there before their first start"#]],
+    );
+}
+
+#[test]
+fn a_node_forms_a_quorum_only_if_it_is_its_own_bootstrap_server() {
+    for (bind, server, is_alone) in [
+        ("", "localhost:9093", true),
+        ("", "CONTROLLER://this-machine:9093", true),
+        ("127.0.0.1", "localhost:9093", true),
+        ("", "other-host:9093", false),
+        ("", "localhost:9094", false),
+        ("127.0.0.2", "127.0.0.1:9093", false),
+    ] {
+        let properties = format!(
+            "listeners=PLAINTEXT://:9092,CONTROLLER://{bind}:9093
+             controller.listener.names=CONTROLLER
+             controller.quorum.bootstrap.servers={server}"
+        );
+        assert_eq!(read(&properties).unwrap().config.is_voter(), is_alone, "{bind} {server}");
+    }
+}
+
+#[test]
+fn a_loopback_listener_with_a_public_address_is_reported() {
+    let warnings = read("advertised.listeners=PLAINTEXT://broker:9092").unwrap().warnings;
+    assert!(warnings[0].contains("set listeners=PLAINTEXT://:9092"), "{warnings:?}");
+}

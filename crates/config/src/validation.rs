@@ -1,0 +1,64 @@
+//! Checks names and values against the table of broker configs.
+//!
+//! Whatever Kafka starts with is accepted, with a warning if it has no effect. The exceptions are security settings that
+//! are not enforced and unknown `vltava.*` names.
+
+use vltava_metadata::configs::{self, ConfigDef, InvalidOverride};
+
+use crate::legacy;
+use crate::reader::Reader;
+
+pub(super) fn check(reader: &mut Reader) {
+    for (name, value) in &reader.properties.clone() {
+        let value = value.trim();
+        match configs::broker_config(name) {
+            // The names differ for a per-listener variant, and none of those is honoured.
+            Some(config) if config.is_honoured && config.name == name => {
+                if let Err(error) = config.parse(value) {
+                    reader.problem(error.to_string());
+                }
+            }
+            Some(config) if requests_security(config, value) => reader.problem(format!(
+                "{name} is a security setting that Vltava does not enforce; remove it to run without that protection"
+            )),
+            Some(_) => {
+                reader.warning(format!("{name} is a setting of Kafka's that is not honoured yet: it has no effect"))
+            }
+            None if legacy::is_removed(name) => {}
+            None if name.starts_with("vltava.") => {
+                reader.problem(format!("{name} is not a Vltava setting{}", suggestion(name)))
+            }
+            None => reader.warning(format!(
+                "{} is not a broker setting and is ignored{}",
+                name.escape_default(),
+                suggestion(name)
+            )),
+        }
+    }
+    for conflict in configs::broker_conflicts(&reader.properties) {
+        reader.problem(conflict.message);
+    }
+    let overrides = reader.values().text("max.connections.per.ip.overrides").unwrap_or_default();
+    for invalid in configs::per_ip_overrides(&overrides).filter_map(Result::err) {
+        match invalid {
+            InvalidOverride::Malformed(_) => reader.problem(invalid.to_string()),
+            InvalidOverride::HostName(_) => reader.warning(invalid.to_string()),
+        }
+    }
+}
+
+/// An empty or default value requests nothing that an unconfigured Kafka would enforce.
+fn requests_security(config: &ConfigDef, value: &str) -> bool {
+    let harmless = if config.name == "allow.everyone.if.no.acl.found" { Some("true") } else { config.default };
+    config.is_security_setting()
+        && !value.is_empty()
+        && harmless.is_none_or(|harmless| config.parse(harmless) != config.parse(value))
+}
+
+/// Suggests the broker's name for a topic config, or else the nearest name.
+fn suggestion(name: &str) -> String {
+    let synonym = configs::topic_config(name).and_then(|config| config.synonyms.first()).map(|synonym| synonym.name);
+    synonym
+        .or_else(|| configs::nearest_broker_config(name))
+        .map_or_else(String::new, |name| format!("; did you mean {name}?"))
+}

@@ -1,0 +1,61 @@
+//! Kafka's rules that span several broker configs. They apply at start-up and to dynamic changes.
+
+use std::collections::BTreeMap;
+
+use super::{ConfigValue, Values};
+
+/// A combination of values that is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Conflict {
+    /// The configs that the rule reads.
+    pub names: &'static [&'static str],
+    pub message: String,
+}
+
+/// In order of precedence.
+const RETENTION: &[&str] = &["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
+
+const PER_IP: &[&str; 2] = &["max.connections.per.ip", "max.connections.per.ip.overrides"];
+
+/// The first of each pair may not exceed the second.
+const ORDERED: &[[&str; 2]] = &[
+    ["log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"],
+    ["group.consumer.min.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"],
+    ["group.consumer.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"],
+    ["group.consumer.min.session.timeout.ms", "group.consumer.session.timeout.ms"],
+    ["group.consumer.session.timeout.ms", "group.consumer.max.session.timeout.ms"],
+    ["group.consumer.min.assignment.interval.ms", "group.consumer.assignment.interval.ms"],
+    ["group.consumer.assignment.interval.ms", "group.consumer.max.assignment.interval.ms"],
+];
+
+const HEARTBEAT_AND_SESSION: &[&str; 2] =
+    &["group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"];
+
+/// The rules that these properties break. A config that is unset or invalid counts with its default.
+#[must_use]
+pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> {
+    let values = Values::new(properties);
+    let number = |name: &str| match values.get(name) {
+        Some(ConfigValue::Number(number)) => Some(number),
+        _ => None,
+    };
+    let mut conflicts = Vec::new();
+    let mut refuse = |names: &'static [&'static str], message| conflicts.push(Conflict { names, message });
+    if let Some((name, 0)) = RETENTION.iter().find_map(|name| Some((name, number(name)?))) {
+        refuse(RETENTION, format!("{name}=0 would delete every record; it must be at least 1, or -1 for unlimited"));
+    }
+    let [limit, overrides] = PER_IP;
+    if number(limit) == Some(0) && values.text(overrides).is_none() {
+        refuse(PER_IP, format!("{limit} can be 0 only if {overrides} is set"));
+    }
+    for names @ [lower, upper] in ORDERED {
+        if let Some((low, high)) = number(lower).zip(number(upper)).filter(|(low, high)| low > high) {
+            refuse(names, format!("{lower} ({low}) must not be greater than {upper} ({high})"));
+        }
+    }
+    let [heartbeat, session] = HEARTBEAT_AND_SESSION;
+    if number(heartbeat) >= number(session) {
+        refuse(HEARTBEAT_AND_SESSION, format!("{heartbeat} must be less than {session}"));
+    }
+    conflicts
+}
