@@ -1,24 +1,21 @@
 //! The group coordinators of this broker: one shard for each partition of `__consumer_offsets` that it leads.
 //!
-//! [`GroupCoordinators`] follows the images that are in force with the replica manager, starts a shard where leadership
-//! begins and ends it where leadership does, and takes requests to the shard that holds their group. A shard
-//! (`shards::shard`) lives for one leader epoch: whatever happened under another leader in between is read from the log
-//! again.
+//! [`GroupCoordinators`] takes each request to the shard that holds its group, and reports deleted topics to all shards.
 
 pub mod lag;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
-use parking_lot::Mutex;
 use tokio::sync::watch;
+use vltava_coordinator::Outcome;
+use vltava_coordinator::group::ServiceEvent::{self, Classic};
 use vltava_coordinator::group::{
-    Caller, CommittedOffsets, GroupConfig, GroupCoordinator, GroupEvent, GroupResponse, TopicExists,
+    Caller, CommittedOffsets, GroupConfig, GroupCoordinator, GroupEvent, GroupResponse, GroupService, ServiceResponse,
+    TopicExists,
 };
-use vltava_coordinator::{Outcome, Token, partition_for};
 use vltava_host::{random, task};
-use vltava_metadata::{ClusterImage, TopicImage};
+use vltava_metadata::ClusterImage;
 use vltava_protocol::messages::delete_groups_response::DeletableGroupResult;
 use vltava_protocol::messages::describe_groups_response::DescribedGroup;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
@@ -29,36 +26,25 @@ use vltava_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse,
 };
-use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition, Uuid};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerId, Uuid};
 
 use crate::config::{BrokerConfig, GroupSettings};
 use crate::replica_manager::ReplicaManager;
-use crate::shards::shard::{Asker, Shard, ShardOptions};
+use crate::shards::log::{Marker, Transaction};
+use crate::shards::set::ShardSet;
+use crate::shards::shard::{Asker, ShardOptions};
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
 /// All groups whose coordinator is this broker.
 pub struct GroupCoordinators {
-    node_id: BrokerId,
-    config: GroupConfig,
-    options: ShardOptions,
-    /// The newest that the quorum has committed: OffsetCommit goes by them.
-    images: watch::Receiver<Arc<ClusterImage>>,
-    shards: Mutex<Shards>,
-}
-
-/// The shards as of one image.
-#[derive(Default)]
-struct Shards {
-    /// How many partitions the offsets topic has; 0 while there is none.
-    partition_count: i32,
-    running: BTreeMap<PartitionIndex, (TopicId, Shard<GroupCoordinator>)>,
+    shards: Arc<ShardSet<GroupService>>,
 }
 
 /// Takes the answer of one kind out of a shard's; another kind would be our own mistake.
 macro_rules! expect_response {
     ($outcome:expr, $kind:ident) => {
         $outcome.map(|response| match response {
-            GroupResponse::$kind(response) => response,
+            ServiceResponse::Classic(GroupResponse::$kind(response)) => response,
             other => unreachable!("a request of one kind was answered with another: {other:?}"),
         })
     };
@@ -76,57 +62,96 @@ impl GroupCoordinators {
             commit_timeout: config.groups.offsets_commit_timeout,
             load_buffer_bytes: config.groups.offsets_load_buffer_bytes,
         };
-        let coordinators = Arc::new(Self {
-            node_id: config.node_id,
-            config: group_config(&config.groups),
-            options,
-            images,
-            shards: Mutex::default(),
-        });
-        task::spawn(task::vital("coordinators", follow(Arc::downgrade(&coordinators), Arc::downgrade(replicas))));
-        coordinators
+        let groups = group_config(&config.groups);
+        let new_service = move |_, _| GroupService(GroupCoordinator::new(groups.clone()));
+        let started = {
+            let images = images.clone();
+            // Topics may have been deleted while the partition had no coordinator.
+            move |_, _, shard| report_deleted_topics(shard, &images)
+        };
+        let shards = ShardSet::start(CONSUMER_OFFSETS_TOPIC, config.node_id, options, replicas, new_service, started);
+        task::spawn(task::vital("topic deletions", watch_topic_deletions(Arc::downgrade(&shards), images)));
+        Arc::new(Self { shards })
     }
 
     pub async fn join_group(&self, caller: Caller, request: JoinGroupRequest) -> Outcome<JoinGroupResponse> {
         let new_member = Uuid::from_random(random::bytes());
-        let shard = self.shard_of(&request.group_id)?;
-        let event = move |token| GroupEvent::JoinGroup { token, caller, request, new_member };
+        let shard = self.shards.shard_of(&request.group_id)?;
+        let event = move |token| Classic(GroupEvent::JoinGroup { token, caller, request, new_member });
         expect_response!(shard.ask(event).await, JoinGroup)
     }
 
     pub async fn sync_group(&self, request: SyncGroupRequest) -> Outcome<SyncGroupResponse> {
-        let shard = self.shard_of(&request.group_id)?;
-        expect_response!(shard.ask(move |token| GroupEvent::SyncGroup { token, request }).await, SyncGroup)
+        let shard = self.shards.shard_of(&request.group_id)?;
+        expect_response!(shard.ask(move |token| Classic(GroupEvent::SyncGroup { token, request })).await, SyncGroup)
     }
 
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Outcome<HeartbeatResponse> {
-        let shard = self.shard_of(&request.group_id)?;
+        let shard = self.shards.shard_of(&request.group_id)?;
         // A broker that is cut off for a while and goes on to coordinate must not have expired its members meanwhile.
-        let event = move |token| GroupEvent::Heartbeat { token, request };
+        let event = move |token| Classic(GroupEvent::Heartbeat { token, request });
         expect_response!(shard.ask_even_if_replaced(event).await, Heartbeat)
     }
 
     pub async fn leave_group(&self, request: LeaveGroupRequest) -> Outcome<LeaveGroupResponse> {
-        let shard = self.shard_of(&request.group_id)?;
-        expect_response!(shard.ask(move |token| GroupEvent::LeaveGroup { token, request }).await, LeaveGroup)
+        let shard = self.shards.shard_of(&request.group_id)?;
+        expect_response!(shard.ask(move |token| Classic(GroupEvent::LeaveGroup { token, request })).await, LeaveGroup)
     }
 
     /// Topics must exist and carry both name and id.
     pub async fn offset_commit(&self, caller: Caller, request: OffsetCommitRequest) -> Outcome<OffsetCommitResponse> {
-        let shard = self.shard_of(&request.group_id)?;
-        let event = move |token| GroupEvent::OffsetCommit { token, caller, request };
+        let shard = self.shards.shard_of(&request.group_id)?;
+        let event = move |token| Classic(GroupEvent::OffsetCommit { token, caller, request });
         expect_response!(shard.ask(event).await, OffsetCommit)
     }
 
     /// Topics must carry their names.
     pub async fn offset_fetch(&self, request: OffsetFetchRequestGroup) -> Outcome<OffsetFetchResponseGroup> {
-        let shard = self.shard_of(&request.group_id)?;
-        expect_response!(shard.ask(move |token| GroupEvent::OffsetFetch { token, request }).await, OffsetFetch)
+        let shard = self.shards.shard_of(&request.group_id)?;
+        expect_response!(shard.ask(move |token| Classic(GroupEvent::OffsetFetch { token, request })).await, OffsetFetch)
+    }
+
+    /// As [`GroupCoordinators::offset_fetch`], but an offset in an open transaction is UNSTABLE_OFFSET_COMMIT.
+    pub async fn stable_offset_fetch(&self, request: OffsetFetchRequestGroup) -> Outcome<OffsetFetchResponseGroup> {
+        let shard = self.shards.shard_of(&request.group_id)?;
+        expect_response!(shard.ask(move |token| ServiceEvent::StableOffsetFetch { token, request }).await, OffsetFetch)
+    }
+
+    /// As [`GroupCoordinators::offset_commit`], but the offsets take effect when the transaction commits.
+    pub(crate) async fn txn_offset_commit(
+        &self,
+        transaction: Transaction,
+        request: OffsetCommitRequest,
+    ) -> Outcome<OffsetCommitResponse> {
+        let shard = self.shards.shard_of(&request.group_id)?;
+        let event = move |token| ServiceEvent::TxnOffsetCommit { token, request };
+        expect_response!(shard.ask_in_transaction(transaction, event).await, OffsetCommit)
+    }
+
+    /// The partition of `__consumer_offsets` that holds a group; `None` until the topic exists.
+    pub(crate) fn partition_of(&self, group_id: &str) -> Option<PartitionIndex> {
+        self.shards.partition_of(group_id)
+    }
+
+    /// Ends a transaction in a partition of `__consumer_offsets`. The shard calls `append`, which writes the marker under
+    /// the given leader epoch and returns its offset. Returns once the marker is committed and OffsetFetch shows its effect.
+    pub(crate) async fn write_marker(
+        &self,
+        partition: PartitionIndex,
+        producer_id: ProducerId,
+        committed: bool,
+        append: impl FnOnce(LeaderEpoch) -> Result<Offset, ErrorCode> + Send + 'static,
+    ) -> Result<(), ErrorCode> {
+        let shard = self.shards.shard(partition).map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        shard.write_marker(Marker { producer_id, committed, append: Box::new(append) }).await
     }
 
     pub async fn offset_delete(&self, request: OffsetDeleteRequest) -> Outcome<OffsetDeleteResponse> {
-        let shard = self.shard_of(&request.group_id)?;
-        expect_response!(shard.ask(move |token| GroupEvent::OffsetDelete { token, request }).await, OffsetDelete)
+        let shard = self.shards.shard_of(&request.group_id)?;
+        expect_response!(
+            shard.ask(move |token| Classic(GroupEvent::OffsetDelete { token, request })).await,
+            OffsetDelete
+        )
     }
 
     /// Groups by the partition that holds them; each part has an outcome of its own.
@@ -135,8 +160,8 @@ impl GroupCoordinators {
         version: i16,
         group_ids: Vec<String>,
     ) -> Vec<(Vec<String>, Outcome<Vec<DescribedGroup>>)> {
-        let event = move |token, group_ids| GroupEvent::DescribeGroups { token, version, group_ids };
-        let outcomes = self.ask_each(group_ids, event).await;
+        let event = move |token, group_ids| Classic(GroupEvent::DescribeGroups { token, version, group_ids });
+        let outcomes = self.shards.ask_each(group_ids, event).await;
         outcomes.into_iter().map(|(ids, outcome)| (ids, expect_response!(outcome, DescribeGroups))).collect()
     }
 
@@ -145,8 +170,8 @@ impl GroupCoordinators {
         &self,
         group_ids: Vec<String>,
     ) -> Vec<(Vec<String>, Outcome<Vec<DeletableGroupResult>>)> {
-        let event = |token, group_ids| GroupEvent::DeleteGroups { token, group_ids };
-        let outcomes = self.ask_each(group_ids, event).await;
+        let event = |token, group_ids| Classic(GroupEvent::DeleteGroups { token, group_ids });
+        let outcomes = self.shards.ask_each(group_ids, event).await;
         outcomes.into_iter().map(|(ids, outcome)| (ids, expect_response!(outcome, DeleteGroups))).collect()
     }
 
@@ -156,13 +181,11 @@ impl GroupCoordinators {
         states_filter: Vec<String>,
         types_filter: Vec<String>,
     ) -> Outcome<Vec<ListedGroup>> {
-        let askers: Vec<Asker<GroupCoordinator>> = {
-            let shards = self.shards.lock();
-            shards.running.values().map(|(_, shard)| shard.asker()).collect()
-        };
-        let asked = askers.into_iter().map(|asker| {
+        let asked = self.shards.askers().into_iter().map(|asker| {
             let (states_filter, types_filter) = (states_filter.clone(), types_filter.clone());
-            asker.ask_even_if_replaced(move |token| GroupEvent::ListGroups { token, states_filter, types_filter })
+            asker.ask_even_if_replaced(move |token| {
+                Classic(GroupEvent::ListGroups { token, states_filter, types_filter })
+            })
         });
         let mut groups = Vec::new();
         for outcome in join_all(asked).await {
@@ -178,14 +201,10 @@ impl GroupCoordinators {
 
     /// What is committed to the groups here, up to so many offsets. Groups that are being loaded are left out.
     pub async fn committed_offsets(&self, limit: usize) -> CommittedOffsets {
-        let askers: Vec<Asker<GroupCoordinator>> = {
-            let shards = self.shards.lock();
-            shards.running.values().map(|(_, shard)| shard.asker()).collect()
-        };
         let mut committed = CommittedOffsets::default();
-        for asker in askers {
+        for asker in self.shards.askers() {
             let limit = limit - committed.offsets.len();
-            let outcome = asker.ask(move |token| GroupEvent::CommittedOffsets { token, limit }).await;
+            let outcome = asker.ask(move |token| Classic(GroupEvent::CommittedOffsets { token, limit })).await;
             if let Ok(told) = expect_response!(outcome, CommittedOffsets) {
                 committed.offsets.extend(told.offsets);
                 committed.untold += told.untold;
@@ -193,120 +212,24 @@ impl GroupCoordinators {
         }
         committed
     }
+}
 
-    async fn ask_each(
-        &self,
-        group_ids: Vec<String>,
-        event: impl Fn(Token, Vec<String>) -> GroupEvent + Clone + Send + 'static,
-    ) -> Vec<(Vec<String>, Outcome<GroupResponse>)> {
-        let mut by_partition: BTreeMap<Option<PartitionIndex>, Vec<String>> = BTreeMap::new();
-        let partition_count = self.shards.lock().partition_count;
-        for group_id in group_ids {
-            let partition = (partition_count > 0).then(|| partition_for(&group_id, partition_count));
-            by_partition.entry(partition).or_default().push(group_id);
+async fn watch_topic_deletions(shards: Weak<ShardSet<GroupService>>, mut images: watch::Receiver<Arc<ClusterImage>>) {
+    let mut previous = Arc::clone(&images.borrow_and_update());
+    while images.changed().await.is_ok() {
+        let image = Arc::clone(&images.borrow_and_update());
+        let Some(shards) = shards.upgrade() else { return };
+        if has_lost_topics(&previous, &image) {
+            shards.askers().into_iter().for_each(|shard| report_deleted_topics(shard, &images));
         }
-        let asked = by_partition.into_values().map(|group_ids| {
-            let event = event.clone();
-            let shard = self.shard_of(&group_ids[0]);
-            async move {
-                let asked_ids = group_ids.clone();
-                let outcome = match shard {
-                    Ok(shard) => shard.ask(move |token| event(token, asked_ids)).await,
-                    Err(error) => Err(error),
-                };
-                (group_ids, outcome)
-            }
-        });
-        join_all(asked).await
-    }
-
-    /// The shard that holds a group, if it is here.
-    fn shard_of(&self, group_id: &str) -> Result<Asker<GroupCoordinator>, ErrorCode> {
-        let shards = self.shards.lock();
-        if shards.partition_count == 0 {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        let partition = partition_for(group_id, shards.partition_count);
-        let (_, shard) = shards.running.get(&partition).ok_or(ErrorCode::NotCoordinator)?;
-        Ok(shard.asker())
-    }
-
-    /// Starts and ends shards so that they are those of the image.
-    fn apply(&self, image: &Arc<ClusterImage>, replicas: &ReplicaManager) {
-        let topic = image.topic_by_name(CONSUMER_OFFSETS_TOPIC);
-        let mut shards = self.shards.lock();
-        shards.partition_count = topic.map_or(0, |topic| {
-            i32::try_from(topic.partitions.len()).expect("a topic has fewer than two thousand million partitions")
-        });
-        let led = topic.map(|topic| self.led_partitions(topic)).unwrap_or_default();
-        // A change of epoch may hide that somebody else led meanwhile, so a shard never outlives its epoch.
-        shards.running.retain(|partition, (topic_id, shard)| {
-            let is_same_topic = topic.is_some_and(|topic| topic.topic_id == *topic_id);
-            is_same_topic && led.get(partition) == Some(&shard.leader_epoch) && !shard.has_ended()
-        });
-        let Some(topic) = topic else { return };
-        for (partition, leader_epoch) in led {
-            if shards.running.contains_key(&partition) {
-                continue;
-            }
-            let id = TopicPartition { topic_id: topic.topic_id, partition };
-            // Its log may have yet to be created; or its directory is offline, and the controller will find another leader.
-            let Some(log) = replicas.partition(id) else { continue };
-            let coordinator = GroupCoordinator::new(self.config.clone());
-            let shard = Shard::start(coordinator, log, leader_epoch, self.options);
-            // Topics may have been deleted while nobody coordinated.
-            self.tell_of_topics(&shard);
-            shards.running.insert(partition, (topic.topic_id, shard));
-        }
-    }
-
-    fn led_partitions(&self, topic: &TopicImage) -> BTreeMap<PartitionIndex, LeaderEpoch> {
-        let led = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.leader == Some(self.node_id));
-        led.map(|(index, partition)| (PartitionIndex(index), partition.leader_epoch)).collect()
-    }
-
-    /// Has every shard drop the offsets of topics that are gone.
-    fn forget_deleted_topics(&self) {
-        for (_, shard) in self.shards.lock().running.values() {
-            self.tell_of_topics(shard);
-        }
-    }
-
-    /// Never waits for the shard: one that loads takes no news, and must still be ended when leadership is.
-    fn tell_of_topics(&self, shard: &Shard<GroupCoordinator>) {
-        let asker = shard.asker();
-        let exists = topic_exists(self.images.clone());
-        task::spawn(async move { asker.tell(GroupEvent::TopicsDeleted { exists }).await });
+        previous = image;
     }
 }
 
-/// Holds on to neither, so that both can end.
-async fn follow(coordinators: Weak<GroupCoordinators>, replicas: Weak<ReplicaManager>) {
-    let Some((mut assigned, mut applied)) =
-        replicas.upgrade().map(|replicas| (replicas.assigned_images(), replicas.applied_images()))
-    else {
-        return;
-    };
-    let mut previous: Option<Arc<ClusterImage>> = None;
-    loop {
-        applied.mark_unchanged();
-        let image = Arc::clone(&assigned.borrow_and_update());
-        let (Some(coordinators), Some(replicas)) = (coordinators.upgrade(), replicas.upgrade()) else { return };
-        coordinators.apply(&image, &replicas);
-        if previous.as_ref().is_some_and(|previous| has_lost_topics(previous, &image)) {
-            coordinators.forget_deleted_topics();
-        }
-        previous = Some(image);
-        drop((coordinators, replicas));
-        // Who led already goes on while others' logs are created; the shards of those start when they are there.
-        let changed = tokio::select! {
-            changed = assigned.changed() => changed,
-            changed = applied.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
-        }
-    }
+/// Has a shard drop the offsets of deleted topics. Does not wait, because a loading shard takes no events.
+fn report_deleted_topics(shard: Asker<GroupService>, images: &watch::Receiver<Arc<ClusterImage>>) {
+    let exists = topic_exists(images.clone());
+    task::spawn(shard.tell(Classic(GroupEvent::TopicsDeleted { exists })));
 }
 
 fn has_lost_topics(previous: &ClusterImage, image: &ClusterImage) -> bool {

@@ -1,6 +1,7 @@
 //! Runs a pure coordinator on one partition of its internal topic: loads, decides, appends, and replies after commit.
 
 pub(crate) mod log;
+pub(crate) mod set;
 pub(crate) mod shard;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! The core that every log-backed coordinator shares: decide, append, replay, answer.
 
 use bytes::Bytes;
-use vltava_types::{ErrorCode, TimestampMs};
+use vltava_types::{ErrorCode, ProducerId, TimestampMs};
 
 /// A state machine whose replicated state lives in one partition of an internal topic.
 ///
@@ -22,6 +22,18 @@ pub trait Coordinator: Send + 'static {
 
     /// Applies one record of the log. Records of unknown kinds, which a newer release may have written, are ignored.
     fn replay(&mut self, record: &LogRecord) -> Result<(), crate::records::RecordError>;
+
+    /// Applies a record of a producer's open transaction. The default suits a log that takes no part in transactions.
+    fn replay_transactional(
+        &mut self,
+        _producer_id: ProducerId,
+        record: &LogRecord,
+    ) -> Result<(), crate::records::RecordError> {
+        self.replay(record)
+    }
+
+    /// Applies the marker that commits or aborts a producer's open transaction.
+    fn replay_marker(&mut self, _producer_id: ProducerId, _committed: bool) {}
 
     /// The whole log has been replayed: sessions start afresh.
     fn loaded(&mut self, now: Now) -> Decision<Self>;

@@ -11,7 +11,9 @@
 mod admin;
 mod classic;
 mod offsets;
+mod pending_offsets;
 mod rebalance;
+mod service;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -28,13 +30,16 @@ use vltava_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse,
 };
-use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, Uuid};
+use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TopicId, Uuid};
 
 use crate::core::{Coordinator, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::{GroupMetadataValue, GroupRecord, OffsetCommitValue, RecordError};
 use classic::ClassicGroup;
 pub use classic::GroupState;
+use offsets::{CommitKind, PendingPolicy};
+use pending_offsets::{OffsetKey, PendingOffsets};
 pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
+pub use service::{GroupService, ServiceCompletion, ServiceEvent, ServiceResponse};
 use timers::{Timer, Timers};
 
 /// The settings of Kafka's that govern classic groups and their offsets.
@@ -204,6 +209,8 @@ pub(crate) type Decision = crate::core::Decision<GroupCoordinator>;
 pub struct GroupCoordinator {
     config: GroupConfig,
     replicated: Replicated,
+    /// Changed by replay alone.
+    pending_offsets: PendingOffsets,
     /// Every group with stored members or a rebalance under way. Groups known only by their offsets are not here.
     live: BTreeMap<String, ClassicGroup>,
     timers: Timers,
@@ -212,7 +219,13 @@ pub struct GroupCoordinator {
 impl GroupCoordinator {
     #[must_use]
     pub fn new(config: GroupConfig) -> Self {
-        Self { config, replicated: Replicated::default(), live: BTreeMap::new(), timers: Timers::default() }
+        Self {
+            config,
+            replicated: Replicated::default(),
+            pending_offsets: PendingOffsets::default(),
+            live: BTreeMap::new(),
+            timers: Timers::default(),
+        }
     }
 
     /// What the log says, for tests and tools.
@@ -226,6 +239,7 @@ impl GroupCoordinator {
         self.live.contains_key(group_id)
             || self.replicated.groups.contains_key(group_id)
             || self.replicated.offsets.contains_key(group_id)
+            || self.pending_offsets.has_group(group_id)
     }
 }
 
@@ -237,7 +251,12 @@ impl Coordinator for GroupCoordinator {
     fn replay(&mut self, record: &LogRecord) -> Result<(), RecordError> {
         match GroupRecord::decode(record)? {
             Some(GroupRecord::OffsetCommit { group_id, topic, partition, value }) => {
-                self.replicated.put_offset(group_id, topic, partition, value);
+                let key = (group_id, topic, partition);
+                match value {
+                    Some(_) => self.pending_offsets.supersede(&key),
+                    None => self.pending_offsets.remove(&key),
+                }
+                self.replicated.put_offset(key, value);
             }
             Some(GroupRecord::GroupMetadata { group_id, value: Some(value) }) => {
                 self.replicated.groups.insert(group_id, value);
@@ -252,6 +271,22 @@ impl Coordinator for GroupCoordinator {
             None => {}
         }
         Ok(())
+    }
+
+    fn replay_transactional(&mut self, producer_id: ProducerId, record: &LogRecord) -> Result<(), RecordError> {
+        let Some(GroupRecord::OffsetCommit { group_id, topic, partition, value: Some(value) }) =
+            GroupRecord::decode(record)?
+        else {
+            return self.replay(record);
+        };
+        self.pending_offsets.insert(producer_id, (group_id, topic, partition), value);
+        Ok(())
+    }
+
+    fn replay_marker(&mut self, producer_id: ProducerId, committed: bool) {
+        for (key, value) in self.pending_offsets.end_transaction(producer_id, committed) {
+            self.replicated.put_offset(key, Some(value));
+        }
     }
 
     /// Every stored member gets a fresh session: the old coordinator's clocks died with it.
@@ -274,8 +309,10 @@ impl Coordinator for GroupCoordinator {
             GroupEvent::SyncGroup { token, request } => self.sync_group(token, &request, now),
             GroupEvent::Heartbeat { token, request } => self.heartbeat(token, &request, now),
             GroupEvent::LeaveGroup { token, request } => self.leave_group(token, &request, now),
-            GroupEvent::OffsetCommit { token, caller, request } => self.offset_commit(token, &caller, &request, now),
-            GroupEvent::OffsetFetch { token, request } => self.offset_fetch(token, request),
+            GroupEvent::OffsetCommit { token, caller, request } => {
+                self.offset_commit(token, CommitKind::Plain { version: caller.version }, &request, now)
+            }
+            GroupEvent::OffsetFetch { token, request } => self.offset_fetch(token, request, PendingPolicy::Ignore),
             GroupEvent::OffsetDelete { token, request } => self.offset_delete(token, &request),
             GroupEvent::DescribeGroups { token, version, group_ids } => {
                 self.describe_groups(token, version, &group_ids)
@@ -332,13 +369,7 @@ impl Coordinator for GroupCoordinator {
 }
 
 impl Replicated {
-    fn put_offset(
-        &mut self,
-        group_id: String,
-        topic: String,
-        partition: PartitionIndex,
-        value: Option<OffsetCommitValue>,
-    ) {
+    fn put_offset(&mut self, (group_id, topic, partition): OffsetKey, value: Option<OffsetCommitValue>) {
         if let Some(value) = value {
             self.offsets.entry(group_id).or_default().entry(topic).or_default().insert(partition, value);
             return;

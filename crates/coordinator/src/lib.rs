@@ -10,6 +10,7 @@ mod core;
 pub mod group;
 mod partition;
 pub mod records;
+mod timers;
 
 pub use crate::core::{Coordinator, Decision, LogRecord, Now, Outcome, Reply, Token, client_error_of_failed_append};
 pub use crate::partition::partition_for;

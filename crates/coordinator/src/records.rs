@@ -4,10 +4,13 @@
 //! schema. Every version that Kafka has ever written is read. Written are the versions that Kafka 4 writes, which keep
 //! a downgrade possible (KIP-915): offsets in version 4 (1 if they carry an explicit expiry), groups in version 3.
 
+pub(crate) mod codec;
+
 use bytes::{BufMut, Bytes};
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, Uuid};
 
 use crate::core::LogRecord;
+use codec::{Reader, put_blob, put_nullable_string, put_string, put_varint};
 
 /// The longest string that a record holds. Flexible requests may carry longer ones, which must be refused.
 pub(crate) const MAX_STRING_LENGTH: usize = i16::MAX as usize;
@@ -265,125 +268,4 @@ pub(crate) fn subscribed_topics(subscription: &[u8]) -> Result<Vec<String>, Reco
         topics.push(reader.string("topic")?);
     }
     Ok(topics)
-}
-
-/// Reads from the front of a slice; every length is checked against what remains.
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], RecordError> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(RecordError::Truncated)?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
-        Ok(self.take(N)?.try_into().expect("take returns the length asked for"))
-    }
-
-    fn i16(&mut self) -> Result<i16, RecordError> {
-        Ok(i16::from_be_bytes(self.array()?))
-    }
-
-    fn i32(&mut self) -> Result<i32, RecordError> {
-        Ok(i32::from_be_bytes(self.array()?))
-    }
-
-    fn i64(&mut self) -> Result<i64, RecordError> {
-        Ok(i64::from_be_bytes(self.array()?))
-    }
-
-    fn varint(&mut self) -> Result<usize, RecordError> {
-        let mut value: u64 = 0;
-        for shift in (0..35).step_by(7) {
-            let [byte] = self.array()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return usize::try_from(value).map_err(|_| RecordError::InvalidLength);
-            }
-        }
-        Err(RecordError::InvalidLength)
-    }
-
-    /// A compact length is one more than the length; zero is null.
-    fn compact_length(&mut self) -> Result<Option<usize>, RecordError> {
-        Ok(self.varint()?.checked_sub(1))
-    }
-
-    /// A string of 16-bit length or, in flexible versions, of compact length.
-    fn text(&mut self, flexible: bool) -> Result<Option<String>, RecordError> {
-        let length = if flexible {
-            self.compact_length()?
-        } else {
-            match self.i16()? {
-                -1 => None,
-                length => Some(usize::try_from(length).map_err(|_| RecordError::InvalidLength)?),
-            }
-        };
-        let Some(length) = length else { return Ok(None) };
-        let text = std::str::from_utf8(self.take(length)?).map_err(|_| RecordError::NotUtf8)?;
-        Ok(Some(text.to_owned()))
-    }
-
-    fn string(&mut self, field: &'static str) -> Result<String, RecordError> {
-        self.text(false)?.ok_or(RecordError::UnexpectedNull(field))
-    }
-
-    fn compact_string(&mut self, field: &'static str) -> Result<String, RecordError> {
-        self.text(true)?.ok_or(RecordError::UnexpectedNull(field))
-    }
-
-    fn blob(&mut self, flexible: bool, field: &'static str) -> Result<Bytes, RecordError> {
-        let length = if flexible {
-            self.compact_length()?.ok_or(RecordError::UnexpectedNull(field))?
-        } else {
-            usize::try_from(self.i32()?).map_err(|_| RecordError::InvalidLength)?
-        };
-        Ok(Bytes::copy_from_slice(self.take(length)?))
-    }
-
-    fn array_length(&mut self, flexible: bool) -> Result<usize, RecordError> {
-        if flexible {
-            return self.compact_length()?.ok_or(RecordError::UnexpectedNull("an array"));
-        }
-        usize::try_from(self.i32()?).map_err(|_| RecordError::InvalidLength)
-    }
-
-    fn tagged_fields(
-        &mut self,
-        mut field: impl FnMut(usize, Reader<'a>) -> Result<(), RecordError>,
-    ) -> Result<(), RecordError> {
-        let count = self.varint()?;
-        for _ in 0..count {
-            let tag = self.varint()?;
-            let length = self.varint()?;
-            field(tag, Reader(self.take(length)?))?;
-        }
-        Ok(())
-    }
-}
-
-fn put_varint(bytes: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        bytes.put_u8((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    bytes.put_u8(value as u8);
-}
-
-fn put_string(bytes: &mut Vec<u8>, text: &str) {
-    bytes.put_i16(i16::try_from(text.len()).expect("longer strings were refused when they came in a request"));
-    bytes.put_slice(text.as_bytes());
-}
-
-fn put_nullable_string(bytes: &mut Vec<u8>, text: Option<&str>) {
-    match text {
-        None => bytes.put_i16(-1),
-        Some(text) => put_string(bytes, text),
-    }
-}
-
-fn put_blob(bytes: &mut Vec<u8>, blob: &[u8]) {
-    bytes.put_i32(i32::try_from(blob.len()).expect("blobs of requests are shorter than a frame"));
-    bytes.put_slice(blob);
 }

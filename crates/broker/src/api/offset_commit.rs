@@ -1,5 +1,6 @@
 //! OffsetCommit: stores how far a group has come.
 
+use vltava_coordinator::Outcome;
 use vltava_metadata::ClusterImage;
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -10,7 +11,16 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicId};
 use super::RequestContext;
 use super::join_group::caller;
 
-pub async fn handle(context: &RequestContext<'_>, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub async fn handle(context: &RequestContext<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    commit_existing(context, request, |request| context.broker.groups.offset_commit(caller(context), request)).await
+}
+
+/// Passes the partitions that exist to `commit`, and answers the others with an error.
+pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitResponse>>>(
+    context: &RequestContext<'_>,
+    mut request: OffsetCommitRequest,
+    commit: impl FnOnce(OffsetCommitRequest) -> F,
+) -> OffsetCommitResponse {
     let mut topics = Vec::new();
     let mut valid = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
@@ -37,8 +47,7 @@ pub async fn handle(context: &RequestContext<'_>, mut request: OffsetCommitReque
         return make!(OffsetCommitResponse { topics });
     }
     request.topics = valid.clone();
-    let outcome = context.broker.groups.offset_commit(caller(context), request).await;
-    let decided = match outcome {
+    let decided = match commit(request).await {
         Ok(response) => response.topics,
         Err(error) => valid.iter().map(|topic| with_error(topic, &topic.partitions, error)).collect(),
     };

@@ -14,8 +14,9 @@ use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 use super::RequestContext;
 
 pub async fn handle(context: &RequestContext<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let require_stable = request.require_stable;
     if context.version >= 8 {
-        let groups = join_all(request.groups.into_iter().map(|group| fetch(context, group))).await;
+        let groups = join_all(request.groups.into_iter().map(|group| fetch(context, group, require_stable))).await;
         return make!(OffsetFetchResponse { groups });
     }
     let topics = request.topics.map(|topics| {
@@ -25,7 +26,7 @@ pub async fn handle(context: &RequestContext<'_>, request: OffsetFetchRequest) -
         topics.collect()
     });
     let group = make!(OffsetFetchRequestGroup { group_id: request.group_id, topics });
-    single_group(fetch(context, group).await)
+    single_group(fetch(context, group, require_stable).await)
 }
 
 /// The form that the response had before version 8.
@@ -45,7 +46,11 @@ fn single_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     make!(OffsetFetchResponse { topics: topics.collect(), error_code: group.error_code })
 }
 
-async fn fetch(context: &RequestContext<'_>, mut request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+async fn fetch(
+    context: &RequestContext<'_>,
+    mut request: OffsetFetchRequestGroup,
+    require_stable: bool,
+) -> OffsetFetchResponseGroup {
     let asked = request.clone();
     let mut unknown = Vec::new();
     if let Some(topics) = request.topics.take() {
@@ -53,7 +58,9 @@ async fn fetch(context: &RequestContext<'_>, mut request: OffsetFetchRequestGrou
         request.topics = Some(known);
         unknown = others;
     }
-    let outcome = context.broker.groups.offset_fetch(request).await;
+    let groups = &context.broker.groups;
+    let outcome =
+        if require_stable { groups.stable_offset_fetch(request).await } else { groups.offset_fetch(request).await };
     match outcome {
         Err(error) => group_error(context.version, &asked, error),
         Ok(mut group) => {

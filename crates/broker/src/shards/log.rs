@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use vltava_coordinator::{Coordinator, LogRecord};
-use vltava_protocol::batch::{self, BatchBuilder, BatchError, RecordError};
-use vltava_types::{ErrorCode, Offset, TimestampMs};
+use vltava_protocol::batch::{self, BatchBuilder, BatchError, BatchHeader, ControlKind, RecordError};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 pub(crate) use vltava_replica::coordinator_log::CoordinatorLog;
 
@@ -12,6 +12,22 @@ const MAX_BATCH_BYTES: usize = 512 * 1024;
 
 /// How far a batch of the coordinators' topics may decompress.
 const MAX_UNCOMPRESSED_BYTES: usize = 64 * 1024 * 1024;
+
+/// A producer's transaction, in which the records of one decision are written. The log refuses them unless the
+/// transaction is open or has been verified.
+#[derive(Clone, Copy)]
+pub(crate) struct Transaction {
+    pub producer_id: ProducerId,
+    pub producer_epoch: ProducerEpoch,
+}
+
+/// The end of a producer's transaction.
+pub(crate) struct Marker {
+    pub producer_id: ProducerId,
+    pub committed: bool,
+    /// Appends the marker under this leader epoch and returns its offset.
+    pub append: Box<dyn FnOnce(LeaderEpoch) -> Result<Offset, ErrorCode> + Send>,
+}
 
 /// Why a coordinator's state could not be read back.
 #[derive(Debug, thiserror::Error)]
@@ -25,11 +41,18 @@ pub(super) enum LoadError {
 }
 
 /// A decision's records as batches, split where one would become too large.
-pub(super) fn to_batches(records: &[LogRecord], timestamp: TimestampMs) -> Vec<(Bytes, &[LogRecord])> {
+pub(super) fn to_batches(
+    records: &[LogRecord],
+    transaction: Option<Transaction>,
+    timestamp: TimestampMs,
+) -> Vec<(Bytes, &[LogRecord])> {
     let mut batches = Vec::new();
     let mut rest = records;
     while !rest.is_empty() {
         let mut builder = BatchBuilder::new();
+        if let Some(Transaction { producer_id, producer_epoch }) = transaction {
+            builder = builder.producer(producer_id, producer_epoch, Sequence(0)).transactional();
+        }
         let mut count = 0;
         for record in rest {
             let size = BatchBuilder::record_size_bound(Some(&record.key), record.value.as_deref(), &[]);
@@ -60,14 +83,11 @@ pub(super) fn replay_batches<C: Coordinator>(
             Err(BatchError::Incomplete { .. }) => break,
             view => view?,
         };
-        // Markers end transactions, which do not reach this topic yet.
-        if !view.header.is_control() {
-            let whole = bytes.slice(view.position..view.position + view.header.size());
-            for record in batch::records(&whole, MAX_UNCOMPRESSED_BYTES)? {
-                let record = record?;
-                if record.offset >= next_offset {
-                    replay_record(coordinator, record);
-                }
+        let whole = bytes.slice(view.position..view.position + view.header.size());
+        for record in batch::records(&whole, MAX_UNCOMPRESSED_BYTES)? {
+            let record = record?;
+            if record.offset >= next_offset {
+                replay_record(coordinator, &view.header, record);
             }
         }
         next_offset = next_offset.max(view.header.next_offset());
@@ -75,10 +95,26 @@ pub(super) fn replay_batches<C: Coordinator>(
     Ok(next_offset)
 }
 
-fn replay_record<C: Coordinator>(coordinator: &mut C, record: batch::Record) {
+fn replay_record<C: Coordinator>(coordinator: &mut C, header: &BatchHeader, record: batch::Record) {
     let offset = record.offset;
     let record = LogRecord { key: record.key.unwrap_or_default(), value: record.value };
-    if let Err(error) = coordinator.replay(&record) {
+    if header.is_control() {
+        if let Some(kind @ (ControlKind::Commit | ControlKind::Abort)) = ControlKind::from_key(&record.key) {
+            coordinator.replay_marker(header.producer_id, kind == ControlKind::Commit);
+        }
+    } else if let Err(error) = replay(coordinator, header.is_transactional().then_some(header.producer_id), &record) {
         tracing::error!(%offset, "skipped a record of a coordinator's log: {error}");
+    }
+}
+
+/// Replays a data record, as part of a producer's transaction if one is given.
+pub(super) fn replay<C: Coordinator>(
+    coordinator: &mut C,
+    producer_id: Option<ProducerId>,
+    record: &LogRecord,
+) -> Result<(), vltava_coordinator::records::RecordError> {
+    match producer_id {
+        Some(producer_id) => coordinator.replay_transactional(producer_id, record),
+        None => coordinator.replay(record),
     }
 }

@@ -15,7 +15,7 @@ use vltava_coordinator::{Coordinator, Decision, LogRecord, Now, Outcome, Reply, 
 use vltava_host::{clock, task};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 
-use super::log::{CoordinatorLog, LoadError, replay_batches, to_batches};
+use super::log::{CoordinatorLog, LoadError, Marker, Transaction, replay, replay_batches, to_batches};
 
 /// Requests that wait for the task. Beyond this, clients' connections wait.
 const QUEUE_LENGTH: usize = 256;
@@ -47,8 +47,10 @@ pub(crate) enum Request<C: Coordinator> {
         answer: oneshot::Sender<Outcome<C::Response>>,
         /// Whether to answer although another broker may coordinate by now.
         even_if_replaced: bool,
+        transaction: Option<Transaction>,
     },
     Tell(C::Event),
+    WriteMarker(Marker, oneshot::Sender<Outcome<()>>),
 }
 
 /// The way to a running shard. Dropping it ends the shard.
@@ -90,11 +92,17 @@ impl<C: Coordinator> Shard<C> {
     }
 }
 
+impl<C: Coordinator> Clone for Asker<C> {
+    fn clone(&self) -> Self {
+        Self { requests: self.requests.clone(), is_loaded: Arc::clone(&self.is_loaded) }
+    }
+}
+
 impl<C: Coordinator> Asker<C> {
     /// Puts the event to the coordinator and waits for the answer. Refused while another broker may coordinate by now
     /// (trap 15): what is committed there is not known here.
     pub async fn ask(self, event: impl FnOnce(Token) -> C::Event + Send + 'static) -> Outcome<C::Response> {
-        self.put(Box::new(event), false).await
+        self.put(Box::new(event), false, None).await
     }
 
     /// As [`Asker::ask`], but also answered while another broker may coordinate by now: for what misleads nobody who is
@@ -103,19 +111,45 @@ impl<C: Coordinator> Asker<C> {
         self,
         event: impl FnOnce(Token) -> C::Event + Send + 'static,
     ) -> Outcome<C::Response> {
-        self.put(Box::new(event), true).await
+        self.put(Box::new(event), true, None).await
+    }
+
+    /// As [`Asker::ask`], but the decision's records are written in a producer's transaction.
+    pub async fn ask_in_transaction(
+        self,
+        transaction: Transaction,
+        event: impl FnOnce(Token) -> C::Event + Send + 'static,
+    ) -> Outcome<C::Response> {
+        self.put(Box::new(event), false, Some(transaction)).await
+    }
+
+    /// Appends and replays a marker, and waits until it is committed. Fails with a partition's error codes.
+    pub async fn write_marker(self, marker: Marker) -> Outcome<()> {
+        let (answer, answered) = oneshot::channel();
+        if !self.is_loaded.load(Ordering::Acquire)
+            || self.requests.send(Request::WriteMarker(marker, answer)).await.is_err()
+        {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        answered.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
+    }
+
+    /// Completes when the shard has ended.
+    pub async fn closed(&self) {
+        self.requests.closed().await;
     }
 
     async fn put(
         self,
         event: Box<dyn FnOnce(Token) -> C::Event + Send>,
         even_if_replaced: bool,
+        transaction: Option<Transaction>,
     ) -> Outcome<C::Response> {
         if !self.is_loaded.load(Ordering::Acquire) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let (answer, answered) = oneshot::channel();
-        let request = Request::Ask { event, answer, even_if_replaced };
+        let request = Request::Ask { event, answer, even_if_replaced, transaction };
         if self.requests.send(request).await.is_err() {
             return Err(ErrorCode::NotCoordinator);
         }
@@ -153,6 +187,7 @@ async fn run<C: Coordinator, L: CoordinatorLog>(
         next_sequence: 0,
         timeouts: VecDeque::new(),
         last_written: BTreeMap::new(),
+        last_marker: None,
     };
     let serve = async {
         if running.load(&changed).await.is_continue() {
@@ -173,7 +208,12 @@ async fn run<C: Coordinator, L: CoordinatorLog>(
 struct Uncommitted<C: Coordinator> {
     /// What it has written under.
     key: Option<String>,
-    completion: Option<C::Completion>,
+    waiter: Option<Waiter<C>>,
+}
+
+enum Waiter<C: Coordinator> {
+    Decision(C::Completion),
+    Marker(oneshot::Sender<Outcome<()>>),
 }
 
 struct Running<C: Coordinator, L: CoordinatorLog> {
@@ -191,6 +231,8 @@ struct Running<C: Coordinator, L: CoordinatorLog> {
     timeouts: VecDeque<(Instant, (Offset, u64))>,
     /// The last uncommitted offset that was written under a key.
     last_written: BTreeMap<String, Offset>,
+    /// The offset of the last marker, which counts as written under every key.
+    last_marker: Option<Offset>,
 }
 
 impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
@@ -298,28 +340,47 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     }
 
     fn take(&mut self, request: Request<C>) {
-        let event = match request {
-            Request::Tell(event) => event,
+        let (event, transaction) = match request {
+            Request::Tell(event) => (event, None),
+            Request::WriteMarker(marker, answer) => return self.write_marker(marker, answer),
             Request::Ask { answer, even_if_replaced: false, .. } if !self.log.is_serving() => {
                 // Whoever asked may be gone.
                 let _ = answer.send(Err(ErrorCode::NotCoordinator));
                 return;
             }
-            Request::Ask { event, answer, .. } => {
+            Request::Ask { event, answer, transaction, .. } => {
                 let token = Token(self.next_token);
                 self.next_token += 1;
                 self.waiting.insert(token, answer);
-                event(token)
+                (event(token), transaction)
             }
         };
         let decision = self.coordinator.handle(event, self.now());
-        self.execute(decision);
+        self.execute_in(transaction, decision);
+    }
+
+    fn write_marker(&mut self, marker: Marker, answer: oneshot::Sender<Outcome<()>>) {
+        let waiter = Some(Waiter::Marker(answer));
+        match (marker.append)(self.leader_epoch) {
+            Ok(offset) => {
+                self.coordinator.replay_marker(marker.producer_id, marker.committed);
+                self.last_marker = Some(offset);
+                self.wait_for_commit(offset, None, waiter);
+            }
+            Err(error) => self.finish(waiter, Err(error)),
+        }
     }
 
     /// Does what a decision says, and what follows from that.
     fn execute(&mut self, decision: Decision<C>) {
+        self.execute_in(None, decision);
+    }
+
+    /// Only the records of `decision` itself belong to the transaction.
+    fn execute_in(&mut self, mut transaction: Option<Transaction>, decision: Decision<C>) {
         let mut work = VecDeque::from([decision]);
         while let Some(Decision { records, replies, completion, key }) = work.pop_front() {
+            let transaction = transaction.take();
             self.send(replies);
             if records.is_empty() && completion.is_none() {
                 continue;
@@ -327,12 +388,12 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             let wait_for = if records.is_empty() {
                 Ok(self.last_uncommitted(key.as_deref()))
             } else {
-                self.append(&records).map(Some)
+                self.append(&records, transaction).map(Some)
             };
             let result = match wait_for {
                 Ok(Some(last_offset)) => {
                     let has_written = !records.is_empty();
-                    self.wait_for_commit(last_offset, key.filter(|_| has_written), completion);
+                    self.wait_for_commit(last_offset, key.filter(|_| has_written), completion.map(Waiter::Decision));
                     continue;
                 }
                 Ok(None) => Ok(()),
@@ -347,12 +408,13 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     }
 
     /// Appends and replays, and returns the last offset.
-    fn append(&mut self, records: &[LogRecord]) -> Result<Offset, ErrorCode> {
+    fn append(&mut self, records: &[LogRecord], transaction: Option<Transaction>) -> Result<Offset, ErrorCode> {
         let mut last_offset = Offset(-1);
-        for (batch, records) in to_batches(records, clock::now()) {
+        for (batch, records) in to_batches(records, transaction, clock::now()) {
             last_offset = self.log.append(&batch, self.leader_epoch)?;
             for record in records {
-                self.coordinator.replay(record).expect("a coordinator understands the records that it has just made");
+                replay(&mut self.coordinator, transaction.map(|transaction| transaction.producer_id), record)
+                    .expect("a coordinator understands the records that it has just made");
             }
         }
         Ok(last_offset)
@@ -360,17 +422,17 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
 
     /// The last offset written under this key, if it is not committed yet.
     fn last_uncommitted(&self, key: Option<&str>) -> Option<Offset> {
-        let last_offset = *self.last_written.get(key?)?;
+        let last_offset = self.last_written.get(key?).copied().max(self.last_marker)?;
         (last_offset >= self.log.high_watermark()).then_some(last_offset)
     }
 
-    fn wait_for_commit(&mut self, last_offset: Offset, key: Option<String>, completion: Option<C::Completion>) {
+    fn wait_for_commit(&mut self, last_offset: Offset, key: Option<String>, waiter: Option<Waiter<C>>) {
         if let Some(key) = &key {
             self.last_written.insert(key.clone(), last_offset);
         }
         let id = (last_offset, self.next_sequence);
         self.next_sequence += 1;
-        self.uncommitted.insert(id, Uncommitted { key, completion });
+        self.uncommitted.insert(id, Uncommitted { key, waiter });
         self.timeouts.push_back((Instant::now() + self.options.commit_timeout, id));
     }
 
@@ -386,16 +448,13 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             if last_offset >= high_watermark && !mutation::is_off("trap-24") {
                 break;
             }
-            let Uncommitted { key, completion } = entry.remove();
+            let Uncommitted { key, waiter } = entry.remove();
             if let Some(key) = key
                 && self.last_written.get(&key) == Some(&last_offset)
             {
                 self.last_written.remove(&key);
             }
-            if let Some(completion) = completion {
-                let decision = self.coordinator.complete(completion, Ok(()), self.now());
-                self.execute(decision);
-            }
+            self.finish(waiter, Ok(()));
         }
         while self.timeouts.front().is_some_and(|(_, id)| !self.uncommitted.contains_key(id)) {
             self.timeouts.pop_front();
@@ -415,10 +474,21 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             }
             self.timeouts.pop_front();
             let uncommitted = self.uncommitted.remove(&id);
-            if let Some(completion) = uncommitted.and_then(|uncommitted| uncommitted.completion) {
-                let decision = self.coordinator.complete(completion, Err(ErrorCode::RequestTimedOut), self.now());
+            self.finish(uncommitted.and_then(|uncommitted| uncommitted.waiter), Err(ErrorCode::RequestTimedOut));
+        }
+    }
+
+    fn finish(&mut self, waiter: Option<Waiter<C>>, result: Result<(), ErrorCode>) {
+        match waiter {
+            Some(Waiter::Decision(completion)) => {
+                let decision = self.coordinator.complete(completion, result, self.now());
                 self.execute(decision);
             }
+            Some(Waiter::Marker(answer)) => {
+                // The transaction coordinator may have stopped waiting.
+                let _ = answer.send(result);
+            }
+            None => {}
         }
     }
 

@@ -48,6 +48,7 @@ impl GroupCoordinator {
         let is_type_wanted =
             types_filter.is_empty() || types_filter.iter().any(|name| name.eq_ignore_ascii_case(CLASSIC));
         let known = self.live.keys().chain(self.replicated.groups.keys()).chain(self.replicated.offsets.keys());
+        let known = known.chain(self.pending_offsets.iter().map(|((group_id, ..), _)| group_id));
         let known: BTreeSet<&String> = if is_type_wanted { known.collect() } else { BTreeSet::new() };
         let groups = known.into_iter().filter_map(|group_id| {
             let group = self.live.get(group_id);

@@ -1,6 +1,6 @@
 //! Committed offsets: OffsetCommit, OffsetFetch, OffsetDelete, and how offsets end (retention, deleted topics).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -12,13 +12,13 @@ use vltava_protocol::messages::offset_fetch_response::{
 use vltava_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, WireId,
 };
-use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, mutation};
 
 use super::classic::{ClassicGroup, GroupState};
 use super::rebalance::answer;
 use super::timers::Timer;
 use super::{
-    Caller, CommittedOffset, CommittedOffsets, Decision, GroupCompletion, GroupCoordinator, GroupResponse, TopicExists,
+    CommittedOffset, CommittedOffsets, Decision, GroupCompletion, GroupCoordinator, GroupResponse, TopicExists,
 };
 use crate::core::{LogRecord, Now, Token};
 use crate::records::{GroupRecord, MAX_STRING_LENGTH, OffsetCommitValue};
@@ -30,21 +30,39 @@ const DEFAULT_RETENTION_TIME: i64 = -1;
 /// these are durable.
 const MAX_EXPIRED_PER_ROUND: usize = 1000;
 
+/// Which API commits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommitKind {
+    Plain { version: i16 },
+    Transactional,
+}
+
+/// How OffsetFetch treats a partition with an offset in an open transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PendingPolicy {
+    /// Return the last committed offset.
+    Ignore,
+    /// Return UNSTABLE_OFFSET_COMMIT, which the consumer retries (KIP-447).
+    Report,
+}
+
 impl GroupCoordinator {
     pub(super) fn offset_commit(
         &mut self,
         token: Token,
-        caller: &Caller,
+        kind: CommitKind,
         request: &OffsetCommitRequest,
         now: Now,
     ) -> Decision {
         let group_id = request.group_id.as_str();
-        if let Err(error) = self.validate_commit(caller, request) {
+        if let Err(error) = self.validate_commit(kind, request) {
             return answer(token, GroupResponse::OffsetCommit(commit_response(request, |_| error)));
         }
         // A commit proves that its member lives.
         let state = self.live.get(group_id).map(|group| group.state);
-        if matches!(state, Some(GroupState::Stable | GroupState::PreparingRebalance)) {
+        if kind != CommitKind::Transactional
+            && matches!(state, Some(GroupState::Stable | GroupState::PreparingRebalance))
+        {
             self.extend_session(group_id, &request.member_id, now);
         }
         let expire_timestamp = (request.retention_time_ms != DEFAULT_RETENTION_TIME)
@@ -70,7 +88,7 @@ impl GroupCoordinator {
         Decision { records, completion, key: Some(group_id.to_owned()), ..Decision::nothing() }
     }
 
-    fn validate_commit(&self, caller: &Caller, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
+    fn validate_commit(&self, kind: CommitKind, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
         let group_id = request.group_id.as_str();
         let generation = request.generation_id_or_member_epoch;
         if group_id.len() > MAX_STRING_LENGTH {
@@ -84,7 +102,7 @@ impl GroupCoordinator {
                 // A consumer that assigns partitions to itself, or an administrator.
                 (..0, _) => Ok(()),
                 (_, true) => Err(ErrorCode::UnknownMemberId),
-                (_, false) if caller.version >= 9 => Err(ErrorCode::GroupIdNotFound),
+                (_, false) if matches!(kind, CommitKind::Plain { version: 9.. }) => Err(ErrorCode::GroupIdNotFound),
                 (_, false) => Err(ErrorCode::IllegalGeneration),
             };
         };
@@ -92,32 +110,51 @@ impl GroupCoordinator {
             return Ok(());
         }
         if generation < 0 && request.member_id.is_empty() && request.group_instance_id.is_none() {
-            // Not a member, and members are there: their positions are theirs.
-            return Err(ErrorCode::UnknownMemberId);
+            // Not a member, and members are there: their positions are theirs. Producers before KIP-447 name no member.
+            return if kind == CommitKind::Transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
         }
         group.validate_member(&request.member_id, request.group_instance_id.as_deref())?;
         if generation != group.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
         // The member knows the new generation but not yet its assignment.
-        if group.state == GroupState::CompletingRebalance {
+        if group.state == GroupState::CompletingRebalance && kind != CommitKind::Transactional {
             return Err(ErrorCode::RebalanceInProgress);
         }
         Ok(())
     }
 
-    /// Waits for earlier commits of the group, so that no one reads an offset that a failover could take back. That
-    /// also fulfils `require_stable` as long as there are no transactions.
-    pub(super) fn offset_fetch(&mut self, token: Token, request: OffsetFetchRequestGroup) -> Decision {
+    /// Waits for earlier commits of the group, so that no one reads an offset that a failover could take back.
+    pub(super) fn offset_fetch(
+        &mut self,
+        token: Token,
+        request: OffsetFetchRequestGroup,
+        pending: PendingPolicy,
+    ) -> Decision {
         let offsets = self.replicated.offsets.get(request.group_id.as_str());
-        let topics = match request.topics {
+        let mut topics = match request.topics {
             Some(topics) => topics.into_iter().map(|topic| fetched_topic(topic, offsets)).collect(),
             None => all_topics(offsets),
         };
+        if pending == PendingPolicy::Report && !mutation::is_off("stable-offset-fetch") {
+            self.report_pending(&request.group_id, &mut topics);
+        }
         let key = Some(request.group_id.as_str().to_owned());
         let response = make!(OffsetFetchResponseGroup { group_id: request.group_id, topics });
         let completion = Some(GroupCompletion::Answer(token, GroupResponse::OffsetFetch(response)));
         Decision { completion, key, ..Decision::nothing() }
+    }
+
+    fn report_pending(&self, group_id: &str, topics: &mut [OffsetFetchResponseTopics]) {
+        for topic in topics {
+            for partition in &mut topic.partitions {
+                let index = PartitionIndex(partition.partition_index);
+                if self.pending_offsets.contains(group_id, &topic.name, index) {
+                    *partition = fetched_partition(index, None);
+                    partition.error_code = ErrorCode::UnstableOffsetCommit.code();
+                }
+            }
+        }
     }
 
     pub(super) fn offset_delete(&mut self, token: Token, request: &OffsetDeleteRequest) -> Decision {
@@ -135,7 +172,8 @@ impl GroupCoordinator {
             let committed = offsets.and_then(|offsets| offsets.get(topic.name.as_str()));
             let partitions = topic.partitions.iter().map(|partition| {
                 let index = PartitionIndex(partition.partition_index);
-                if !is_subscribed && committed.is_some_and(|committed| committed.contains_key(&index)) {
+                let is_committed = committed.is_some_and(|committed| committed.contains_key(&index));
+                if !is_subscribed && (is_committed || self.pending_offsets.contains(group_id, &topic.name, index)) {
                     records.push(offset_record(group_id, &topic.name, index, None));
                 }
                 make!(OffsetDeleteResponsePartition {
@@ -190,11 +228,9 @@ impl GroupCoordinator {
     /// The tombstones for all of a group's offsets.
     pub(super) fn all_offset_tombstones(&self, group_id: &str) -> Vec<LogRecord> {
         let topics = self.replicated.offsets.get(group_id).into_iter().flatten();
-        topics
-            .flat_map(|(topic, partitions)| {
-                partitions.keys().map(move |partition| offset_record(group_id, topic, *partition, None))
-            })
-            .collect()
+        let committed = topics.flat_map(|(topic, partitions)| partitions.keys().map(move |index| (topic, *index)));
+        let partitions: BTreeSet<_> = committed.chain(self.pending_offsets.partitions_of(group_id)).collect();
+        partitions.into_iter().map(|(topic, partition)| offset_record(group_id, topic, partition, None)).collect()
     }
 
     pub(super) fn delete_offsets_of_missing_topics(&self, exists: &TopicExists) -> Decision {
@@ -208,6 +244,13 @@ impl GroupCoordinator {
                 }
             }
         }
+        for ((group_id, topic, partition), topic_id) in self.pending_offsets.iter() {
+            // A committed offset was either deleted above or belongs to a new topic of the same name.
+            let committed = self.replicated.offsets.get(group_id).and_then(|topics| topics.get(topic)?.get(partition));
+            if committed.is_none() && !exists(topic, topic_id) {
+                records.push(offset_record(group_id, topic, *partition, None));
+            }
+        }
         Decision { records, ..Decision::nothing() }
     }
 
@@ -215,8 +258,7 @@ impl GroupCoordinator {
     pub(super) fn expire_offsets(&mut self, now: Now) -> Decision {
         let mut records = Vec::new();
         let stored_groups = self.replicated.groups.keys();
-        let group_ids: std::collections::BTreeSet<&String> =
-            stored_groups.chain(self.replicated.offsets.keys()).collect();
+        let group_ids: BTreeSet<&String> = stored_groups.chain(self.replicated.offsets.keys()).collect();
         for group_id in group_ids {
             if records.len() >= MAX_EXPIRED_PER_ROUND {
                 break;
@@ -236,10 +278,13 @@ impl GroupCoordinator {
 
     fn expire_group(&self, group_id: &str, now: TimestampMs, records: &mut Vec<LogRecord>) {
         let group = self.live.get(group_id);
-        let mut keeps_offsets = false;
+        let mut keeps_offsets = self.pending_offsets.has_group(group_id);
         for (topic, partitions) in self.replicated.offsets.get(group_id).into_iter().flatten() {
             for (partition, value) in partitions {
-                if self.is_expired(group, topic, value, now) {
+                // The tombstone would delete a pending offset too.
+                if self.is_expired(group, topic, value, now)
+                    && !self.pending_offsets.contains(group_id, topic, *partition)
+                {
                     records.push(offset_record(group_id, topic, *partition, None));
                 } else {
                     keeps_offsets = true;

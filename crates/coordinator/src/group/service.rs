@@ -1,0 +1,108 @@
+//! The group coordinator as a broker runs it.
+//!
+//! [`GroupEvent`] and [`GroupResponse`] are closed enums that cover the classic APIs. [`GroupService`] drives the same
+//! state with open enums, which add the APIs of transactions and of the consumer protocol.
+
+use vltava_protocol::messages::OffsetCommitRequest;
+use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use vltava_types::{ErrorCode, ProducerId};
+
+use super::offsets::{CommitKind, PendingPolicy};
+use super::{GroupCompletion, GroupCoordinator, GroupEvent, GroupResponse};
+use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token};
+use crate::records::RecordError;
+
+/// A [`GroupCoordinator`] that serves every group API.
+pub struct GroupService(pub GroupCoordinator);
+
+/// A request or a change in the cluster.
+#[non_exhaustive]
+pub enum ServiceEvent {
+    Classic(GroupEvent),
+    /// Shaped and answered like [`GroupEvent::OffsetCommit`]. The shell appends the records in the producer's transaction.
+    TxnOffsetCommit {
+        token: Token,
+        request: OffsetCommitRequest,
+    },
+    /// [`GroupEvent::OffsetFetch`] with `require_stable`.
+    StableOffsetFetch {
+        token: Token,
+        request: OffsetFetchRequestGroup,
+    },
+}
+
+/// The response to a [`ServiceEvent`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ServiceResponse {
+    Classic(GroupResponse),
+}
+
+/// What follows once a decision's records are durable.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ServiceCompletion {
+    Classic(GroupCompletion),
+}
+
+impl Coordinator for GroupService {
+    type Event = ServiceEvent;
+    type Response = ServiceResponse;
+    type Completion = ServiceCompletion;
+
+    fn replay(&mut self, record: &LogRecord) -> Result<(), RecordError> {
+        self.0.replay(record)
+    }
+
+    fn replay_transactional(&mut self, producer_id: ProducerId, record: &LogRecord) -> Result<(), RecordError> {
+        self.0.replay_transactional(producer_id, record)
+    }
+
+    fn replay_marker(&mut self, producer_id: ProducerId, committed: bool) {
+        self.0.replay_marker(producer_id, committed);
+    }
+
+    fn loaded(&mut self, now: Now) -> Decision<Self> {
+        widen(self.0.loaded(now))
+    }
+
+    fn handle(&mut self, event: ServiceEvent, now: Now) -> Decision<Self> {
+        match event {
+            ServiceEvent::Classic(event) => widen(self.0.handle(event, now)),
+            ServiceEvent::TxnOffsetCommit { token, request } => {
+                widen(self.0.offset_commit(token, CommitKind::Transactional, &request, now))
+            }
+            ServiceEvent::StableOffsetFetch { token, request } => {
+                widen(self.0.offset_fetch(token, request, PendingPolicy::Report))
+            }
+        }
+    }
+
+    fn complete(&mut self, completion: ServiceCompletion, result: Result<(), ErrorCode>, now: Now) -> Decision<Self> {
+        match completion {
+            ServiceCompletion::Classic(completion) => widen(self.0.complete(completion, result, now)),
+        }
+    }
+
+    fn next_deadline_ms(&self) -> Option<u64> {
+        self.0.next_deadline_ms()
+    }
+
+    fn expire(&mut self, now: Now) -> Option<Decision<Self>> {
+        self.0.expire(now).map(widen)
+    }
+
+    fn unload(&mut self) -> Vec<Reply<ServiceResponse>> {
+        widen_replies(self.0.unload())
+    }
+}
+
+fn widen(decision: Decision<GroupCoordinator>) -> Decision<GroupService> {
+    let Decision { records, replies, completion, key } = decision;
+    Decision { records, replies: widen_replies(replies), completion: completion.map(ServiceCompletion::Classic), key }
+}
+
+fn widen_replies(replies: Vec<Reply<GroupResponse>>) -> Vec<Reply<ServiceResponse>> {
+    let replies = replies.into_iter();
+    replies.map(|Reply { token, outcome }| Reply { token, outcome: outcome.map(ServiceResponse::Classic) }).collect()
+}
