@@ -58,7 +58,7 @@ impl ClientError {
     }
 }
 
-/// Kafka's `RetriableException`s, as far as a client without transactions meets them.
+/// Kafka's `RetriableException`s, as far as this client meets them.
 pub(crate) const fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -83,6 +83,7 @@ pub(crate) const fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::PreferredLeaderNotAvailable
             | ErrorCode::EligibleLeadersNotAvailable
             | ErrorCode::ListenerNotFound
+            | ErrorCode::ConcurrentTransactions
     )
 }
 

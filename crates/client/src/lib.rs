@@ -4,6 +4,7 @@
 //! administrators need, within a time limit. Below them, [`Connection`] is one socket: typed requests, correlated answers,
 //! bounded frames, time limits; and [`Client`] finds the leaders of a cluster and sends requests to them, once each:
 //! whether to try again is the caller's decision, which [`ClientError::is_retriable`] helps with.
+//! [`TransactionalProducer`] writes records and consumer offsets atomically.
 
 pub mod admin;
 mod client;
@@ -19,11 +20,22 @@ mod view;
 pub use admin::{Admin, AdminError, ApiError};
 pub use client::{Client, Fetched, ProducedBatch};
 pub use connection::{Connection, CorrelationId, Options};
-pub use consumer::{ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, Start, TopicPartition};
+pub use consumer::{
+    ConsumeError, Consumer, ConsumerConfig, ConsumerEvent, ConsumerRecord, GroupMetadata, GroupProtocol,
+    OffsetAndMetadata, RebalanceListener, Start, TopicPartition,
+};
 pub use error::ClientError;
-pub use producer::{ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
+pub use producer::{
+    ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, TransactionConfig, TransactionError,
+    TransactionFailure, TransactionVersion, TransactionalProducer,
+};
 pub use settings::{SettingError, Settings};
 pub use view::{ClusterView, PartitionView, TopicView};
 
 /// No batch may unfold to more than this.
 const MAX_UNCOMPRESSED_BYTES: usize = 256 * 1024 * 1024;
+
+/// A duration as requests carry it.
+fn wire_millis(duration: std::time::Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
+}

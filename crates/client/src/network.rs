@@ -11,13 +11,15 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
-use vltava_protocol::messages::{MetadataRequest, MetadataResponse, RequestResponsePair};
+use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestResponsePair};
 
+use crate::error::check;
 use crate::link::{Answer, Link};
 use crate::{ClientError, Options};
 
 /// The newest version in which topics go by name.
 const METADATA_VERSION: i16 = 12;
+const FIND_COORDINATOR_VERSION: i16 = 3;
 
 /// How long one broker is waited for before the next is asked the same.
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
@@ -33,6 +35,13 @@ pub(crate) enum Purpose {
     Group,
     /// Heartbeats and commits.
     Heartbeat,
+}
+
+/// The key type of FindCoordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CoordinatorType {
+    Group = 0,
+    Transaction = 1,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,8 +166,17 @@ impl Network {
         Ok(response)
     }
 
+    /// Asks any broker for the coordinator of a group or transactional id, and remembers its address.
+    pub(crate) async fn find_coordinator(&self, key_type: CoordinatorType, key: &str) -> Result<i32, ClientError> {
+        let request = make!(FindCoordinatorRequest { key: key.into(), key_type: key_type as i8 });
+        let found = self.call_any(FIND_COORDINATOR_VERSION, &request).await?;
+        check(found.error_code)?;
+        self.set_address(found.node_id, format!("{}:{}", found.host, found.port));
+        Ok(found.node_id)
+    }
+
     /// Remembers one broker's address, such as a coordinator's.
-    pub(crate) fn set_address(&self, broker: i32, address: String) {
+    fn set_address(&self, broker: i32, address: String) {
         let mut state = self.state.lock();
         if state.addresses.get(&broker) != Some(&address) {
             state.links.retain(|(peer, _), _| *peer != Peer::Broker(broker));

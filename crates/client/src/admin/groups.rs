@@ -16,6 +16,7 @@ use vltava_types::ErrorCode;
 
 use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
 use crate::ClientError;
+use crate::network::CoordinatorType;
 
 const FIND_COORDINATOR_VERSION: i16 = 4;
 const LIST_GROUPS_VERSION: i16 = 5;
@@ -47,7 +48,22 @@ impl Admin {
     pub async fn list_groups(&mut self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, AdminError> {
         let texts = |texts: &[String]| texts.iter().map(|text| text.as_str().into()).collect();
         let request = make!(ListGroupsRequest { states_filter: texts(states), types_filter: texts(types) });
-        let mut groups = BTreeMap::new();
+        let responses = self
+            .call_all_brokers(LIST_GROUPS_VERSION, &request, |response| ApiError::check(response.error_code, None))
+            .await?;
+        let groups = responses.into_iter().flat_map(|(_, response)| response.groups);
+        let groups: BTreeMap<_, _> = groups.map(|group| (group.group_id.clone(), group)).collect();
+        Ok(groups.into_values().collect())
+    }
+
+    /// Every broker's response with its id, oldest first. A broker may occur more than once.
+    pub(super) async fn call_all_brokers<R: RequestResponsePair>(
+        &mut self,
+        version: i16,
+        request: &R,
+        check: impl Fn(&R::Response) -> Result<(), ApiError>,
+    ) -> Result<Vec<(i32, R::Response)>, AdminError> {
+        let mut responses = Vec::new();
         let mut asked = BTreeSet::new();
         // A broker that dies meanwhile hands its groups to others, which may have been asked already: all are asked again.
         loop {
@@ -57,23 +73,25 @@ impl Admin {
                 asked.clear();
             }
             let Some(broker) = brokers.into_iter().find(|broker| !asked.contains(broker)) else { break };
-            let check = |code: i16| ApiError::check(code, None);
-            let to = To::Broker(broker);
-            match self.call(to, LIST_GROUPS_VERSION, &request, |response| check(response.error_code)).await {
+            match self.call(To::Broker(broker), version, request, &check).await {
                 Ok(answer) => {
-                    groups.extend(answer.groups.into_iter().map(|group| (group.group_id.clone(), group)));
+                    responses.push((broker, answer));
                     asked.insert(broker);
                 }
                 Err(error) if error.is_transient() && self.pause().await => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(groups.into_values().collect())
+        Ok(responses)
     }
 
     /// The broker that coordinates a group.
     pub async fn coordinator(&mut self, group: &str) -> Result<BrokerAddress, AdminError> {
-        let request = make!(FindCoordinatorRequest { key_type: 0, coordinator_keys: vec![group.into()] });
+        self.find_coordinator(CoordinatorType::Group, group).await
+    }
+
+    async fn find_coordinator(&mut self, key_type: CoordinatorType, key: &str) -> Result<BrokerAddress, AdminError> {
+        let request = make!(FindCoordinatorRequest { key_type: key_type as i8, coordinator_keys: vec![key.into()] });
         let answer = self
             .call(To::Any, FIND_COORDINATOR_VERSION, &request, |response| {
                 response
@@ -196,8 +214,19 @@ impl Admin {
         request: &R,
         check: impl Fn(&R::Response) -> Result<(), ApiError>,
     ) -> Result<(BrokerAddress, R::Response), AdminError> {
+        self.call_coordinator_of(CoordinatorType::Group, group, version, request, check).await
+    }
+
+    pub(super) async fn call_coordinator_of<R: RequestResponsePair>(
+        &mut self,
+        key_type: CoordinatorType,
+        key: &str,
+        version: i16,
+        request: &R,
+        check: impl Fn(&R::Response) -> Result<(), ApiError>,
+    ) -> Result<(BrokerAddress, R::Response), AdminError> {
         loop {
-            let coordinator = self.coordinator(group).await?;
+            let coordinator = self.find_coordinator(key_type, key).await?;
             let error = match self.call_once(To::Broker(coordinator.id), version, request, &check).await {
                 Ok(response) => return Ok((coordinator, response)),
                 Err(error) => error,

@@ -7,12 +7,14 @@ mod cluster;
 mod groups;
 mod offsets;
 mod topics;
+mod transactions;
 
 pub use cluster::{ConfigChange, ConfigResourceType, ElectionType};
 pub use groups::{BrokerAddress, Committed};
 pub use offsets::{
     ByPartition, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
+pub use transactions::{ListedTransaction, TransactionFilter};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -70,6 +72,7 @@ impl ApiError {
                 | ErrorCode::NotCoordinator
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::ConcurrentTransactions
         )
     }
 }

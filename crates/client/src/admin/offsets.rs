@@ -85,28 +85,37 @@ impl Admin {
     ) -> Result<ByPartition<Vec<ProducerState>>, AdminError> {
         let wanted = partitions.iter().map(|partition| (partition.clone(), ())).collect();
         self.call_leaders(&wanted, async |admin: &mut Self, leader, wanted| {
-            let topics = by_topic(wanted.keys().map(|partition| (partition, ())));
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                let partition_indexes = partitions.into_iter().map(|(index, ())| index).collect();
-                make!(TopicRequest { name: name.into(), partition_indexes })
-            });
-            let request = make!(DescribeProducersRequest { topics: topics.collect() });
-            let answer = admin.call_once(To::Broker(leader), DESCRIBE_PRODUCERS_VERSION, &request, |_| Ok(())).await?;
-            let found = answer.topics.into_iter().flat_map(|topic| {
-                let name = topic.name.to_string();
-                topic.partitions.into_iter().map(move |partition| {
-                    let outcome = ApiError::check(partition.error_code, partition.error_message.as_ref());
-                    ((name.clone(), partition.partition_index), outcome.map(|()| partition.active_producers))
-                })
-            });
-            Ok(found.collect())
+            admin.describe_producers_on(leader, &wanted.keys().cloned().collect::<Vec<_>>()).await
         })
         .await
     }
 
+    /// The producer state of one broker's replicas. Asks once.
+    pub async fn describe_producers_on(
+        &mut self,
+        broker: i32,
+        partitions: &[Partition],
+    ) -> Result<ByPartition<Vec<ProducerState>>, AdminError> {
+        let topics = by_topic(partitions.iter().map(|partition| (partition, ())));
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            let partition_indexes = partitions.into_iter().map(|(index, ())| index).collect();
+            make!(TopicRequest { name: name.into(), partition_indexes })
+        });
+        let request = make!(DescribeProducersRequest { topics: topics.collect() });
+        let answer = self.call_once(To::Broker(broker), DESCRIBE_PRODUCERS_VERSION, &request, |_| Ok(())).await?;
+        let found = answer.topics.into_iter().flat_map(|topic| {
+            let name = topic.name.to_string();
+            topic.partitions.into_iter().map(move |partition| {
+                let outcome = ApiError::check(partition.error_code, partition.error_message.as_ref());
+                ((name.clone(), partition.partition_index), outcome.map(|()| partition.active_producers))
+            })
+        });
+        Ok(found.collect())
+    }
+
     /// Asks the leaders of partitions, and again those that were not, until each partition has an outcome or the time is
     /// up. What is not there at all is told at once.
-    async fn call_leaders<W: Clone, T>(
+    pub(super) async fn call_leaders<W: Clone, T>(
         &mut self,
         wanted: &BTreeMap<Partition, W>,
         ask: impl AsyncFn(&mut Self, i32, &BTreeMap<Partition, W>) -> Result<ByPartition<T>, AdminError>,

@@ -22,6 +22,37 @@ pub enum IsolationLevel {
     ReadCommitted,
 }
 
+/// How a group distributes its partitions: `group.protocol`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// One member assigns, and every rebalance revokes all partitions.
+    Classic,
+    /// The coordinator assigns, and revokes only the partitions that move (KIP-848). It also sets the session timeout
+    /// and the heartbeat interval.
+    Consumer {
+        /// `uniform` or `range`; `None` for the broker's default.
+        remote_assignor: Option<String>,
+    },
+}
+
+impl GroupProtocol {
+    /// Takes `group.protocol` and `group.remote.assignor`. Refuses settings of the other protocol, as Kafka does.
+    pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
+        let is_classic = settings.choice("group.protocol", true, &[("classic", true), ("consumer", false)])?;
+        let (protocol, name, unsupported): (_, _, &[&str]) = if is_classic {
+            (Self::Classic, "CLASSIC", &["group.remote.assignor"])
+        } else {
+            let protocol = Self::Consumer { remote_assignor: settings.take("group.remote.assignor") };
+            (protocol, "CONSUMER", &["partition.assignment.strategy", "heartbeat.interval.ms", "session.timeout.ms"])
+        };
+        match unsupported.iter().find(|setting| settings.get(setting).is_some()) {
+            Some(setting) => Err(SettingError::Conflict(format!("{setting} cannot be set when group.protocol={name}"))),
+            None => Ok(protocol),
+        }
+    }
+}
+
 /// See Kafka's consumer configs, whose names these are.
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
@@ -74,7 +105,7 @@ impl ConsumerConfig {
         if let Some(protocol) = settings.take("group.protocol")
             && !protocol.trim().eq_ignore_ascii_case("classic")
         {
-            return Err(SettingError::Conflict(format!("group.protocol={protocol} is not supported yet: classic is")));
+            return Err(SettingError::Conflict(format!("group.protocol={protocol} needs Consumer::from_settings")));
         }
         let reset = [("earliest", OffsetReset::Earliest), ("latest", OffsetReset::Latest), ("none", OffsetReset::None)];
         let isolation =

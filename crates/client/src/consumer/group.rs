@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use vltava_host::random;
 use vltava_protocol::make;
 use vltava_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use vltava_protocol::messages::leave_group_request::MemberIdentity;
@@ -16,28 +17,31 @@ use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartit
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use vltava_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use vltava_protocol::messages::{
-    ApiVersion, ConsumerProtocolAssignment, ConsumerProtocolSubscription, DecodeLimits, FindCoordinatorRequest,
-    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetFetchRequest, RequestResponsePair, SyncGroupRequest, consumer_protocol_assignment,
+    ApiVersion, ConsumerProtocolAssignment, ConsumerProtocolSubscription, DecodeLimits, HeartbeatRequest,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetFetchRequest, RequestResponsePair, SyncGroupRequest, consumer_protocol_assignment,
     decode_consumer_protocol_assignment, decode_consumer_protocol_subscription, encode_consumer_protocol_assignment,
     encode_consumer_protocol_subscription,
 };
-use vltava_types::{ErrorCode, Offset};
+use vltava_types::{ErrorCode, Offset, Uuid};
 
 use super::assignor::{Assignor, Subscriber};
 use super::positions::TopicPartition;
-use super::{ConsumeError, ConsumerConfig};
-use crate::ClientError;
+use super::{ConsumeError, ConsumerConfig, GroupProtocol, OffsetAndMetadata};
 use crate::error::{check, is_retriable};
-use crate::network::{Network, Purpose};
+use crate::network::{CoordinatorType, Network, Purpose};
+use crate::{ClientError, wire_millis};
 
-const FIND_COORDINATOR_VERSION: i16 = 3;
 const JOIN_GROUP_VERSION: i16 = 7;
 const SYNC_GROUP_VERSION: i16 = 5;
 const HEARTBEAT_VERSION: i16 = 4;
 const LEAVE_GROUP_VERSION: i16 = 4;
 const OFFSET_COMMIT_VERSION: i16 = 8;
+/// The first version that carries a member epoch.
+const MEMBER_EPOCH_OFFSET_COMMIT_VERSION: i16 = 9;
 const OFFSET_FETCH_VERSION: i16 = 7;
+
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the committed offsets may take to be told, over changes of the coordinator.
 const COMMITTED_PATIENCE: Duration = Duration::from_secs(60);
@@ -68,7 +72,7 @@ pub(super) fn group_step(code: ErrorCode) -> GroupStep {
         ErrorCode::RebalanceInProgress | ErrorCode::MemberIdRequired | ErrorCode::IllegalGeneration => {
             GroupStep::Rejoin
         }
-        ErrorCode::UnknownMemberId => GroupStep::JoinAnew,
+        ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => GroupStep::JoinAnew,
         // There is no place any more for the offset of a deleted partition, whoever coordinates.
         ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => GroupStep::Fail,
         code if is_retriable(code) => GroupStep::FindCoordinator,
@@ -101,6 +105,8 @@ pub(super) struct Joined {
 pub(super) enum Signal {
     Rejoin,
     JoinAnew,
+    /// The coordinator sent an assignment (KIP-848).
+    Reconcile,
     Fatal(ErrorCode),
 }
 
@@ -108,8 +114,9 @@ pub(super) enum Signal {
 #[derive(Clone)]
 pub(super) struct Group {
     network: Network,
-    config: Arc<ConsumerConfig>,
-    id: Arc<str>,
+    pub(super) config: Arc<ConsumerConfig>,
+    pub(super) protocol: GroupProtocol,
+    pub(super) id: Arc<str>,
     /// By what name the coordinator knows the member, from its first answer on; empty before.
     member_id: Arc<Mutex<String>>,
     coordinator: Arc<Mutex<Option<i32>>>,
@@ -124,6 +131,7 @@ impl Group {
         Self {
             network,
             config,
+            protocol: GroupProtocol::Classic,
             id: id.into(),
             member_id: Arc::default(),
             coordinator: Arc::default(),
@@ -164,8 +172,8 @@ impl Group {
         let instance_id = self.config.group_instance_id.as_deref();
         let request = make!(JoinGroupRequest {
             group_id: (&*self.id).into(),
-            session_timeout_ms: millis(self.config.session_timeout),
-            rebalance_timeout_ms: millis(self.config.max_poll_interval),
+            session_timeout_ms: wire_millis(self.config.session_timeout),
+            rebalance_timeout_ms: wire_millis(self.config.max_poll_interval),
             member_id: self.member_id.lock().as_str().into(),
             group_instance_id: instance_id.map(Into::into),
             protocol_type: PROTOCOL_TYPE.into(),
@@ -296,6 +304,15 @@ impl Group {
         }
     }
 
+    /// The member id under KIP-848, which the client chooses once (KIP-1082).
+    pub(super) fn generated_member_id(&self) -> String {
+        let mut member_id = self.member_id.lock();
+        if member_id.is_empty() {
+            *member_id = Uuid(random::bytes()).to_string();
+        }
+        member_id.clone()
+    }
+
     /// The next join is that of a new member.
     pub(super) fn forget_member(&self) {
         self.member_id.lock().clear();
@@ -313,17 +330,17 @@ impl Group {
             members: vec![make!(MemberIdentity { member_id: member_id.as_str().into() })],
         });
         // If it fails, the session expires.
-        let _ = self.call(Purpose::Heartbeat, LEAVE_GROUP_VERSION, &request, Duration::from_secs(5)).await;
+        let _ = self.call(Purpose::Heartbeat, LEAVE_GROUP_VERSION, &request, LEAVE_TIMEOUT).await;
     }
 
     /// Commits, trying again while that can help, at most `patience` long. Of several commits the one that was made last
     /// counts, in whatever order they are awaited: the others end without an error, and may not have been sent.
-    pub(super) fn commit(
+    pub(super) fn commit<O: Into<OffsetAndMetadata> + Send>(
         &self,
         membership: Option<Membership>,
-        offsets: BTreeMap<TopicPartition, Offset>,
+        offsets: BTreeMap<TopicPartition, O>,
         patience: Duration,
-    ) -> impl Future<Output = Result<(), ConsumeError>> + Send + use<> {
+    ) -> impl Future<Output = Result<(), ConsumeError>> + Send + use<O> {
         let group = self.clone();
         let number = self.newest_commit.fetch_add(1, Ordering::Relaxed) + 1;
         async move { group.commit_as(number, membership, offsets, patience).await }
@@ -338,15 +355,16 @@ impl Group {
         &self,
         number: u64,
         membership: Option<Membership>,
-        offsets: BTreeMap<TopicPartition, Offset>,
+        offsets: BTreeMap<TopicPartition, impl Into<OffsetAndMetadata>>,
         patience: Duration,
     ) -> Result<(), ConsumeError> {
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
         for (partition, offset) in offsets {
+            let OffsetAndMetadata { offset, metadata } = offset.into();
             let committed = make!(OffsetCommitRequestPartition {
                 partition_index: partition.partition,
                 committed_offset: offset.0,
-                committed_metadata: Some("".into()),
+                committed_metadata: Some(metadata.as_str().into()),
             });
             match topics.last_mut().filter(|topic| topic.name.as_str() == partition.topic) {
                 Some(topic) => topic.partitions.push(committed),
@@ -379,7 +397,11 @@ impl Group {
         if self.newest_commit.load(Ordering::Relaxed) != number {
             return Ok(());
         }
-        let answer = self.network.submit(coordinator, Purpose::Heartbeat, OFFSET_COMMIT_VERSION, request, timeout)?;
+        let version = match self.protocol {
+            GroupProtocol::Classic => OFFSET_COMMIT_VERSION,
+            GroupProtocol::Consumer { .. } => MEMBER_EPOCH_OFFSET_COMMIT_VERSION,
+        };
+        let answer = self.network.submit(coordinator, Purpose::Heartbeat, version, request, timeout)?;
         commit_outcome(&answer.receive().await?)?;
         self.stored_commit.fetch_max(number, Ordering::Relaxed);
         Ok(())
@@ -389,7 +411,7 @@ impl Group {
     pub(super) async fn committed(
         &self,
         partitions: &[TopicPartition],
-    ) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
+    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ConsumeError> {
         let mut topics: Vec<OffsetFetchRequestTopic> = Vec::new();
         for partition in partitions {
             match topics.iter_mut().find(|topic| topic.name.as_str() == partition.topic) {
@@ -417,7 +439,7 @@ impl Group {
     async fn committed_once(
         &self,
         request: &OffsetFetchRequest,
-    ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
+    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
         let timeout = self.config.connection.timeout;
         let response = self.call(Purpose::Heartbeat, OFFSET_FETCH_VERSION, request, timeout).await?;
         check(response.error_code)?;
@@ -427,7 +449,8 @@ impl Group {
                 check(told.error_code)?;
                 if told.committed_offset >= 0 {
                     let partition = TopicPartition::new(topic.name.as_str(), told.partition_index);
-                    committed.insert(partition, Offset(told.committed_offset));
+                    let metadata = told.metadata.as_deref().unwrap_or_default().to_owned();
+                    committed.insert(partition, OffsetAndMetadata { offset: Offset(told.committed_offset), metadata });
                 }
             }
         }
@@ -444,7 +467,7 @@ impl Group {
         Ok(())
     }
 
-    fn step_after(&self, error: &ClientError) -> GroupStep {
+    pub(super) fn step_after(&self, error: &ClientError) -> GroupStep {
         let step = match error {
             ClientError::Refused(code) => group_step(*code),
             error if error.is_retriable() => GroupStep::FindCoordinator,
@@ -457,7 +480,7 @@ impl Group {
         step
     }
 
-    async fn call<R: RequestResponsePair>(
+    pub(super) async fn call<R: RequestResponsePair>(
         &self,
         purpose: Purpose,
         version: i16,
@@ -474,12 +497,9 @@ impl Group {
         if let Some(coordinator) = known {
             return Ok(coordinator);
         }
-        let find = make!(FindCoordinatorRequest { key: (&*self.id).into(), key_type: 0 });
-        let found = self.network.call_any(FIND_COORDINATOR_VERSION, &find).await?;
-        check(found.error_code)?;
-        self.network.set_address(found.node_id, format!("{}:{}", found.host, found.port));
-        *self.coordinator.lock() = Some(found.node_id);
-        Ok(found.node_id)
+        let found = self.network.find_coordinator(CoordinatorType::Group, &self.id).await?;
+        *self.coordinator.lock() = Some(found);
+        Ok(found)
     }
 }
 
@@ -491,10 +511,6 @@ fn commit_outcome(response: &OffsetCommitResponse) -> Result<(), ClientError> {
     let is_final =
         |error: &ClientError| matches!(error, ClientError::Refused(code) if group_step(*code) == GroupStep::Fail);
     refusals.min_by_key(is_final).map_or(Ok(()), Err)
-}
-
-fn millis(duration: Duration) -> i32 {
-    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
 #[cfg(test)]

@@ -8,7 +8,11 @@ mod config;
 mod decode;
 mod group;
 mod news;
+mod offsets;
 mod positions;
+mod rebalance;
+mod reconciliation;
+mod session;
 #[cfg(test)]
 mod tests;
 
@@ -25,14 +29,17 @@ use vltava_host::task;
 use vltava_types::{ErrorCode, Offset};
 
 use crate::network::Network;
-use crate::{ClientError, ClusterView};
+use crate::{ClientError, ClusterView, SettingError, Settings};
 use group::{Group, Joined, Membership, Signal};
 use news::{Event, News};
 use positions::{Asked, Positions};
+use session::Session;
 
-pub use config::{ConsumerConfig, IsolationLevel, OffsetReset};
+pub use config::{ConsumerConfig, GroupProtocol, IsolationLevel, OffsetReset};
 pub use decode::ConsumerRecord;
+pub use offsets::{GroupMetadata, OffsetAndMetadata};
 pub use positions::{Start, TopicPartition};
+pub use rebalance::{ConsumerEvent, RebalanceListener};
 
 /// A consumer that cannot go on as it is.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +84,8 @@ pub struct Consumer {
     fetching: BTreeMap<i32, Instant>,
     metadata: Metadata,
     membership: Member,
+    /// An assignment change to report. Nothing else is processed until the application has received it.
+    event: Option<ConsumerEvent>,
     started: Instant,
     last_poll: Arc<AtomicU64>,
     signals: mpsc::Receiver<Signal>,
@@ -112,6 +121,10 @@ struct Member {
     /// What the present assignment was made from.
     topics: Vec<String>,
     watched: Option<BTreeMap<String, i32>>,
+    /// Present in [`MemberState::InSession`].
+    session: Option<Session>,
+    /// Reported as revoked, and not given up yet.
+    revoking: Vec<TopicPartition>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -124,6 +137,8 @@ enum MemberState {
         last_commit: Option<(Membership, BTreeMap<TopicPartition, Offset>)>,
     },
     Stable(Membership),
+    /// Under KIP-848, where heartbeats do the joining.
+    InSession,
 }
 
 impl Consumer {
@@ -145,6 +160,7 @@ impl Consumer {
             fetching: BTreeMap::new(),
             metadata: Metadata::default(),
             membership: Member::default(),
+            event: None,
             started: Instant::now(),
             last_poll: Arc::default(),
             signals,
@@ -155,6 +171,22 @@ impl Consumer {
             not_before: Instant::now(),
             config,
         }
+    }
+
+    /// As [`Consumer::new`], which uses the classic group protocol.
+    #[must_use]
+    pub fn with_protocol(config: ConsumerConfig, protocol: GroupProtocol) -> Self {
+        let mut consumer = Self::new(config);
+        if let Some(group) = &mut consumer.group {
+            group.protocol = protocol;
+        }
+        consumer
+    }
+
+    /// Takes the settings of [`GroupProtocol`] and [`ConsumerConfig`], and leaves the others.
+    pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
+        let protocol = GroupProtocol::from_settings(settings)?;
+        Ok(Self::with_protocol(ConsumerConfig::from_settings(settings)?, protocol))
     }
 
     /// Becomes a member of the group for these topics, at the next poll.
@@ -190,6 +222,21 @@ impl Consumer {
         self.positions.seek(partition, start);
     }
 
+    /// Stops fetching and delivering a partition until it is resumed or revoked. Returns false if it is not assigned.
+    pub fn pause(&mut self, partition: &TopicPartition) -> bool {
+        self.positions.set_paused(partition, true)
+    }
+
+    /// Continues with the first record that was not delivered. Returns false if the partition is not assigned.
+    pub fn resume(&mut self, partition: &TopicPartition) -> bool {
+        self.positions.set_paused(partition, false)
+    }
+
+    /// The partitions that are paused.
+    pub fn paused(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.assignment().filter(|partition| self.positions.is_paused(partition))
+    }
+
     /// The partitions that it reads now.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.positions.assignment()
@@ -201,7 +248,7 @@ impl Consumer {
         self.positions.consumed()
     }
 
-    /// The generation of the group that it is a member of, if it is.
+    /// The generation of the group that it is a member of, if it is. Under KIP-848, the member epoch.
     #[must_use]
     pub fn generation_id(&self) -> Option<i32> {
         self.generation().map(|membership| membership.generation)
@@ -216,25 +263,43 @@ impl Consumer {
     /// The next records, at most `max.poll.records`; none if none come in time. What was delivered before counts as
     /// processed from now on: auto commit includes it. Nothing is lost if the future is dropped.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
+        self.poll_with(timeout, &mut ()).await
+    }
+
+    /// As [`Consumer::poll`], but also returns for each assignment change. Nothing is lost if the future is dropped.
+    pub async fn poll_event(&mut self, timeout: Duration) -> Result<ConsumerEvent, ConsumeError> {
         let deadline = Instant::now() + timeout;
         loop {
             let since_start = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
             self.last_poll.store(since_start, Ordering::Relaxed);
+            if self.event.is_none() {
+                self.complete_revocation().await;
+            }
             self.auto_commit();
             // Before records are taken: others wait for a member that works off a backlog.
-            while let Ok(signal) = self.signals.try_recv() {
+            while self.event.is_none()
+                && let Ok(signal) = self.signals.try_recv()
+            {
                 self.on_signal(signal)?;
             }
             // Commits, above all, must not wait for the end of a backlog.
-            while let Some(Some(news)) = self.under_way.next().now_or_never() {
+            while self.event.is_none()
+                && let Some(Some(news)) = self.under_way.next().now_or_never()
+            {
                 self.take(news)?;
+            }
+            if self.event.is_none() {
+                self.reconcile();
+            }
+            if let Some(event) = self.event.take() {
+                return Ok(event);
             }
             self.step();
             let records = self.take_records();
             if !records.is_empty() {
                 // The next fetch is under way while the application works.
                 self.start_fetches();
-                return Ok(records);
+                return Ok(ConsumerEvent::Records(records));
             }
             let wake = self.next_event().map_or(deadline, |at| at.min(deadline));
             tokio::select! {
@@ -243,7 +308,7 @@ impl Consumer {
                 Some(signal) = self.signals.recv() => self.on_signal(signal)?,
                 () = tokio::time::sleep_until(wake) => {
                     if deadline <= Instant::now() {
-                        return Ok(vec![]);
+                        return Ok(ConsumerEvent::Records(vec![]));
                     }
                 }
             }
@@ -252,14 +317,8 @@ impl Consumer {
 
     /// Commits what was delivered, and waits for it.
     pub async fn commit(&mut self) -> Result<(), ConsumeError> {
-        let group = self.group.clone().ok_or(ConsumeError::NoGroup)?;
         let offsets = self.positions.consumed();
-        if offsets.is_empty() {
-            return Ok(());
-        }
-        // An auto commit that was not sent yet gives way to this one, and stored nothing if this one fails.
-        self.committed.clear();
-        group.commit(self.generation(), offsets.clone(), self.config.connection.timeout).await?;
+        self.commit_offsets(offsets.clone()).await?;
         self.committed = offsets;
         Ok(())
     }
@@ -319,7 +378,11 @@ impl Consumer {
                 };
             }
             self.stop_heartbeat();
-            group.leave().await;
+            match &self.membership.session {
+                Some(session) => session.leave().await,
+                None if group.protocol == GroupProtocol::Classic => group.leave().await,
+                None => {}
+            }
         }
         outcome
     }
@@ -327,6 +390,7 @@ impl Consumer {
     fn generation(&self) -> Option<Membership> {
         match &self.membership.state {
             MemberState::Stable(membership) => Some(membership.clone()),
+            MemberState::InSession => self.membership.session.as_ref()?.membership(),
             MemberState::Outside | MemberState::Joining { .. } => None,
         }
     }
@@ -353,10 +417,15 @@ impl Consumer {
     /// Up to `max.poll.records` of what is buffered. What was revoked or sought away from is dropped.
     fn take_records(&mut self) -> Vec<ConsumerRecord> {
         let mut taken = Vec::new();
+        let mut paused = 0;
         while taken.len() < self.config.max_poll_records {
-            let Some(front) = self.buffered.front_mut() else { break };
+            let Some(front) = self.buffered.get_mut(paused) else { break };
             if !self.positions.is_current(&front.asked) {
-                self.buffered.pop_front();
+                self.buffered.remove(paused);
+                continue;
+            }
+            if self.positions.is_paused(&front.asked.partition) {
+                paused += 1;
                 continue;
             }
             let count = front.records.len().min(self.config.max_poll_records - taken.len());
@@ -365,7 +434,7 @@ impl Consumer {
             let next_offset = front.records.front().map_or(front.next_offset, |record| record.offset);
             self.positions.on_delivered(&front.asked, next_offset, is_all);
             if is_all {
-                self.buffered.pop_front();
+                self.buffered.remove(paused);
             }
         }
         taken
@@ -375,20 +444,33 @@ impl Consumer {
         match (signal, &self.membership.state) {
             (Signal::Fatal(code), _) => {
                 let group = self.config.group_id.clone().unwrap_or_default();
-                self.membership.state = MemberState::Outside;
+                self.lose_membership();
                 return Err(ConsumeError::Group { group, cause: ClientError::Refused(code) });
             }
-            (Signal::Rejoin, MemberState::Stable(_)) => self.rejoin(),
+            (Signal::Rejoin, MemberState::Stable(_)) => self.revoke_and_rejoin(),
             (Signal::JoinAnew, MemberState::Stable(_)) => {
                 self.group.as_ref().expect("it joined by it").forget_member();
-                self.membership.state = MemberState::Outside;
-                self.stop_heartbeat();
-                self.positions.assign([]);
+                self.lose_membership();
             }
+            (Signal::JoinAnew | Signal::Rejoin, MemberState::InSession) => self.lose_membership(),
+            // It only wakes the poll.
+            (Signal::Reconcile, _) => {}
             // From before the join that is under way.
             (_, MemberState::Outside | MemberState::Joining { .. }) => {}
         }
         Ok(())
+    }
+
+    fn join(&mut self) {
+        let group = self.group.clone().expect("checked when it subscribed");
+        let GroupProtocol::Consumer { remote_assignor } = group.protocol.clone() else { return self.start_join(None) };
+        self.positions.assign([]);
+        self.committed.clear();
+        let session = Session::new(group, self.wanted_topics(), remote_assignor);
+        let heartbeat = session.clone().run(self.started, Arc::clone(&self.last_poll), self.signal_sender.clone());
+        self.membership.heartbeat = Some(task::spawn(heartbeat));
+        self.membership.session = Some(session);
+        self.membership.state = MemberState::InSession;
     }
 
     /// Commits, gives up all partitions, and joins again; the member goes on as whom it was.
@@ -427,7 +509,8 @@ impl Consumer {
         let Joined { membership, assignment, watched } = joined;
         self.membership.state = MemberState::Stable(membership.clone());
         self.membership.watched = watched;
-        self.positions.assign(assignment.into_iter().map(|partition| (partition, Start::Committed)));
+        self.positions.assign([]);
+        self.add_partitions(assignment);
         self.metadata.is_wanted = true;
         let group = self.group.clone().expect("it joined by it");
         let heartbeat =

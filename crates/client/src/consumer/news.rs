@@ -53,7 +53,7 @@ impl Consumer {
         self.start_metadata();
         if self.is_subscribed() && self.membership.state == MemberState::Outside && self.metadata.answered_at.is_some()
         {
-            self.start_join(None);
+            self.join();
         }
         if now < self.not_before {
             return;
@@ -63,7 +63,9 @@ impl Consumer {
             if !asked.is_empty() {
                 self.under_way.push(Box::pin(async move {
                     let partitions: Vec<_> = asked.iter().map(|asked| asked.partition.clone()).collect();
-                    let committed = group.committed(&partitions).await;
+                    let committed = group.committed(&partitions).await.map(|committed| {
+                        committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect()
+                    });
                     News::CommittedOffsets(asked, committed)
                 }));
             }
@@ -95,7 +97,7 @@ impl Consumer {
             self.doubt_at(),
             Some(self.not_before),
             // To wait for records is to poll, and the heartbeats have to see that.
-            Some(now + self.config.heartbeat_interval),
+            Some(now + self.config.heartbeat_interval.min(self.config.max_poll_interval / 2)),
         ];
         events.into_iter().flatten().filter(|at| now < *at).min()
     }
@@ -245,6 +247,9 @@ impl Consumer {
             }
         }
         self.positions.on_metadata(&self.view);
+        if let Some(session) = &self.membership.session {
+            session.subscribe(self.wanted_topics());
+        }
         if matches!(self.membership.state, MemberState::Stable(_)) {
             let is_grown = self.membership.watched.as_ref().is_some_and(|watched| {
                 let is_other = |(topic, count): (&String, &i32)| self.view.partition_count(topic) != Some(*count);
@@ -256,7 +261,7 @@ impl Consumer {
                         .any(|topic| !watched.contains_key(topic) && self.view.partition_count(topic).is_some())
             });
             if is_grown || self.wanted_topics() != self.membership.topics {
-                self.rejoin();
+                self.revoke_and_rejoin();
             }
         }
         outcome
@@ -282,7 +287,7 @@ impl Consumer {
         self.not_before = Instant::now() + self.config.retry_backoff;
     }
 
-    fn is_subscribed(&self) -> bool {
+    pub(super) fn is_subscribed(&self) -> bool {
         matches!(self.subscription, Subscription::Topics(_) | Subscription::Matching(_))
     }
 

@@ -78,6 +78,7 @@ struct Position {
     state: State,
     /// The next offset that the application has not seen.
     consumed: Option<Offset>,
+    is_paused: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +123,23 @@ impl Positions {
         };
         let consumed = if let Start::Offset(offset) = start { Some(offset) } else { None };
         self.next_serial += 1;
-        self.partitions.insert(partition, Position { serial: self.next_serial, state, consumed });
+        let is_paused = self.is_paused(&partition);
+        self.partitions.insert(partition, Position { serial: self.next_serial, state, consumed, is_paused });
+    }
+
+    pub fn remove(&mut self, partition: &TopicPartition) {
+        self.partitions.remove(partition);
+    }
+
+    /// Returns whether the partition is assigned.
+    pub fn set_paused(&mut self, partition: &TopicPartition, is_paused: bool) -> bool {
+        let Some(position) = self.partitions.get_mut(partition) else { return false };
+        position.is_paused = is_paused;
+        true
+    }
+
+    pub fn is_paused(&self, partition: &TopicPartition) -> bool {
+        self.partitions.get(partition).is_some_and(|position| position.is_paused)
     }
 
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
@@ -174,7 +191,7 @@ impl Positions {
     ) -> (BTreeMap<i32, Vec<Asked>>, bool) {
         let mut by_broker: BTreeMap<i32, Vec<Asked>> = BTreeMap::new();
         let mut lacks_leader = false;
-        for (partition, position) in &mut self.partitions {
+        for (partition, position) in self.partitions.iter_mut().filter(|(_, position)| !position.is_paused) {
             let State::Ready(offset) = position.state else { continue };
             match view.leader(&partition.topic, partition.partition) {
                 None => lacks_leader = true,

@@ -16,7 +16,7 @@ use vltava_types::{ErrorCode, Offset, TimestampMs};
 use super::group::{Joined, Membership, Signal};
 use super::news::News;
 use super::positions::{Asked, Start, TopicPartition};
-use super::{ConsumeError, Consumer, ConsumerConfig, MemberState, OffsetReset};
+use super::{ConsumeError, Consumer, ConsumerConfig, ConsumerEvent, GroupProtocol, MemberState, OffsetReset};
 
 /// Of a group, in a cluster that nobody reaches, where broker 1 leads three partitions.
 fn consumer() -> Consumer {
@@ -180,4 +180,53 @@ async fn commits_go_on_while_records_wait_for_the_application() {
     }));
     assert_eq!(consumer.poll(Duration::ZERO).await.expect("a record").len(), 1);
     assert!(is_committed.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_paused_partition_keeps_its_records_and_does_not_block_others() {
+    let mut consumer = consumer();
+    consumer.assign((0..2).map(|index| (partition(index), Start::Offset(Offset(0)))));
+    let asked = fetches(&mut consumer);
+    consumer.take(fetched(asked, vec![records(0, 1), records(1, 1)])).expect("no error");
+    assert!(consumer.pause(&partition(0)));
+    assert!(!consumer.pause(&partition(2)), "it is not assigned");
+    assert_eq!(consumer.take_records()[0].partition, 1);
+    assert_eq!(consumer.take_records(), []);
+    assert_eq!(consumer.positions()[&partition(0)], Offset(0));
+    consumer.resume(&partition(0));
+    assert_eq!(consumer.take_records()[0].partition, 0);
+
+    consumer.pause(&partition(1));
+    consumer.seek(partition(1), Start::Offset(Offset(0)));
+    assert_eq!(consumer.paused().collect::<Vec<_>>(), [&partition(1)]);
+    assert_eq!(fetches(&mut consumer).len(), 1);
+}
+
+#[tokio::test]
+async fn revoked_partitions_can_be_committed_and_lost_ones_cannot() {
+    let cases = [
+        (Signal::Rejoin, ConsumerEvent::Revoked(vec![partition(0)]), true),
+        (Signal::JoinAnew, ConsumerEvent::Lost(vec![partition(0)]), false),
+    ];
+    for (signal, event, can_commit) in cases {
+        let mut consumer = consumer();
+        consumer.subscribe(["t"]).expect("it has a group");
+        rebalance(&mut consumer);
+        buffer(&mut consumer, 3);
+        consumer.signal_sender.try_send(signal).expect("room");
+        assert_eq!(consumer.poll_event(Duration::ZERO).await.expect("an event"), event);
+        assert_eq!(consumer.group_metadata().is_ok(), can_commit);
+        assert_eq!(consumer.positions().contains_key(&partition(0)), can_commit);
+        assert_eq!(consumer.poll(Duration::ZERO).await.expect("no error"), []);
+        assert_eq!(consumer.assignment().count(), 0);
+    }
+}
+
+#[test]
+fn settings_of_the_other_group_protocol_are_refused() {
+    for (protocol, name) in [("CONSUMER", "session.timeout.ms"), ("CLASSIC", "group.remote.assignor")] {
+        let mut settings = [("group.protocol", protocol), (name, "1")].into_iter().collect();
+        let error = GroupProtocol::from_settings(&mut settings).expect_err("refused");
+        assert_eq!(error.to_string(), format!("{name} cannot be set when group.protocol={protocol}"));
+    }
 }

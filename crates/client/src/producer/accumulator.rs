@@ -14,6 +14,7 @@ pub(crate) type TopicPartition = (String, i32);
 pub struct Accumulator<T> {
     rules: Rules,
     identity: Option<Identity>,
+    is_transactional: bool,
     /// An empty queue keeps its place, for its numbers' sake.
     queues: BTreeMap<TopicPartition, PartitionQueue<T>>,
     /// How many requests each broker has not answered.
@@ -42,12 +43,20 @@ pub struct Work {
 
 impl<T> Accumulator<T> {
     pub fn new(rules: Rules) -> Self {
-        Self { rules, identity: None, queues: BTreeMap::new(), in_flight: BTreeMap::new(), last_served: None }
+        Self {
+            rules,
+            identity: None,
+            is_transactional: false,
+            queues: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            last_served: None,
+        }
     }
 
     /// Returns whether the sender has something new to look at.
     pub fn append(&mut self, to: TopicPartition, record: &RecordFields<'_>, waiting: T, now: Millis) -> bool {
-        self.queues.entry(to).or_default().append(&self.rules, record, waiting, now)
+        let queue = self.queues.entry(to).or_insert_with(|| PartitionQueue::new(self.is_transactional));
+        queue.append(&self.rules, record, waiting, now)
     }
 
     /// Gives up what waits too long, and takes what is to be sent now. In a `hurry` batches do not linger.
@@ -137,6 +146,14 @@ impl<T> Accumulator<T> {
 
     pub fn set_identity(&mut self, identity: Identity) {
         self.identity = Some(identity);
+    }
+
+    /// Sets the identity of the next transaction. All queues must be empty.
+    pub fn set_transactional_identity(&mut self, identity: Identity) {
+        self.is_transactional = true;
+        if self.identity.replace(identity) != Some(identity) {
+            self.queues.values_mut().for_each(PartitionQueue::restart_sequence);
+        }
     }
 
     /// Nothing of what is here now lingers any longer.

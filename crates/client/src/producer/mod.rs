@@ -10,6 +10,7 @@ pub mod partitioner;
 mod queue;
 mod sender;
 mod step;
+mod transactional;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +32,9 @@ use partitioner::{StickyPartitions, partition_of_key};
 use queue::{Completed, Millis, RecordFields};
 
 pub use config::ProducerConfig;
+pub use transactional::{
+    TransactionConfig, TransactionError, TransactionFailure, TransactionVersion, TransactionalProducer,
+};
 
 /// A record to be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +47,12 @@ pub struct ProducerRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
+}
+
+impl ProducerRecord {
+    fn fields(&self, timestamp: TimestampMs) -> RecordFields<'_> {
+        RecordFields { timestamp, key: self.key.as_deref(), value: self.value.as_deref(), headers: &self.headers }
+    }
 }
 
 /// Where a record went.
@@ -127,6 +137,14 @@ struct Waiting {
     _memory: OwnedSemaphorePermit,
 }
 
+/// A record that has its partition and its share of the buffer memory, and is not in a batch yet.
+struct Admitted {
+    record: ProducerRecord,
+    partition: i32,
+    timestamp: TimestampMs,
+    memory: OwnedSemaphorePermit,
+}
+
 /// Sends records. Clones share everything.
 #[derive(Clone)]
 pub struct Producer {
@@ -137,6 +155,8 @@ pub struct Producer {
 
 struct Shared {
     config: ProducerConfig,
+    /// The transactional id and protocol of a [`TransactionalProducer`].
+    transactional: Option<(String, TransactionVersion)>,
     network: Network,
     started: Instant,
     pending: Mutex<Pending>,
@@ -200,9 +220,15 @@ impl Producer {
     /// Starts a producer. Nothing is asked of the cluster before the first record.
     #[must_use]
     pub fn new(config: ProducerConfig) -> Self {
+        let network = Network::new(&config.bootstrap_servers, config.connection.clone());
+        Self::start(config, network, None)
+    }
+
+    fn start(config: ProducerConfig, network: Network, transactional: Option<(String, TransactionVersion)>) -> Self {
         let memory = config.buffer_memory.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
         let shared = Arc::new(Shared {
-            network: Network::new(&config.bootstrap_servers, config.connection.clone()),
+            transactional,
+            network,
             started: Instant::now(),
             pending: Mutex::new(Pending {
                 accumulator: Accumulator::new(Rules::new(&config)),
@@ -229,25 +255,37 @@ impl Producer {
         record: ProducerRecord,
         report: impl FnOnce(Result<RecordMetadata, ProduceError>) + Send + 'static,
     ) -> Result<(), ProduceError> {
+        let admitted = self.admit(record).await?;
+        self.append(admitted, Box::new(report))
+    }
+
+    async fn admit(&self, record: ProducerRecord) -> Result<Admitted, ProduceError> {
         let shared = &self.shared;
         let timestamp = record.timestamp.unwrap_or_else(clock::now);
-        let ProducerRecord { topic, partition, key, value, headers, .. } = record;
-        let fields = RecordFields { timestamp, key: key.as_deref(), value: value.as_deref(), headers: &headers };
-        let size = fields.size_bound();
+        let size = record.fields(timestamp).size_bound();
         let limit = shared.config.max_request_size.min(shared.config.buffer_memory);
         if size > limit {
             return Err(ProduceError::TooLarge { size, limit });
         }
         let deadline = Instant::now() + shared.config.max_block;
-        let partition = self.choose_partition(&topic, partition, key.as_deref(), size, deadline).await?;
+        let partition =
+            self.choose_partition(&record.topic, record.partition, record.key.as_deref(), size, deadline).await?;
         let memory = self.reserve(size, deadline).await?;
+        Ok(Admitted { record, partition, timestamp, memory })
+    }
+
+    fn append(&self, admitted: Admitted, report: Report) -> Result<(), ProduceError> {
+        let shared = &self.shared;
+        let Admitted { mut record, partition, timestamp, memory } = admitted;
+        let topic = std::mem::take(&mut record.topic);
+        let fields = record.fields(timestamp);
         let news = {
             let mut pending = shared.pending.lock();
             if pending.is_closed {
                 return Err(ProduceError::Closed);
             }
             let generation = pending.generations.begin_record();
-            let waiting = Waiting { report: Box::new(report), partition, timestamp, generation, _memory: memory };
+            let waiting = Waiting { report, partition, timestamp, generation, _memory: memory };
             pending.accumulator.append((topic, partition), &fields, waiting, shared.now())
         };
         if news {

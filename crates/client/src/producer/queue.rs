@@ -68,6 +68,7 @@ impl RecordFields<'_> {
 #[derive(Debug)]
 pub struct PartitionQueue<T> {
     identity: Option<Identity>,
+    is_transactional: bool,
     next_sequence: i32,
     /// A batch was acknowledged under this identity.
     is_known: bool,
@@ -116,6 +117,7 @@ impl<T> Default for PartitionQueue<T> {
     fn default() -> Self {
         Self {
             identity: None,
+            is_transactional: false,
             next_sequence: 0,
             is_known: false,
             numbered: VecDeque::new(),
@@ -129,6 +131,17 @@ impl<T> Default for PartitionQueue<T> {
 }
 
 impl<T> PartitionQueue<T> {
+    pub fn new(is_transactional: bool) -> Self {
+        Self { is_transactional, ..Self::default() }
+    }
+
+    /// The next batch takes the producer's new epoch and sequence 0. Attempts keep counting, since responses to discarded
+    /// batches may still arrive.
+    pub fn restart_sequence(&mut self) {
+        assert!(self.is_empty(), "a transaction ends only after its batches");
+        *self = Self { next_attempt: self.next_attempt, ..Self::new(self.is_transactional) };
+    }
+
     /// Adds a record to the open batch, or to a new one. Returns whether the sender has something new to look at.
     pub fn append(&mut self, rules: &Rules, record: &RecordFields<'_>, waiting: T, now: Millis) -> bool {
         let size = record.size_bound();
@@ -140,7 +153,7 @@ impl<T> PartitionQueue<T> {
         }
         let open = self.open.get_or_insert_with(|| {
             news = true;
-            let builder = BatchBuilder::new().compression(rules.compression).compression_level(rules.compression_level);
+            let builder = empty_batch(rules, self.is_transactional);
             Unnumbered { builder, waiting: Vec::new(), created: now, is_urgent: false }
         });
         open.builder.append_record(record.timestamp, record.key, record.value, record.headers);
@@ -220,7 +233,8 @@ impl<T> PartitionQueue<T> {
                 self.retry_at = self.retry_at.max(now + backoff);
                 return None;
             }
-            Step::Renumber => {
+            // Only the coordinator may raise the epoch of a transactional producer.
+            Step::Renumber if !self.is_transactional => {
                 self.must_renumber = true;
                 return None;
             }
@@ -229,7 +243,7 @@ impl<T> PartitionQueue<T> {
                 return None;
             }
             Step::Unknown => Err(ProduceError::NoAnswer),
-            Step::Fail => Err(match outcome {
+            Step::Fail | Step::Renumber => Err(match outcome {
                 Outcome::Refused(code) => ProduceError::Refused(code),
                 Outcome::Written(_) | Outcome::Unanswered => ProduceError::NoAnswer,
             }),
@@ -384,8 +398,7 @@ impl<T> PartitionQueue<T> {
         let (created, base_sequence, attempts) = (batch.created, batch.base_sequence, batch.attempts);
         let may_be_written = batch.may_be_written;
         let half = |records: &[batch::Record], waiting: Vec<T>, base_sequence: i32| {
-            let mut builder =
-                BatchBuilder::new().compression(rules.compression).compression_level(rules.compression_level);
+            let mut builder = empty_batch(rules, self.is_transactional);
             if let Some(identity) = self.identity {
                 builder = builder.producer(identity.id, identity.epoch, Sequence(base_sequence));
             }
@@ -413,6 +426,11 @@ impl<T> PartitionQueue<T> {
         self.numbered[index] = half(first, tokens, base_sequence);
         self.numbered.insert(index + 1, second);
     }
+}
+
+fn empty_batch(rules: &Rules, is_transactional: bool) -> BatchBuilder {
+    let builder = BatchBuilder::new().compression(rules.compression).compression_level(rules.compression_level);
+    if is_transactional { builder.transactional() } else { builder }
 }
 
 /// The number after `count` more records: from the largest number it goes on with 0.

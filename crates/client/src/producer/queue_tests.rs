@@ -430,3 +430,20 @@ fn whatever_is_lost_on_the_way_nothing_is_lost_doubled_or_reordered() {
     let told = (expired_in_all, renumbered_in_all, unknown_in_all);
     assert!(told.0 > 100 && told.1 > 20 && told.2 > 20, "{told:?}: too quiet a story");
 }
+
+#[test]
+fn a_sequence_gap_fails_a_transactional_batch_and_a_late_response_does_not_complete_the_next() {
+    let mut story = Story::new();
+    story.queue.is_transactional = true;
+    story.batch(&[1]);
+    let first = story.send(1).expect("a batch");
+    assert!(BatchHeader::parse(&first.bytes).expect("a batch").is_transactional());
+    let gap = Outcome::Refused(ErrorCode::OutOfOrderSequenceNumber);
+    let completed = story.queue.on_outcome(&story.rules, first.attempt, gap, 0).expect("not renumbered");
+    assert_eq!(completed.result, Err(ProduceError::Refused(ErrorCode::OutOfOrderSequenceNumber)));
+
+    story.queue.restart_sequence();
+    story.batch(&[2]);
+    assert_eq!(story.send_all(1).1, "0:0+1");
+    assert_eq!(story.queue.on_outcome(&story.rules, first.attempt, gap, 0), None);
+}

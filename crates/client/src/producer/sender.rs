@@ -20,14 +20,16 @@ use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use super::accumulator::{Request, TopicPartition, Work};
 use super::queue::{Attempt, Identity};
 use super::step::{Outcome, Written};
-use super::{ProduceError, Shared};
+use super::{ProduceError, Shared, TransactionVersion};
 use crate::ClientError;
 use crate::error::check;
 use crate::network::Purpose;
 
-/// The newest versions in which topics go by name, and without transactions.
+/// The newest versions in which topics go by name.
 const PRODUCE_VERSION: i16 = 9;
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
+/// Tells the leader to add the partition to the transaction (KIP-890).
+const TRANSACTION_V2_PRODUCE_VERSION: i16 = 12;
 
 /// A request without an answer for so long is a reason to ask whether its broker is still the leader. It may be cut off
 /// without knowing.
@@ -196,14 +198,19 @@ impl Sender {
         }
         let config = &self.shared.config;
         let timeout = config.connection.timeout;
+        let version = match self.shared.transactional {
+            Some((_, TransactionVersion::V2)) => TRANSACTION_V2_PRODUCE_VERSION,
+            _ => PRODUCE_VERSION,
+        };
         let request = make!(ProduceRequest {
+            transactional_id: self.shared.transactional.as_ref().map(|(id, _)| id.as_str().into()),
             acks: config.acks,
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             topic_data,
         });
         let network = &self.shared.network;
         if config.acks == 0 {
-            let answer = network.submit_unanswered(broker, PRODUCE_VERSION, &request);
+            let answer = network.submit_unanswered(broker, version, &request);
             self.under_way.push(Box::pin(async move {
                 // What went out is written as far as anybody will ever know.
                 let answer = match answer {
@@ -214,7 +221,7 @@ impl Sender {
             }));
             return;
         }
-        let answer = network.submit(broker, Purpose::Data, PRODUCE_VERSION, &request, timeout);
+        let answer = network.submit(broker, Purpose::Data, version, &request, timeout);
         self.unanswered.entry(broker).or_default().push_back(Instant::now());
         self.under_way.push(Box::pin(async move {
             let answer = match answer {
