@@ -1,7 +1,13 @@
 //! TCP sockets.
 
+#[cfg(not(vltava_sim))]
+mod dual_stack;
+#[cfg(not(vltava_sim))]
+mod resolver;
+
 use std::future::Future;
 use std::io;
+use std::time::Duration;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
@@ -23,8 +29,33 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     TcpStream::connect((host, port)).await
 }
 
-/// Listens for connections.
+/// Opens a connection to another node. `timeout` bounds the attempt on each of its addresses, not the name lookup.
+/// While DNS is slow, an answer from the last 30 seconds is used.
+pub async fn connect_to_node(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
+    #[cfg(not(vltava_sim))]
+    let addresses = resolver::resolve(host, port).await?;
+    #[cfg(vltava_sim)]
+    let addresses = [(host, port)];
+    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    for address in addresses {
+        #[allow(clippy::disallowed_methods, reason = "this is the seam")]
+        match tokio::time::timeout(timeout, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failure = error,
+            Err(elapsed) => failure = elapsed.into(),
+        }
+    }
+    Err(failure)
+}
+
+/// Listens for connections. As in Java, a wildcard address of either family accepts both, where the host has both.
 pub async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
+    #[cfg(not(vltava_sim))]
+    if host.parse().is_ok_and(|address: std::net::IpAddr| address.is_unspecified())
+        && let Ok(listener) = dual_stack::bind(port)
+    {
+        return Ok(listener);
+    }
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     TcpListener::bind((host, port)).await
 }

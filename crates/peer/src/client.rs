@@ -19,7 +19,7 @@ use vltava_metadata::Endpoint;
 use crate::server::DATA_PREAMBLE;
 use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES};
 
-/// How long connecting may take.
+/// How long connecting to one address may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
@@ -39,7 +39,6 @@ pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
     let connector = Connector { endpoint: Arc::new(endpoint.clone()), plane, failures: Arc::default() };
     // The address is the connector's business. The URI only has to be well-formed.
     tonic::transport::Endpoint::from_static("http://peer.vltava")
-        .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(MAX_FRAME_BYTES)
@@ -60,7 +59,8 @@ pub enum Probe {
     Unknown,
 }
 
-/// Finds out whether a node's process is alive.
+/// Finds out whether a node's process is alive. Never reuses a DNS answer: a refusal from the node's former address
+/// would declare a live node dead.
 pub async fn probe(endpoint: &Endpoint) -> Probe {
     match tokio::time::timeout(CONNECT_TIMEOUT, net::connect(&endpoint.host, endpoint.port)).await {
         Ok(Ok(_)) => Probe::Listening,
@@ -127,7 +127,7 @@ impl Service<Uri> for Connector {
 
 impl Connector {
     async fn open(&self) -> io::Result<TcpStream> {
-        let mut stream = net::connect(&self.endpoint.host, self.endpoint.port).await?;
+        let mut stream = net::connect_to_node(&self.endpoint.host, self.endpoint.port, CONNECT_TIMEOUT).await?;
         stream.set_nodelay(true)?;
         if self.plane == Plane::Data {
             stream.write_all(DATA_PREAMBLE).await?;

@@ -31,7 +31,7 @@ pub const DATA_PREAMBLE: &[u8; 8] = b"VLTAVA-D";
 /// How every HTTP/2 connection begins (RFC 9113, section 3.4). As the length of a Kafka frame it would be 1.3 GB.
 const HTTP2_PREFACE: &[u8; 8] = b"PRI * HT";
 
-/// A client that connects and says nothing is dropped after this.
+/// A connection that stays silent for this long is not from another node.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepted connections that wait for their server; more are refused.
@@ -128,10 +128,22 @@ impl Acceptor {
     /// Reads a connection's first bytes and takes it if another node opened it. Waits for those bytes, so call this
     /// from the connection's own task.
     pub async fn offer(&self, mut stream: TcpStream) -> io::Result<Offered> {
-        let mut first_bytes = [0; 8];
-        tokio::time::timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first_bytes))
-            .await
-            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no byte came in time"))??;
+        let first_bytes = read_first_bytes(&mut stream).await?.try_into();
+        self.route(stream, first_bytes.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no byte came in time"))?)
+    }
+
+    /// As [`Acceptor::offer`], on a listener shared with clients. Returns a client's connection with the bytes already
+    /// read. Nodes speak at once, so a connection that stays silent is a client's.
+    pub async fn offer_shared(&self, mut stream: TcpStream) -> io::Result<Option<(TcpStream, Vec<u8>)>> {
+        let read = read_first_bytes(&mut stream).await?;
+        let Some(first_bytes) = read.first_chunk() else { return Ok(Some((stream, read))) };
+        Ok(match self.route(stream, *first_bytes)? {
+            Offered::Taken => None,
+            Offered::NotOurs { stream, .. } => Some((stream, read)),
+        })
+    }
+
+    fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {
         let (server, plane) = match &first_bytes {
             HTTP2_PREFACE => (&self.control, Plane::Control),
             DATA_PREAMBLE => (&self.data, Plane::Data),
@@ -143,6 +155,22 @@ impl Acceptor {
         server.connections.try_send(connection).map_err(|_| io::Error::other("too many connections are waiting"))?;
         Ok(Offered::Taken)
     }
+}
+
+/// Reads as many bytes as identify a plane, or fewer if the rest does not arrive in time.
+async fn read_first_bytes(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let deadline = tokio::time::Instant::now() + FIRST_BYTES_TIMEOUT;
+    let mut bytes = [0; DATA_PREAMBLE.len()];
+    let mut length = 0;
+    while length < bytes.len()
+        && let Ok(read) = tokio::time::timeout_at(deadline, stream.read(&mut bytes[length..])).await
+    {
+        match read? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            count => length += count,
+        }
+    }
+    Ok(bytes[..length].to_vec())
 }
 
 /// Serves a listener that only other nodes use, until it is dropped. Everything else that connects is closed.

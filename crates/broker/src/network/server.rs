@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 use vltava_host::fs;
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::task::{self, JoinHandle};
-use vltava_peer::server::{Acceptor, Offered};
+use vltava_peer::server::Acceptor;
 
 use crate::Broker;
 use crate::api::ConnectionInfo;
@@ -126,6 +126,8 @@ async fn accept(listener: TcpListener, name: String, peers: Option<Acceptor>, sh
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
+                    // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
+                    let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let info = ConnectionInfo { peer, listener: name.clone() };
                     connections.spawn(admit(stream, info, peers.clone(), shared.clone()));
                 }
@@ -148,9 +150,9 @@ async fn accept(listener: TcpListener, name: String, peers: Option<Acceptor>, sh
 async fn admit(stream: TcpStream, info: ConnectionInfo, peers: Option<Acceptor>, mut shared: Shared) {
     let (stream, first_bytes) = match peers {
         None => (stream, BytesMut::new()),
-        Some(peers) => match peers.offer(stream).await {
-            Ok(Offered::NotOurs { stream, first_bytes }) => (stream, BytesMut::from(&first_bytes[..])),
-            Ok(Offered::Taken) => return,
+        Some(peers) => match peers.offer_shared(stream).await {
+            Ok(Some((stream, first_bytes))) => (stream, BytesMut::from(&first_bytes[..])),
+            Ok(None) => return,
             Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
         },
     };
