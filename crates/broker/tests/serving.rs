@@ -1,5 +1,7 @@
 //! What clients get from one broker, over real sockets.
 
+#[path = "serving/data_path.rs"]
+mod data_path;
 mod support;
 
 use std::collections::BTreeMap;

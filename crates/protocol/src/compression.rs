@@ -25,6 +25,14 @@ pub enum DecompressError {
     TooLarge { codec: Compression, limit: usize },
 }
 
+/// Whether compressed bytes can be stored as they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Framing {
+    Portable,
+    /// An LZ4 frame that is flagged as linked but has one block, as lz4js writes it. Java consumers refuse the flag.
+    NeedsRewrite,
+}
+
 impl Compression {
     #[must_use]
     pub const fn from_id(id: i16) -> Option<Self> {
@@ -109,6 +117,16 @@ impl Compression {
         Ok(Bytes::from(output))
     }
 
+    /// Rejects framing that this module can decode but Kafka's clients cannot. Such a batch would block its consumers.
+    pub(crate) fn check_framing(self, input: &[u8]) -> Result<Framing, DecompressError> {
+        let checked = match self {
+            Self::Lz4 => check_lz4_frame(input),
+            Self::Snappy => xerial::check_version(input).map(|()| Framing::Portable),
+            Self::None | Self::Gzip | Self::Zstd => Ok(Framing::Portable),
+        };
+        checked.map_err(|reason| DecompressError::Malformed { codec: self, error: io::Error::other(reason) })
+    }
+
     /// Decompresses bit by bit, in memory that does not grow with the output.
     pub fn reader(self, input: &[u8]) -> io::Result<BufReader<Box<dyn Read + '_>>> {
         let reader: Box<dyn Read + '_> = match self {
@@ -119,6 +137,39 @@ impl Compression {
             Self::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(input)?),
         };
         Ok(BufReader::with_capacity(16 * 1024, reader))
+    }
+}
+
+/// Requires exactly one complete LZ4 frame of independent blocks. The decoder checks the contents.
+fn check_lz4_frame(input: &[u8]) -> Result<Framing, &'static str> {
+    const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
+    const INDEPENDENT_BLOCKS: u8 = 0x20;
+    const BLOCK_CHECKSUMS: u8 = 0x10;
+    const CONTENT_SIZE: u8 = 0x08;
+    const CONTENT_CHECKSUM: u8 = 0x04;
+    const BLOCK_LENGTH_MASK: u32 = 0x7fff_ffff;
+    const INCOMPLETE: &str = "the frame is incomplete";
+
+    let descriptor = input.strip_prefix(&MAGIC).ok_or("not in the LZ4 frame format")?;
+    let flags = *descriptor.first().ok_or(INCOMPLETE)?;
+    let mut framing = Framing::Portable;
+    let optional = |flag: u8, size: usize| if flags & flag == 0 { 0 } else { size };
+    // The descriptor always has the flags, the block size and a checksum, one byte each.
+    let mut blocks = descriptor.get(3 + optional(CONTENT_SIZE, 8)..).ok_or(INCOMPLETE)?;
+    loop {
+        let (length, rest) = blocks.split_first_chunk().ok_or(INCOMPLETE)?;
+        let length = (u32::from_le_bytes(*length) & BLOCK_LENGTH_MASK) as usize;
+        if length == 0 {
+            let trailing = rest.get(optional(CONTENT_CHECKSUM, 4)..).ok_or(INCOMPLETE)?;
+            return if trailing.is_empty() { Ok(framing) } else { Err("data follows the end of the frame") };
+        }
+        if flags & INDEPENDENT_BLOCKS == 0 {
+            if framing == Framing::NeedsRewrite {
+                return Err("linked blocks are not supported; compress with independent blocks");
+            }
+            framing = Framing::NeedsRewrite;
+        }
+        blocks = rest.get(length + optional(BLOCK_CHECKSUMS, 4)..).ok_or(INCOMPLETE)?;
     }
 }
 
@@ -145,6 +196,14 @@ mod xerial {
             output.extend_from_slice(&compressed);
         }
         output
+    }
+
+    /// The Java library refuses a header with a version below 1.
+    pub(super) fn check_version(input: &[u8]) -> Result<(), &'static str> {
+        match input.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk) {
+            Some(version) if i32::from_be_bytes(*version) < 1 => Err("the stream version is below 1"),
+            _ => Ok(()),
+        }
     }
 
     /// Reads block after block.

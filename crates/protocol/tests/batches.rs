@@ -1,11 +1,15 @@
 //! Stories about record batches: those of real clients, those that a leader must refuse, and those made to harm.
 
+use std::io::Write as _;
+
 use bytes::{Bytes, BytesMut};
 use expect_test::{Expect, expect};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
 use vltava_protocol::batch::{
-    BatchBuilder, BatchError, BatchHeader, CompressionPolicy, ControlKind, HEADER_SIZE, MAX_UNFOLDED_BYTES, Origin,
-    Record, TimestampType, ValidationRules, batches, records, stamp, validate, validate_produce_format,
+    BatchBuilder, BatchError, BatchHeader, CompressionPolicy, ControlKind, HEADER_SIZE, MAX_DECOMPRESSED_BYTES,
+    MAX_UNFOLDED_BYTES, Origin, Record, TimestampType, ValidationRules, batches, empty_batch, records, stamp, validate,
+    validate_if_cheap, validate_produce_format, without_empty_batches,
 };
 use vltava_protocol::compression::Compression;
 use vltava_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
@@ -306,6 +310,104 @@ fn a_compacted_topic_takes_no_batch_that_compaction_could_not_read() {
         &ValidationRules { is_compacted: true, ..rules() },
         expect!["MESSAGE_TOO_LARGE: The records of a batch must not exceed 134217728 bytes without compression. []"],
     );
+}
+
+fn zeros(codec: Compression, length: usize) -> Bytes {
+    let mut builder = BatchBuilder::new().compression(codec);
+    builder.append(NOW, None, Some(&vec![0; length]), &[]);
+    builder.build()
+}
+
+/// A batch of one record with this compressed body.
+fn with_body(codec: Compression, body: &[u8]) -> Bytes {
+    let batch = Bytes::from([&zeros(codec, 0)[..HEADER_SIZE], body].concat());
+    patched(&batch, 8, &(batch.len() as i32 - 12).to_be_bytes())
+}
+
+fn verdict_on_body(codec: Compression, body: &[u8]) -> String {
+    let verdict = validate(&with_body(codec, body), &rules());
+    verdict.map_or_else(|error| format!("{}: {error}", error.error_code()), |_| "ok".to_owned())
+}
+
+fn lz4_frame(info: FrameInfo, content: &[u8]) -> Vec<u8> {
+    let mut encoder = FrameEncoder::with_frame_info(info.block_size(BlockSize::Max64KB), Vec::new());
+    encoder.write_all(content).expect("memory");
+    encoder.finish().expect("memory")
+}
+
+#[test]
+fn a_single_lz4_block_that_is_flagged_as_linked_is_stored_as_independent() {
+    let record = zeros(Compression::None, 1000).slice(HEADER_SIZE..);
+    let batch = with_body(Compression::Lz4, &lz4_frame(FrameInfo::new().block_mode(BlockMode::Linked), &record));
+    assert_eq!(validate(&batch, &rules()).expect("accepted").to_bytes(), zeros(Compression::Lz4, 1000));
+}
+
+#[test]
+fn framing_that_blocks_consumers_is_refused() {
+    let record = zeros(Compression::None, 300_000).slice(HEADER_SIZE..);
+    let lz4 = |info| lz4_frame(info, &record);
+    let plain = lz4(FrameInfo::new());
+    let with_options = FrameInfo::new().block_checksums(true).content_checksum(true);
+    let block = lz4_flex::block::compress(&record);
+    let legacy = [&0x184c_2102_u32.to_le_bytes()[..], &(block.len() as u32).to_le_bytes(), &block].concat();
+    let mut snappy_version_0 = Compression::Snappy.compress(None, &record);
+    snappy_version_0[8..12].fill(0);
+    let verdicts = [
+        verdict_on_body(Compression::Lz4, &plain),
+        verdict_on_body(Compression::Lz4, &lz4(with_options.content_size(Some(record.len() as u64)))),
+        verdict_on_body(Compression::Lz4, &lz4(FrameInfo::new().block_mode(BlockMode::Linked))),
+        verdict_on_body(Compression::Lz4, &plain[..plain.len() - 4]),
+        verdict_on_body(Compression::Lz4, &plain.repeat(2)),
+        verdict_on_body(Compression::Lz4, &legacy),
+        verdict_on_body(Compression::Snappy, &snappy_version_0),
+    ];
+    expect![[r#"
+        ok
+        ok
+        INVALID_RECORD: Invalid record in the batch: malformed lz4 data: linked blocks are not supported; compress with independent blocks
+        INVALID_RECORD: Invalid record in the batch: malformed lz4 data: the frame is incomplete
+        INVALID_RECORD: Invalid record in the batch: malformed lz4 data: data follows the end of the frame
+        INVALID_RECORD: Invalid record in the batch: malformed lz4 data: not in the LZ4 frame format
+        INVALID_RECORD: Invalid record in the batch: malformed snappy data: the stream version is below 1"#]]
+    .assert_eq(&verdicts.join("\n"));
+}
+
+#[test]
+fn the_decompressed_size_is_limited_unless_the_topic_allows_such_messages() {
+    let batch = zeros(Compression::Zstd, MAX_DECOMPRESSED_BYTES);
+    check(
+        &batch,
+        &rules(),
+        expect!["MESSAGE_TOO_LARGE: The records of a batch must not exceed 268435456 bytes without compression. []"],
+    );
+    check(&batch, &ValidationRules { max_message_bytes: 2 * MAX_DECOMPRESSED_BYTES, ..rules() }, expect!["ok"]);
+}
+
+#[test]
+fn only_little_codec_work_counts_as_cheap() {
+    let is_cheap = |codec, length, compression| {
+        let rules = ValidationRules { compression, max_message_bytes: 8 << 20, ..rules() };
+        validate_if_cheap(&zeros(codec, length), &rules).expect("a valid batch").is_some()
+    };
+    for codec in CODECS {
+        assert!(is_cheap(codec, 100_000, CompressionPolicy::Producer));
+        assert_eq!(is_cheap(codec, 1 << 20, CompressionPolicy::Producer), codec == Compression::None);
+        let to_gzip = CompressionPolicy::Codec { codec: Compression::Gzip, level: None };
+        assert!(is_cheap(codec, 1000, to_gzip));
+        assert_eq!(is_cheap(codec, 100_000, to_gzip), codec == Compression::Gzip);
+    }
+}
+
+#[test]
+fn empty_batches_are_removed_except_at_the_end() {
+    let full = zeros(Compression::None, 1);
+    let empty = empty_batch(&BatchHeader::parse(&full).expect("a header"));
+    let run = |shape: &str| -> Bytes {
+        shape.chars().flat_map(|kind| if kind == 'R' { full.clone() } else { empty.clone() }).collect()
+    };
+    for (before, after) in [("", ""), ("RR", "RR"), ("---", "-"), ("--R--R", "RR"), ("R--", "R-")] {
+        assert_eq!(without_empty_batches(run(before)), run(after), "{before}");
+    }
 }
 
 #[test]

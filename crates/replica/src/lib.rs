@@ -17,3 +17,4 @@ mod quota;
 mod replica_fetcher;
 pub mod replica_manager;
 mod replica_stream;
+mod validator;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tokio::time::Instant;
 use vltava_host::fs;
 use vltava_protocol::batch::BatchHeader;
 use vltava_replication::{EpochCache, ProducerStates};
@@ -120,6 +121,8 @@ pub(crate) struct ActiveSegment {
     pub bytes_since_index_entry: u64,
     /// The largest timestamp of its first batch, from which `segment.ms` counts.
     pub first_timestamp: Option<i64>,
+    /// When it was created or loaded. `segment.ms` counts from here for batches without timestamps.
+    pub opened: Instant,
     /// Says which part of `segment.jitter.ms` is subtracted from `segment.ms`: see [`LogConfig::rolls_after_ms`].
     pub jitter: u64,
 }
@@ -415,6 +418,15 @@ pub(crate) fn unless_full(outcome: Result<(), StorageError>) -> Result<(), Stora
 impl ActiveSegment {
     pub fn new(config: &LogConfig) -> Self {
         let jitter = if config.segment_jitter_ms > 0 { vltava_host::random::u64() } else { 0 };
-        Self { bytes_since_index_entry: 0, first_timestamp: None, jitter }
+        Self { bytes_since_index_entry: 0, first_timestamp: None, opened: Instant::now(), jitter }
+    }
+
+    /// The age that `segment.ms` limits, when a batch with this largest timestamp arrives. `None` while it is empty.
+    fn age_ms(&self, timestamp: i64) -> Option<i64> {
+        let first = self.first_timestamp?;
+        if first < 0 || timestamp < 0 {
+            return i64::try_from(self.opened.elapsed().as_millis()).ok();
+        }
+        Some(timestamp - first)
     }
 }

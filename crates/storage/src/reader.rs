@@ -225,6 +225,9 @@ impl LogReader {
                 Some(damage) => return Err(damage),
                 None => {}
             }
+            if batch.header.record_count == 0 {
+                segment.checked().on_empty_batch(found.position);
+            }
             length += batch.bytes.len();
         }
         segment.checked().on_read(first.position..first.position + length as u64);

@@ -2,6 +2,7 @@
 //!
 //! A region is given away only if its bytes were checked by CRC in this process: they were appended by it, or read and
 //! checked before. A first read of anything else goes through memory, and checks it (trap 26).
+//! A region never holds a batch without records, so that the caller can filter those out.
 
 use std::io;
 use std::ops::Range;
@@ -25,6 +26,7 @@ pub struct FileRegion {
     file: Arc<File>,
     position: u64,
     length: usize,
+    next_offset: Offset,
     truncations: Arc<AtomicU64>,
     truncations_seen: u64,
 }
@@ -49,6 +51,12 @@ impl FileRegion {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.length == 0
+    }
+
+    /// Where the next read continues.
+    #[must_use]
+    pub const fn next_offset(&self) -> Offset {
+        self.next_offset
     }
 
     /// The first `count` bytes are done with.
@@ -79,11 +87,13 @@ pub(crate) struct Checked {
     appended_from: u64,
     /// What was read last.
     read: Range<u64>,
+    /// The positions of the first and the last batch without records that were appended or read.
+    empty_batches: Option<(u64, u64)>,
 }
 
 impl Default for Checked {
     fn default() -> Self {
-        Self { appended_from: u64::MAX, read: 0..0 }
+        Self { appended_from: u64::MAX, read: 0..0, empty_batches: None }
     }
 }
 
@@ -100,6 +110,16 @@ impl Checked {
         } else {
             region
         };
+    }
+
+    pub fn on_empty_batch(&mut self, position: u64) {
+        let (first, last) = self.empty_batches.unwrap_or((position, position));
+        self.empty_batches = Some((first.min(position), last.max(position)));
+    }
+
+    /// Whether these bytes may be sent straight from the file.
+    fn is_sendable(&self, region: &Range<u64>) -> bool {
+        self.covers(region) && self.empty_batches.is_none_or(|(first, last)| last < region.start || region.end <= first)
     }
 
     pub fn covers(&self, region: &Range<u64>) -> bool {
@@ -148,10 +168,11 @@ impl LogReader {
         let Some(readable) = self.find_readable(offset, limits)? else { return Ok(WarmRead::Bytes(Bytes::new())) };
         let Readable { index, first, max_length, end_offset } = readable;
         let segment = self.segment(index);
-        let mut region = FileRegion {
+        let region = FileRegion {
             file: segment.file().handle()?,
             position: first.position,
             length: max_length,
+            next_offset: end_offset,
             truncations: Arc::clone(self.truncations()),
             truncations_seen: self.truncations_seen(),
         };
@@ -161,12 +182,12 @@ impl LogReader {
         if max_length >= min_region_bytes.max(1) {
             let (size, segment_end) = (self.size_of(index), self.end_of(index));
             let end = end_of_batches(segment, &first, max_length, size, segment_end, end_offset)?;
-            let range = end.map(|end| first.position..end).filter(|range| segment.checked().covers(range));
-            if let Some(length) = range.and_then(|range| usize::try_from(range.end - range.start).ok())
+            if let Some((end, next_offset)) = end
+                && segment.checked().is_sendable(&(first.position..end))
+                && let Ok(length) = usize::try_from(end - first.position)
                 && length >= min_region_bytes
             {
-                region.length = length;
-                return Ok(WarmRead::Region(region));
+                return Ok(WarmRead::Region(FileRegion { length, next_offset, ..region }));
             }
         }
         let copied = if max_copied_bytes < max_length {
@@ -178,8 +199,8 @@ impl LogReader {
     }
 }
 
-/// Where the last batch ends that lies below both `max_end` and `end_offset`. `None` if that would take reading through
-/// the file: the index may be missing or wrong.
+/// Where the last batch ends that lies below both `max_end` and `end_offset`, and the offset to continue from.
+/// `None` if that would take reading through the file: the index may be missing or wrong.
 fn end_of_batches(
     segment: &Segment,
     first: &ScannedBatch,
@@ -187,10 +208,10 @@ fn end_of_batches(
     size: u64,
     segment_end_offset: Offset,
     end_offset: Offset,
-) -> Result<Option<u64>, StorageError> {
+) -> Result<Option<(u64, Offset)>, StorageError> {
     let max_end = first.position + max_length as u64;
     if max_end == size && segment_end_offset <= end_offset {
-        return Ok(Some(size));
+        return Ok(Some((size, segment_end_offset)));
     }
     let is_inside = |entry: &OffsetEntry| u64::from(entry.position) < max_end && entry.offset < end_offset.value();
     let entry = segment.offset_index.last_where(is_inside)?.filter(|entry| u64::from(entry.position) > first.position);
@@ -201,7 +222,7 @@ fn end_of_batches(
     for step in 0..MAX_BATCHES {
         let batch = match scan.next() {
             Ok(Some(batch)) => batch,
-            Ok(None) => return Ok(Some(end)),
+            Ok(None) => return Ok(Some((end, segment_end_offset))),
             Err(StorageError::Corrupt { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -211,7 +232,7 @@ fn end_of_batches(
         }
         if batch.end() > max_end || batch.header.next_offset() > end_offset {
             // The entry's batch begins inside, and so a batch ends there.
-            return Ok(Some(end.max(batch.position)));
+            return Ok(Some((end.max(batch.position), batch.header.base_offset)));
         }
         end = batch.end();
     }

@@ -211,6 +211,9 @@ impl Segment {
         interval: u32,
     ) -> Option<OffsetEntry> {
         self.note_timestamp(header);
+        if header.record_count == 0 {
+            self.checked().on_empty_batch(position);
+        }
         let entry = (*bytes_since_index_entry > u64::from(interval)).then(|| OffsetEntry {
             offset: header.last_offset().value(),
             position: u32::try_from(position).expect("a segment is rolled before positions overflow"),

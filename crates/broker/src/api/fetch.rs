@@ -210,6 +210,16 @@ impl Target {
         in_file.or_else(|| (!result.records.is_empty()).then(|| Piece::Bytes(result.records.clone())))
     }
 
+    /// Whether a size limit or the end of a segment left readable records behind.
+    fn has_backlog(&self, isolation: Isolation) -> bool {
+        let Ok(result) = &self.result else { return false };
+        let end_offset = match isolation {
+            Isolation::ReadUncommitted => result.high_watermark,
+            Isolation::ReadCommitted => result.last_stable_offset,
+        };
+        result.next_offset().unwrap_or(Offset(self.position.fetch_offset)) < end_offset
+    }
+
     /// Whether reading again could give something else.
     fn has_changed(&self) -> bool {
         match (&self.partition, &self.result) {
@@ -307,7 +317,13 @@ fn is_enough(broker: &Broker, targets: &[Target], limits: &Limits) -> bool {
     // A batch may not have fitted in what was left; waiting does not make it fit.
     let (copied, share) = (targets.iter().map(Target::copied_bytes).sum::<usize>(), broker.unsent_records.share());
     let is_full = copied >= share / 2 || (copied > 0 && share < MAX_SHARE);
-    targets.iter().all(is_gone) || found >= limits.min_bytes || is_full || targets.iter().any(must_be_told)
+    // Reads return whole batches, so a full response is usually a little smaller than its limit.
+    let is_cut_short = || found > 0 && targets.iter().any(|target| target.has_backlog(limits.isolation));
+    targets.iter().all(is_gone)
+        || found >= limits.min_bytes
+        || is_full
+        || is_cut_short()
+        || targets.iter().any(must_be_told)
 }
 
 fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: &[Target]) -> Fetched {

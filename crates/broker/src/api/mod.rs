@@ -198,7 +198,7 @@ pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes
     if header.api == ApiKey::Produce {
         let request = frame::decode_body(header, body)?;
         let image = catch_up::image_for_produce(context, &request).await;
-        return produce::begin(&RequestContext { image, ..*context }, header, request);
+        return produce::begin(&RequestContext { image, ..*context }, header, request).await;
     }
     if header.api == ApiKey::Fetch {
         let request = frame::decode_body(header, body)?;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
 use vltava_metadata::{ClusterImage, TopicImage};
@@ -27,16 +28,20 @@ use crate::topic_creation::is_internal;
 /// The client id that Kafka lets write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
+/// How long a request waits for the leader's own flush after its timeout has expired.
+const LEADER_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Appends what the request brings. The answer comes later, once enough replicas have it.
-pub fn begin(context: &RequestContext<'_>, header: &Header, request: ProduceRequest) -> Result<Answer, Refusal> {
+pub async fn begin(context: &RequestContext<'_>, header: &Header, request: ProduceRequest) -> Result<Answer, Refusal> {
     let acks = acks(request.acks);
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let topics = append_all(context, acks, &request).await;
     let pending = PendingProduce {
         broker: Arc::clone(context.broker),
         listener: context.connection.listener.clone(),
         version: context.version,
         deadline: Instant::now() + timeout,
-        topics: append_all(context, acks, &request),
+        topics,
     };
     match acks {
         Ok(Acks::None) => match pending.first_failure() {
@@ -85,6 +90,19 @@ struct Written {
     appended: Appended,
 }
 
+impl Written {
+    /// As in Kafka, the request's timeout bounds the wait for followers, not the leader's own write.
+    async fn wait(&self, acks: Acks, deadline: Instant) -> Result<(), ErrorCode> {
+        let wait = |acks| self.partition.wait_for_acks(acks, &self.appended);
+        if let Ok(outcome) = tokio::time::timeout_at(deadline, wait(acks)).await {
+            return outcome;
+        }
+        let timed_out = Err(ErrorCode::RequestTimedOut);
+        tokio::time::timeout(LEADER_FLUSH_TIMEOUT, wait(Acks::Leader)).await.unwrap_or(timed_out)?;
+        wait(acks).now_or_never().unwrap_or(timed_out)
+    }
+}
+
 struct Failure {
     code: ErrorCode,
     message: Option<String>,
@@ -107,31 +125,34 @@ impl From<AppendError> for Failure {
     }
 }
 
-fn append_all(
+async fn append_all(
     context: &RequestContext<'_>,
     acks: Result<Acks, ErrorCode>,
     request: &ProduceRequest,
 ) -> Vec<PendingTopic> {
-    let append_topic = |data: &TopicProduceData| {
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    for data in &request.topic_data {
         let topic = find_topic(context, data);
-        let append = |partition: &PartitionProduceData| {
-            let written = acks.map_err(Failure::from).and_then(|acks| {
+        let mut partitions = Vec::with_capacity(data.partition_data.len());
+        for partition in &data.partition_data {
+            let written = match (acks, topic) {
                 // There are no transactions yet; nobody has been given a transactional producer id.
-                if request.transactional_id.is_some() {
-                    return Err(Failure::from(ErrorCode::TransactionalIdAuthorizationFailed));
+                (Ok(_), _) if request.transactional_id.is_some() => {
+                    Err(ErrorCode::TransactionalIdAuthorizationFailed.into())
                 }
-                append(context, acks, topic.map_err(Failure::from)?, partition)
-            });
-            (partition.index, written)
-        };
-        PendingTopic {
+                (Err(code), _) | (_, Err(code)) => Err(code.into()),
+                (Ok(acks), Ok(topic)) => append(context, acks, topic, partition).await,
+            };
+            partitions.push((partition.index, written));
+        }
+        topics.push(PendingTopic {
             name: data.name.as_str().into(),
             wire_id: data.topic_id,
             topic_id: topic.ok().map(|topic| topic.topic_id),
-            partitions: data.partition_data.iter().map(append).collect(),
-        }
-    };
-    request.topic_data.iter().map(append_topic).collect()
+            partitions,
+        });
+    }
+    topics
 }
 
 /// By id from version 13 on, by name before.
@@ -148,7 +169,7 @@ fn find_topic<'a>(context: &'a RequestContext<'_>, data: &TopicProduceData) -> R
     Ok(topic)
 }
 
-fn append(
+async fn append(
     context: &RequestContext<'_>,
     acks: Acks,
     topic: &TopicImage,
@@ -163,7 +184,7 @@ fn append(
         return Err(ErrorCode::InvalidTxnState.into());
     }
     let options = AppendOptions { origin: Origin::Client, acks, leader_epoch: None };
-    let appended = partition.append_as_leader(&records, &options)?;
+    let appended = partition.append_from_client(&records, &options).await?;
     Ok(Written { partition, appended })
 }
 
@@ -217,11 +238,8 @@ impl PendingProduce {
         let partitions = self.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         let waits = partitions.map(|(_, result)| async move {
             let Ok(written) = result else { return };
-            let wait = written.partition.wait_for_acks(acks, &written.appended);
-            match tokio::time::timeout_at(deadline, wait).await {
-                Ok(Ok(())) => {}
-                Ok(Err(code)) => *result = Err(code.into()),
-                Err(_) => *result = Err(ErrorCode::RequestTimedOut.into()),
+            if let Err(code) = written.wait(acks, deadline).await {
+                *result = Err(code.into());
             }
         });
         join_all(waits).await;

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use vltava_types::TimestampMs;
 
 use super::builder::{put_varint, put_varlong};
-use super::header::{Attributes, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType};
+use super::header::{Attributes, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType, batches};
 use super::records::{Record, RecordError, get_varint, get_varlong, known_compression, read_record};
 use super::stamp;
 use crate::compression::Compression;
@@ -152,6 +152,20 @@ pub fn empty_batch(header: &BatchHeader) -> Bytes {
     let mut batch = BytesMut::zeroed(HEADER_SIZE);
     stamp::set_header(&mut batch, &empty);
     batch.freeze()
+}
+
+/// Removes the batches without records from a run of whole batches. The last batch always stays: it tells a consumer
+/// where to continue. Copies only if there is something to remove.
+#[must_use]
+pub fn without_empty_batches(run: Bytes) -> Bytes {
+    let kept = || {
+        let all = batches(&run).map_while(Result::ok);
+        all.filter(|batch| batch.header.record_count > 0 || batch.position + batch.bytes.len() == run.len())
+    };
+    if kept().map(|batch| batch.bytes.len()).sum::<usize>() == run.len() {
+        return run;
+    }
+    kept().map(|batch| batch.bytes).collect::<Vec<_>>().concat().into()
 }
 
 /// Copies a record that was read before, with another timestamp delta.

@@ -13,12 +13,12 @@ pub mod stamp;
 mod validate;
 
 pub use builder::BatchBuilder;
-pub use filter::{RetainedRecords, empty_batch, retain_records};
+pub use filter::{RetainedRecords, empty_batch, retain_records, without_empty_batches};
 pub use header::{
     Attributes, BatchError, BatchHeader, BatchView, Batches, HEADER_SIZE, LOG_OVERHEAD, MAGIC, TimestampType, batches,
 };
 pub use records::{ControlKind, Record, RecordError, RecordHeader, Records, records};
 pub use validate::{
-    CompressionPolicy, InvalidBatch, MAX_UNFOLDED_BYTES, Origin, Rejection, ValidatedBatch, ValidationRules, validate,
-    validate_produce_format,
+    CompressionPolicy, InvalidBatch, MAX_DECOMPRESSED_BYTES, MAX_UNFOLDED_BYTES, Origin, Rejection, ValidatedBatch,
+    ValidationRules, validate, validate_if_cheap, validate_produce_format,
 };

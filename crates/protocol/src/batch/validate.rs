@@ -7,10 +7,14 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::header::{ATTRIBUTES_AT, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType, batches};
 use super::records::{RecordError, Skimmer, known_compression};
-use crate::compression::Compression;
+use crate::compression::{Compression, Framing};
 
-/// No batch may unfold to more bytes than this while it is checked.
-const MAX_SKIMMED_BYTES: u64 = 1 << 30;
+/// The largest decompressed size of a produced batch, unless `max.message.bytes` is larger.
+pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+/// The most that [`validate_if_cheap`] decompresses: a few milliseconds of work.
+const CHEAP_DECOMPRESSION_BYTES: usize = 1 << 20;
+/// The most that [`validate_if_cheap`] compresses with the topic's codec, which is far slower at high levels.
+const CHEAP_COMPRESSION_BYTES: usize = 64 << 10;
 /// A batch that must be compressed anew is held in memory, and so is one that compaction reads: those may unfold to less.
 pub const MAX_UNFOLDED_BYTES: usize = 128 << 20;
 /// How many bad records of one batch are listed.
@@ -31,6 +35,18 @@ pub struct ValidationRules {
     /// `max.message.bytes`.
     pub max_message_bytes: usize,
     pub compression: CompressionPolicy,
+}
+
+impl ValidationRules {
+    fn recompresses(&self, header: &BatchHeader) -> bool {
+        matches!(self.compression, CompressionPolicy::Codec { codec, .. } if header.compression() != Some(codec))
+    }
+
+    /// Whether validating the batch involves decompressing or compressing it.
+    #[must_use]
+    pub fn needs_codec(&self, header: &BatchHeader) -> bool {
+        header.compression() != Some(Compression::None) || self.recompresses(header)
+    }
 }
 
 /// Who appends.
@@ -190,6 +206,37 @@ impl ValidatedBatch {
 /// Checks one whole batch by `rules` and says what to append.
 pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch, InvalidBatch> {
     let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
+    // A batch that compaction cannot read would keep it from the whole partition, for ever.
+    let max_decompressed_bytes = if rules.is_compacted || rules.recompresses(&header) {
+        MAX_UNFOLDED_BYTES
+    } else {
+        MAX_DECOMPRESSED_BYTES.max(rules.max_message_bytes)
+    };
+    validate_within(batch, header, rules, max_decompressed_bytes)
+}
+
+/// As [`validate`], but returns `None` if the codecs need more time than a request thread can spare.
+pub fn validate_if_cheap(batch: &Bytes, rules: &ValidationRules) -> Result<Option<ValidatedBatch>, InvalidBatch> {
+    let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
+    if !rules.needs_codec(&header) {
+        return validate(batch, rules).map(Some);
+    }
+    let budget = if rules.recompresses(&header) { CHEAP_COMPRESSION_BYTES } else { CHEAP_DECOMPRESSION_BYTES };
+    if header.size() > budget {
+        return Ok(None);
+    }
+    match validate_within(batch, header, rules, budget) {
+        Err(InvalidBatch::UnfoldsTooFar { .. }) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+fn validate_within(
+    batch: &Bytes,
+    header: BatchHeader,
+    rules: &ValidationRules,
+    max_decompressed_bytes: usize,
+) -> Result<ValidatedBatch, InvalidBatch> {
     let size = header.size();
     if batch.len() < size {
         let error = BatchError::Incomplete { needed: size, available: batch.len() };
@@ -210,10 +257,11 @@ pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch
 
     let body = batch.slice(HEADER_SIZE..);
     let compression = known_compression(&header).map_err(InvalidBatch::InvalidRecord)?;
+    let framing = compression.check_framing(&body).map_err(|error| InvalidBatch::InvalidRecord(error.into()))?;
     let newest = match compression {
-        Compression::None => check_records(&header, rules, &body[..]),
+        Compression::None => check_records(&header, rules, &body[..], max_decompressed_bytes),
         codec => match codec.reader(&body) {
-            Ok(reader) => check_records(&header, rules, reader),
+            Ok(reader) => check_records(&header, rules, reader, max_decompressed_bytes),
             Err(_) => Err(InvalidBatch::InvalidRecord(RecordError::Truncated { index: 0 })),
         },
     }?;
@@ -233,10 +281,11 @@ pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch
         validated.header.max_timestamp = max_timestamp;
         changed = true;
     }
-    if let CompressionPolicy::Codec { codec, level } = rules.compression
-        && codec != compression
-        && !header.is_control()
-    {
+    let (codec, level) = match rules.compression {
+        CompressionPolicy::Codec { codec, level } if !header.is_control() => (codec, level),
+        CompressionPolicy::Codec { .. } | CompressionPolicy::Producer => (compression, None),
+    };
+    if codec != compression || framing == Framing::NeedsRewrite {
         let records = compression
             .decompress(&validated.body, MAX_UNFOLDED_BYTES)
             .map_err(|error| InvalidBatch::InvalidRecord(error.into()))?;
@@ -289,10 +338,9 @@ fn check_records(
     header: &BatchHeader,
     rules: &ValidationRules,
     reader: impl std::io::BufRead,
+    max_bytes: usize,
 ) -> Result<Newest, InvalidBatch> {
-    // A batch that compaction cannot read would keep it from the whole partition, for ever.
-    let maximum = if rules.is_compacted { MAX_UNFOLDED_BYTES as u64 } else { MAX_SKIMMED_BYTES };
-    let mut skimmer = Skimmer::new(reader, maximum);
+    let mut skimmer = Skimmer::new(reader, max_bytes as u64);
     let mut newest = Newest { timestamp: TimestampMs::NONE, offset_delta: 0 };
     let mut without_key = Vec::new();
     let mut out_of_time = Vec::new();

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use vltava_peer::replica::Acknowledge;
-use vltava_protocol::batch::{BatchHeader, TimestampType, ValidatedBatch, validate};
+use vltava_protocol::batch::{BatchHeader, TimestampType, ValidatedBatch, ValidationRules, validate};
 use vltava_replication::{
     AckState, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrRejection, LeaderState,
     NotEnoughReplicas, ProducerBatch, SequenceCheck,
@@ -80,25 +80,50 @@ impl Partition {
         records: &Bytes,
         options: &AppendOptions,
     ) -> Result<Appended, AppendError> {
-        let outcome = self.check_and_append(records, options);
-        if let Err(AppendError::NotLeader | AppendError::NotEnoughReplicas(_) | AppendError::DiskFull) = outcome {
+        let append = || {
+            let batch = validate(records, &self.validation_rules(options, records.len())?)?;
+            self.append_validated(batch, options)
+        };
+        append().inspect_err(|error| self.on_append_refused(error))
+    }
+
+    /// As [`Partition::append_as_leader`], but a batch that takes long to decompress does not block the calling thread.
+    /// Nothing is appended if the future is dropped before it completes.
+    pub async fn append_from_client(
+        self: &Arc<Self>,
+        records: &Bytes,
+        options: &AppendOptions,
+    ) -> Result<Appended, AppendError> {
+        let append = async {
+            let rules = self.validation_rules(options, records.len())?;
+            let batch = self.surroundings.validator.validate(records, rules).await?;
+            self.append_validated(batch, options)
+        };
+        append.await.inspect_err(|error| self.on_append_refused(error))
+    }
+
+    fn on_append_refused(&self, error: &AppendError) {
+        if let AppendError::NotLeader | AppendError::NotEnoughReplicas(_) | AppendError::DiskFull = error {
             let state = &mut *self.state.lock();
             state.resumption.on_interrupted(state.role.offsets().log_end_offset);
         }
-        outcome
     }
 
-    fn check_and_append(self: &Arc<Self>, records: &Bytes, options: &AppendOptions) -> Result<Appended, AppendError> {
-        // Whoever is refused is refused before the records cost anything.
-        let config = {
-            let state = self.state.lock();
-            self.admit(&state, options, records.len())?;
-            Arc::clone(&state.config)
-        };
-        let batch = validate(records, &config.validation_rules(options.origin, wall_clock()))?;
+    /// Fails if the append would be refused anyway, before validation costs anything.
+    fn validation_rules(&self, options: &AppendOptions, size: usize) -> Result<ValidationRules, AppendError> {
+        let state = self.state.lock();
+        self.admit(&state, options, size)?;
+        Ok(state.config.validation_rules(options.origin, wall_clock()))
+    }
+
+    fn append_validated(
+        self: &Arc<Self>,
+        batch: ValidatedBatch,
+        options: &AppendOptions,
+    ) -> Result<Appended, AppendError> {
         let (appended, must_flush) = {
             let mut state = self.state.lock();
-            let leader_epoch = self.admit(&state, options, records.len())?.leader_epoch();
+            let leader_epoch = self.admit(&state, options, batch.header.size())?.leader_epoch();
             if let Some(first) = check_sequence(&mut state, &batch.header, leader_epoch)? {
                 return Ok(first);
             }
@@ -351,11 +376,6 @@ impl Partition {
         leader.too_few_alive(&*self.surroundings.cut_off()?, self.surroundings.now_ms())
     }
 
-    /// While the controller is silent: whether the others may have a quorum, and so another leader.
-    fn may_be_replaced(&self) -> bool {
-        self.surroundings.cut_off().is_some_and(|cut_off| !cut_off.precludes_other_quorum(self.surroundings.now_ms()))
-    }
-
     fn append(
         self: &Arc<Self>,
         state: &mut parking_lot::MutexGuard<'_, State>,
@@ -421,7 +441,9 @@ impl Partition {
                 ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend))
             }
             // Clients send nothing to the next leader before they have this answer.
-            AckState::Pending if self.may_be_replaced() => ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
+            AckState::Pending if self.surroundings.may_be_replaced() => {
+                ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower))
+            }
             AckState::Pending => ControlFlow::Continue(()),
             AckState::Committed => ControlFlow::Break(Ok(())),
             AckState::NotEnoughReplicas => ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend)),

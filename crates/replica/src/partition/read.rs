@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use vltava_peer::positions::Standing;
+use vltava_protocol::batch::{BatchHeader, batches, without_empty_batches};
 use vltava_replication::{
     ActiveProducer, EpochEndOffset, FencingError, FetchPosition, OffsetNotAvailable, check_leader_epoch, fetch_position,
 };
@@ -64,6 +65,15 @@ impl ReadResult {
     pub fn record_bytes(&self) -> usize {
         self.records.len() + self.region.as_ref().map_or(0, FileRegion::len)
     }
+
+    /// Where the next read continues. `None` if no batch was read.
+    #[must_use]
+    pub fn next_offset(&self) -> Option<Offset> {
+        match &self.region {
+            Some(region) => Some(region.next_offset()),
+            None => batches(&self.records).map_while(Result::ok).last().map(|batch| batch.header.next_offset()),
+        }
+    }
 }
 
 impl Partition {
@@ -73,7 +83,7 @@ impl Partition {
             let (result, readable) = self.prepare_read(request)?;
             let Some((reader, limits)) = readable else { return Ok(result) };
             let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
-            match reader.read(request.offset, limits) {
+            match read_past_empty_batches(&reader, request.offset, limits) {
                 Ok(records) => return Ok(self.counted(ReadResult { records, ..result })),
                 Err(StorageError::Truncated) => {}
                 Err(error) => return Err(self.on_read_error(&error)),
@@ -88,7 +98,12 @@ impl Partition {
             let (result, readable) = self.prepare_read(request)?;
             let Some((reader, limits)) = readable else { return Ok(Some(result)) };
             match reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes) {
-                Ok(WarmRead::Bytes(records)) => return Ok(Some(self.counted(ReadResult { records, ..result }))),
+                Ok(WarmRead::Bytes(records)) => {
+                    let records = without_empty_batches(records);
+                    // The search for the next record may cross many segments.
+                    let must_search = end_of_empty_batch(&records).is_some();
+                    return Ok((!must_search).then(|| self.counted(ReadResult { records, ..result })));
+                }
                 Ok(WarmRead::Region(region)) => {
                     return Ok(Some(self.counted(ReadResult { region: Some(region), ..result })));
                 }
@@ -349,6 +364,27 @@ impl Partition {
         }
         Ok(log)
     }
+}
+
+/// Compaction leaves batches without records, which replicas need. Some consumers stall on a response that has nothing
+/// else, or misread two in a row (kafka-go does both). So a response has at most one, at its end, and has it alone only
+/// if no later record can be read.
+fn read_past_empty_batches(reader: &LogReader, offset: Offset, limits: ReadLimits) -> Result<Bytes, StorageError> {
+    let mut records = without_empty_batches(reader.read(offset, limits)?);
+    while let Some(next_offset) = end_of_empty_batch(&records) {
+        match reader.read(next_offset, limits) {
+            Ok(next) if !next.is_empty() => records = without_empty_batches(next),
+            // The next fetch starts at the corrupt batch and reports it.
+            Ok(_) | Err(StorageError::Corrupt { .. }) => break,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(records)
+}
+
+/// The offset after the first batch, if that batch has no records.
+fn end_of_empty_batch(records: &Bytes) -> Option<Offset> {
+    BatchHeader::parse(records).ok().filter(|header| header.record_count == 0).map(|header| header.next_offset())
 }
 
 fn is_follower(state: &State) -> bool {

@@ -12,12 +12,14 @@ use vltava_types::{BrokerId, mutation};
 
 use super::Partition;
 use crate::isr::IsrProposals;
+use crate::validator::Validator;
 
 /// What all partitions of a broker share.
 pub struct Surroundings {
     pub node_id: BrokerId,
     /// Where ISR changes wait to be sent to the controller.
     pub isr_proposals: IsrProposals,
+    pub(super) validator: Validator,
     /// Rung when a log start has moved that somebody waits to have on disk.
     pub log_starts_moved: Notify,
     /// Partitions that time alone may change: see [`Partition::on_tick`]. Each at most once.
@@ -44,6 +46,7 @@ impl Surroundings {
         Arc::new(Self {
             node_id,
             isr_proposals: IsrProposals::default(),
+            validator: Validator::default(),
             log_starts_moved: Notify::new(),
             restless: Mutex::default(),
             is_fenced: AtomicBool::new(false),
@@ -89,6 +92,11 @@ impl Surroundings {
             return None;
         }
         self.cut_off.lock().clone()
+    }
+
+    /// While the controller is silent: whether the others may have a quorum, and so another leader.
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        self.cut_off().is_some_and(|cut_off| !cut_off.precludes_other_quorum(self.now_ms()))
     }
 
     /// The session with the controller lasts until `end`, unless it is extended again.

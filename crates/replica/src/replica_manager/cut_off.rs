@@ -1,6 +1,7 @@
 //! Looking for the others while the controller is silent: are they dead, or only out of reach?
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -42,6 +43,13 @@ pub(super) async fn watch(manager: Weak<ReplicaManager>) {
 }
 
 impl ReplicaManager {
+    /// Whether other brokers may lead this broker's partitions by now, whatever its image says: it was told that it is
+    /// fenced, or its session has expired and the other voters may still have a quorum.
+    #[must_use]
+    pub fn may_be_replaced(&self) -> bool {
+        self.surroundings.is_fenced.load(Ordering::Acquire) || self.surroundings.may_be_replaced()
+    }
+
     /// Voters first. Only if they cannot make a quorum it matters whether the other in-sync replicas are alive.
     async fn look_for_others(&self) {
         let voters = self.controller.voters();

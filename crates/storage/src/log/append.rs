@@ -154,9 +154,8 @@ impl Log {
         if relative_end > i64::from(i32::MAX) {
             return true;
         }
-        let is_old = self.active.first_timestamp.is_some_and(|first| {
-            header.max_timestamp.value().saturating_sub(first) > self.config.rolls_after_ms(self.active.jitter)
-        });
+        let age_ms = self.active.age_ms(header.max_timestamp.value());
+        let is_old = age_ms.is_some_and(|age_ms| age_ms > self.config.rolls_after_ms(self.active.jitter));
         let limit = u64::from(self.config.segment_bytes.min(MAX_SEGMENT_BYTES));
         has_batches
             && (size + header.size() as u64 > limit || is_old || active.index_is_full(self.config.segment_index_bytes))
