@@ -16,6 +16,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 use crate::Broker;
 use crate::api::RequestContext;
 use crate::api::authorized_operations::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS};
+use crate::api::routing::presumed_fenced;
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// How long a client waits here for topics that it made us create; after that it asks again.
@@ -41,7 +42,8 @@ pub async fn handle(context: &RequestContext<'_>, request: MetadataRequest) -> M
     }
 
     let (broker, listener) = (&**context.broker, context.connection.listener.as_str());
-    let view = View { broker, image: &image, listener, version: context.version };
+    let view =
+        View { broker, image: &image, listener, version: context.version, hidden: presumed_fenced(broker, &image) };
     let mut topics: Vec<MetadataResponseTopic> = match wanted {
         Wanted::All => image.topic_ids.values().filter_map(|id| image.topic(*id)).map(|t| view.topic(t)).collect(),
         Wanted::Named(names) => names.iter().map(|name| view.topic_by_name(name, &refused)).collect(),
@@ -116,7 +118,8 @@ pub(super) fn controller_id(context: &RequestContext<'_>, image: &ClusterImage) 
     };
     let candidates = context.broker.controller.quorum_status().leader.into_iter().chain([context.broker.node_id]);
     let any = image.brokers.keys().copied();
-    candidates.chain(any).find(is_reachable).unwrap_or(BrokerId::NONE)
+    let hidden = presumed_fenced(context.broker, image);
+    candidates.chain(any).filter(|id| Some(*id) != hidden).find(is_reachable).unwrap_or(BrokerId::NONE)
 }
 
 /// An image as a client of one listener and version sees it.
@@ -125,13 +128,16 @@ struct View<'a> {
     image: &'a ClusterImage,
     listener: &'a str,
     version: i16,
+    /// Neither listed nor named as a leader: see [`presumed_fenced`].
+    hidden: Option<BrokerId>,
 }
 
 impl View<'_> {
     /// Those that a client can reach and that serve, or did a moment ago.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let is_listed = |id: BrokerId, fenced: bool| !fenced || self.broker.fenced_lately.contains(id);
-        let brokers = self.image.brokers.values().filter(|broker| broker.is_broker);
+        let brokers =
+            self.image.brokers.values().filter(|broker| broker.is_broker && Some(broker.broker_id) != self.hidden);
         let listed = brokers.filter(|broker| is_listed(broker.broker_id, broker.fenced));
         listed
             .filter_map(|broker| {
@@ -189,7 +195,8 @@ impl View<'_> {
     }
 
     fn partition(&self, index: PartitionIndex, partition: &PartitionImage) -> MetadataResponsePartition {
-        let leader = partition.leader.filter(|leader| self.image.endpoint(*leader, self.listener).is_some());
+        let elected = partition.leader.filter(|leader| Some(*leader) != self.hidden);
+        let leader = elected.filter(|leader| self.image.endpoint(*leader, self.listener).is_some());
         let mut replicas = partition.replicas.clone();
         let mut isr = partition.isr.clone();
         let mut error = ErrorCode::None;
@@ -202,7 +209,7 @@ impl View<'_> {
             }
         }
         if leader.is_none() {
-            let leads_elsewhere = partition.leader.is_some_and(|leader| self.image.broker(leader).is_some());
+            let leads_elsewhere = elected.is_some_and(|leader| self.image.broker(leader).is_some());
             error = if leads_elsewhere && self.version >= 6 {
                 ErrorCode::ListenerNotFound
             } else {

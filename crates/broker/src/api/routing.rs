@@ -35,6 +35,15 @@ pub fn hosted_partition_by_name(
     hosted_partition(broker, image, topic_id, partition)
 }
 
+/// This broker's id, if it is probably fenced although its image says otherwise. Clients ask for metadata where they
+/// are already connected, so a broker that is cut off from the quorum must stop naming itself to make them ask another.
+pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId> {
+    let own_id = broker.node_id;
+    let has_others =
+        || image.brokers.values().any(|other| other.is_broker && !other.fenced && other.broker_id != own_id);
+    (broker.replicas.may_be_replaced() && image.is_live(own_id) && has_others()).then_some(own_id)
+}
+
 /// The epoch that a client says it believes in; -1 is none (KIP-320).
 pub fn epoch_of_client(leader_epoch: i32) -> Option<LeaderEpoch> {
     (leader_epoch >= 0).then_some(LeaderEpoch(leader_epoch))
@@ -59,7 +68,7 @@ impl LeaderHints {
     pub fn name(&mut self, broker: &Broker, partition: TopicPartition) -> Option<(BrokerId, LeaderEpoch)> {
         let image = broker.image();
         let partition = image.partition(partition.topic_id, partition.partition)?;
-        let leader = partition.leader?;
+        let leader = partition.leader.filter(|leader| Some(*leader) != presumed_fenced(broker, &image))?;
         self.leaders.insert(leader);
         Some((leader, partition.leader_epoch))
     }
