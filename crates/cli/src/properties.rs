@@ -12,12 +12,23 @@ pub struct PropertiesError {
     pub problem: &'static str,
 }
 
+/// Like [`parse`], for a file as an editor saved it: UTF-8, Latin-1, or UTF-16 with a byte order mark.
+pub fn parse_bytes(bytes: &[u8]) -> Result<BTreeMap<String, String>, PropertiesError> {
+    let text = decode(bytes);
+    match text.lines().position(|line| line.contains('\0')) {
+        Some(index) => Err(PropertiesError { line: index + 1, problem: "the file is not text; save it as UTF-8" }),
+        None => parse(&text),
+    }
+}
+
 /// Reads names and values; a later line wins over an earlier one of the same name.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
     let mut properties = BTreeMap::new();
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.lines().enumerate();
     while let Some((index, first)) = lines.next() {
-        let mut logical = first.trim_start_matches(is_blank).to_owned();
+        // Concatenated files have byte order marks on later lines too.
+        let mut logical = first.trim_start_matches('\u{feff}').trim_start_matches(is_blank).to_owned();
         // A comment is never continued, whatever it ends in.
         if logical.is_empty() || logical.starts_with(['#', '!']) {
             continue;
@@ -35,6 +46,21 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
         properties.insert(name, value);
     }
     Ok(properties)
+}
+
+/// Bytes that are not UTF-8 are Latin-1, which is how Java reads them.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => bytes
+            .utf8_chunks()
+            .flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().copied().map(char::from)))
+            .collect(),
+    }
 }
 
 fn is_blank(character: char) -> bool {
@@ -111,7 +137,7 @@ fn unicode(characters: &mut Peekable<Chars<'_>>) -> Result<char, &'static str> {
 mod tests {
     use expect_test::{Expect, expect};
 
-    use super::parse;
+    use super::{parse, parse_bytes};
 
     fn check(text: &str, expected: Expect) {
         let read = match parse(text) {
@@ -169,6 +195,22 @@ mod tests {
             "a=b:c d" "\t\néq😀"
         "#]],
         );
+    }
+
+    #[test]
+    fn encodings_and_line_ends_do_not_change_the_result() {
+        let text = "\u{feff}a=é\r\nb=2";
+        let files: [&[u8]; 5] = [
+            text.as_bytes(),
+            b"# caf\xe9\ra=\xe9\rb=2",
+            b"# caf\xe9\na=\xc3\xa9\nb=2",
+            &text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(),
+            &text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<_>>(),
+        ];
+        for file in files {
+            assert_eq!(parse_bytes(file), parse("a=é\nb=2"), "{file:?}");
+        }
+        assert_eq!(parse_bytes(b"a=1\nb\0=\0").unwrap_err().line, 2);
     }
 
     #[test]
