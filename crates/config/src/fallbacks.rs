@@ -3,13 +3,14 @@
 use crate::reader::Reader;
 
 /// Below these minimums the default applies.
-const MINIMUMS: [(&str, i64); 11] = [
+const MINIMUMS: [(&str, i64); 12] = [
     ("broker.heartbeat.interval.ms", 1),
     ("broker.session.timeout.ms", 50),
     ("controller.quorum.election.timeout.ms", 10),
     ("default.replication.factor", 1),
     ("log.flush.offset.checkpoint.interval.ms", 1),
     ("log.flush.start.offset.checkpoint.interval.ms", 1),
+    ("max.connections", 1),
     ("offsets.topic.segment.bytes", MIN_SEGMENT_BYTES),
     ("replica.fetch.response.max.bytes", 1),
     ("replica.high.watermark.checkpoint.interval.ms", 1),

@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::Configs;
 pub use vltava_metadata::configs::Values;
 use vltava_types::BrokerId;
 pub use vltava_types::Durability;
@@ -264,6 +266,12 @@ impl BrokerConfig {
     #[must_use]
     pub const fn values(&self) -> Values<'_> {
         Values::new(&self.properties)
+    }
+
+    /// The static settings combined with the dynamic configs in `image`.
+    #[must_use]
+    pub const fn with_image<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
+        Configs { image, broker_id: self.node_id, properties: &self.properties }
     }
 
     /// The client listener of this name.

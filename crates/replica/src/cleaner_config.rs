@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vltava_metadata::configs::{ConfigValue, Configs, broker_config};
+use vltava_metadata::configs::{ConfigValue, Configs};
 use vltava_storage::{CleanerOptions, OffsetMapLimits};
 
 /// `log.cleaner.*`, but for those that are defaults of topics.
@@ -27,7 +27,7 @@ impl CleanerConfig {
         let size = |name| usize::try_from(configs.broker_number(name).unwrap_or(0)).unwrap_or(0);
         let threads = size("log.cleaner.threads");
         Self {
-            is_enabled: value(configs, "log.cleaner.enable") == Some(ConfigValue::Boolean(true)),
+            is_enabled: configs.broker_parsed("log.cleaner.enable") == Some(ConfigValue::Boolean(true)),
             threads,
             options: CleanerOptions {
                 map: OffsetMapLimits {
@@ -43,17 +43,10 @@ impl CleanerConfig {
 }
 
 fn double(configs: &Configs<'_>, name: &str) -> f64 {
-    match value(configs, name) {
+    match configs.broker_parsed(name) {
         Some(ConfigValue::Double(number)) => number,
         other => unreachable!("{name} is a double with a default in the table, not {other:?}"),
     }
-}
-
-/// The default where what is set cannot be read.
-fn value(configs: &Configs<'_>, name: &str) -> Option<ConfigValue> {
-    let config = broker_config(name)?;
-    let set = configs.broker_value(name).value.and_then(|value| config.parse(&value).ok());
-    set.or_else(|| config.parse(config.default?).ok())
 }
 
 #[cfg(test)]

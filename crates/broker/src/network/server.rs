@@ -8,7 +8,7 @@ mod limits;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use vltava_peer::server::Acceptor;
 use crate::Broker;
 use crate::api::ConnectionInfo;
 use crate::config::{BrokerConfig, HostPort, Listener};
-use crate::network::server::limits::{ConnectionLimits, Slot, affordable_connections};
+use crate::network::server::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::{connection, stopped};
 
 /// A failing `accept` (no file descriptors left) is retried after this.
@@ -53,6 +53,15 @@ struct Shared {
     broker: watch::Receiver<Option<Arc<Broker>>>,
     stopping: watch::Receiver<bool>,
     limits: Arc<ConnectionLimits>,
+    config: Arc<BrokerConfig>,
+}
+
+impl Shared {
+    /// Takes a connection slot. Until the broker is open, only the static limits are known.
+    fn admit(&self, ip: IpAddr) -> Result<Slot, TooMany> {
+        let image = self.broker.borrow().as_ref().map(|broker| broker.image()).unwrap_or_default();
+        self.limits.admit(ip, Bounds::new(&self.config.with_image(&image), ip, fs::max_open_files()))
+    }
 }
 
 impl Server {
@@ -61,9 +70,8 @@ impl Server {
     pub async fn bind(config: &BrokerConfig, peers: Option<Acceptor>) -> io::Result<Self> {
         let (broker, is_open) = watch::channel(None);
         let (stopping, is_stopping) = watch::channel(false);
-        let max_connections = config.network.max_connections.min(affordable_connections(fs::max_open_files()));
-        let limits = ConnectionLimits::new(max_connections, config.network.max_connections_per_ip);
-        let shared = Shared { broker: is_open, stopping: is_stopping, limits: Arc::new(limits) };
+        let shared =
+            Shared { broker: is_open, stopping: is_stopping, limits: Arc::default(), config: Arc::new(config.clone()) };
         let mut server = Self { addresses: BTreeMap::new(), broker, stopping, accepting: Vec::new() };
         for listener in &config.listeners {
             let peers = peers.clone().filter(|_| listener.name == config.peer.name);
@@ -84,8 +92,11 @@ impl Server {
         &self.addresses
     }
 
-    /// Begins to answer clients.
+    /// Begins to answer clients. The image is current by now, so overridden static settings are reported here.
     pub fn open(&self, broker: Arc<Broker>) {
+        for warning in broker.config.with_image(&broker.image()).override_warnings() {
+            warn!("{warning}");
+        }
         self.broker.send_replace(Some(broker));
     }
 
@@ -156,7 +167,7 @@ async fn admit(stream: TcpStream, info: ConnectionInfo, peers: Option<Acceptor>,
             Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
         },
     };
-    let _slot: Slot = match shared.limits.admit(info.peer.ip()) {
+    let _slot: Slot = match shared.admit(info.peer.ip()) {
         Ok(slot) => slot,
         Err(limit) => {
             if shared.limits.is_worth_telling(Instant::now()) {

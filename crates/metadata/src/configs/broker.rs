@@ -72,7 +72,7 @@ const GENERAL: &[ConfigDef] = &[
         .honoured()
         .says("The codec of topics that do not set one."),
     int("compression.zstd.level", "3", Medium).between(-131_072, 22).cluster_wide().honoured(),
-    list("config.providers", "", Low),
+    list("config.providers", "", Low).honoured().says("The providers that resolve references in static settings."),
     int("connection.failed.authentication.delay.ms", "100", Low),
     long("connections.max.idle.ms", "600000", Medium).honoured().says("An idle connection is closed after so long."),
     boolean("controlled.shutdown.enable", "true", Medium)

@@ -225,6 +225,7 @@ fn why_not_applied(resource: &ConfigResource, name: &str, value: &str) -> Option
         Some(_) if name == UNCLEAN_LEADER_ELECTION && *resource != ConfigResource::ClusterDefault => {
             "it applies to a topic or to all brokers, not to one broker"
         }
+        Some(_) if name == "max.connections" && value.trim().parse() == Ok(0) => "no client could connect to undo it",
         Some(_) if name == "max.connections.per.ip.overrides" => {
             return per_ip_overrides(value).find_map(Result::err).map(|invalid| invalid.to_string());
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
-use vltava_metadata::configs::Configs;
 use vltava_replication::Durability;
 use vltava_storage::{Log, LogCheckpoint, PartitionName, RecoveryCheckpoint, StorageError};
 use vltava_types::{BrokerEpoch, DirectoryId};
@@ -87,8 +86,7 @@ pub(super) async fn clean_up(manager: Weak<ReplicaManager>) {
         return;
     };
     every(manager, interval, |manager| async move {
-        let expiration = manager.config.producers.producer_id_expiration.as_millis();
-        let expiration_ms = i64::try_from(expiration).unwrap_or(i64::MAX);
+        let expiration_ms = dynamic_number(&manager, "producer.id.expiration.ms");
         task::blocking(move || {
             let now = clock::now();
             for partition in manager.partitions() {
@@ -365,10 +363,12 @@ impl ReplicaManager {
 
 /// `log.segment.delete.delay.ms`: a deleted topic has no settings of its own any more.
 fn delete_delay_ms(manager: &ReplicaManager) -> i64 {
+    dynamic_number(manager, "log.segment.delete.delay.ms")
+}
+
+fn dynamic_number(manager: &ReplicaManager, name: &str) -> i64 {
     let image = manager.applied.borrow().clone();
-    let (broker_id, properties) = (manager.config.node_id, &manager.config.properties);
-    let configs = Configs { image: &image, broker_id, properties };
-    configs.broker_number("log.segment.delete.delay.ms").unwrap_or(60_000)
+    manager.config.with_image(&image).broker_number(name).expect("the config is a number with a default")
 }
 
 fn working_disks(manager: &ReplicaManager) -> impl Iterator<Item = &Arc<Disk>> {

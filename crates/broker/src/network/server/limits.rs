@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_metadata::configs::{Configs, per_ip_overrides};
 
 /// Whoever is refused comes again at once, so that not each refusal is told of.
 const TOLD_EVERY: Duration = Duration::from_secs(10);
@@ -14,14 +15,38 @@ const TOLD_EVERY: Duration = Duration::from_secs(10);
 /// The most connections of a process that may have so many files open. Logs hold up to half of these
 /// (`vltava_storage::lazy_file`), and an eighth is for all else: other nodes, logs that are being created, and connections
 /// that have not said yet whose they are.
-pub(super) const fn affordable_connections(max_open_files: usize) -> usize {
+const fn affordable_connections(max_open_files: usize) -> usize {
     max_open_files / 8 * 3
 }
 
-/// Counts open connections.
-pub(super) struct ConnectionLimits {
+/// The limits that apply to a new connection. Lowering them closes no open connection.
+#[derive(Clone, Copy)]
+pub(super) struct Bounds {
     max: usize,
     max_per_ip: usize,
+}
+
+impl Bounds {
+    /// From `max.connections`, `max.connections.per.ip` and its overrides, all of which are dynamic.
+    pub(super) fn new(configs: &Configs<'_>, ip: IpAddr, max_open_files: usize) -> Self {
+        let limit =
+            |name| configs.broker_number(name).and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let overrides = configs.broker_value("max.connections.per.ip.overrides").value.unwrap_or_default();
+        let own = per_ip_overrides(&overrides).flatten().find(|(address, _)| *address == ip.to_canonical());
+        // Release 0.1.0 stored a limit of zero without applying it. Applied now, it would lock every client out for good.
+        let nonzero = |limit| if limit == 0 { usize::MAX } else { limit };
+        let max_per_ip = match own {
+            Some((_, limit)) => limit,
+            None if overrides.is_empty() => nonzero(limit("max.connections.per.ip")),
+            None => limit("max.connections.per.ip"),
+        };
+        Self { max: nonzero(limit("max.connections")).min(affordable_connections(max_open_files)), max_per_ip }
+    }
+}
+
+/// Counts open connections.
+#[derive(Default)]
+pub(super) struct ConnectionLimits {
     open: Mutex<Open>,
 }
 
@@ -49,18 +74,14 @@ pub(super) enum TooMany {
 }
 
 impl ConnectionLimits {
-    pub(super) fn new(max: usize, max_per_ip: usize) -> Self {
-        Self { max, max_per_ip, open: Mutex::default() }
-    }
-
     /// Room for one more connection from `ip`.
-    pub(super) fn admit(self: &Arc<Self>, ip: IpAddr) -> Result<Slot, TooMany> {
+    pub(super) fn admit(self: &Arc<Self>, ip: IpAddr, bounds: Bounds) -> Result<Slot, TooMany> {
         let mut open = self.open.lock();
-        if open.all >= self.max {
-            return Err(TooMany::All(self.max));
+        if open.all >= bounds.max {
+            return Err(TooMany::All(bounds.max));
         }
-        if open.by_ip.get(&ip).copied().unwrap_or(0) >= self.max_per_ip {
-            return Err(TooMany::PerIp(self.max_per_ip));
+        if open.by_ip.get(&ip).copied().unwrap_or(0) >= bounds.max_per_ip {
+            return Err(TooMany::PerIp(bounds.max_per_ip));
         }
         open.all += 1;
         *open.by_ip.entry(ip).or_insert(0) += 1;
@@ -98,24 +119,25 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::{ConnectionLimits, TooMany};
+    use super::{Bounds, ConnectionLimits, TooMany};
 
     #[test]
     fn both_bounds_hold_and_closing_makes_room() {
-        let limits = Arc::new(ConnectionLimits::new(3, 2));
+        let limits = Arc::new(ConnectionLimits::default());
+        let bounds = Bounds { max: 3, max_per_ip: 2 };
         let (here, there) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        let first = limits.admit(here).expect("room");
-        let _second = limits.admit(here).expect("room");
-        assert_eq!(limits.admit(here).err(), Some(TooMany::PerIp(2)));
-        let _third = limits.admit(there).expect("room");
-        assert_eq!(limits.admit(there).err(), Some(TooMany::All(3)));
+        let first = limits.admit(here, bounds).expect("room");
+        let _second = limits.admit(here, bounds).expect("room");
+        assert_eq!(limits.admit(here, bounds).err(), Some(TooMany::PerIp(2)));
+        let _third = limits.admit(there, bounds).expect("room");
+        assert_eq!(limits.admit(there, bounds).err(), Some(TooMany::All(3)));
         drop(first);
-        limits.admit(here).expect("room again");
+        limits.admit(here, bounds).expect("room again");
     }
 
     #[test]
     fn a_stream_of_refusals_is_told_of_now_and_then() {
-        let limits = ConnectionLimits::new(0, 0);
+        let limits = ConnectionLimits::default();
         let start = Instant::now();
         let told = (0..25).filter(|second| limits.is_worth_telling(start + Duration::from_secs(*second)));
         assert_eq!(told.collect::<Vec<_>>(), [0, 10, 20]);
