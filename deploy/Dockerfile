@@ -1,19 +1,22 @@
 # The image of a broker: one binary, the libraries it needs, and links by Kafka's names. No shell, no package manager.
 #   docker build -t vltava -f deploy/Dockerfile .
+# The variant with bash and BusyBox, for CMD-SHELL health checks and scripts:
+#   docker build -t vltava:shell --target shell -f deploy/Dockerfile .
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
 FROM rust:1.95-slim AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends build-essential && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
 RUN cargo build --release --package vltava && strip target/release/vltava
-RUN deploy/image/assemble target/release/vltava /image
+RUN deploy/image/assemble target/release/vltava /image && deploy/image/assemble-shell /shell
 
-FROM scratch
+FROM scratch AS minimal
 COPY --from=build /image /
 ENV PATH=/usr/local/bin:/opt/kafka/bin
 ENV VLTAVA_MOUNTED_SETTINGS=/mnt/shared/config/server.properties
 ENV VLTAVA_DEFAULT_SETTINGS=/etc/vltava/server.properties
+ENV VLTAVA_VOLUME_LOG_DIRS=/var/lib/vltava/data:/var/lib/vltava/vltava-data:/var/lib/kafka/data:/bitnami/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs
 USER 1000:1000
 WORKDIR /var/lib/vltava
 EXPOSE 9092 9644
@@ -21,3 +24,11 @@ STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s CMD ["/usr/local/bin/vltava", "health", "--ready"]
 ENTRYPOINT ["/usr/local/bin/vltava"]
 CMD ["serve"]
+
+FROM minimal AS shell
+COPY --from=build /shell /
+ENV PATH=/usr/local/bin:/opt/kafka/bin:/bin
+ENTRYPOINT ["/usr/local/bin/entrypoint"]
+CMD ["serve"]
+
+FROM minimal

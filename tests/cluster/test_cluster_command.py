@@ -177,7 +177,7 @@ def test_the_environment_of_the_official_image_is_understood(command, tmp_path):
     assert f"clients of listener PLAINTEXT will be told localhost:{port}" in broker.errors.read_text()
 
 
-def test_a_misspelt_setting_is_an_error_that_suggests_the_nearest(command):
-    broker = command("serve", "--override", "log.retention.hour=48")
-    assert broker.process.wait(30) != 0
+def test_a_misspelt_setting_is_a_warning_that_suggests_the_nearest(command):
+    broker = command("serve", "--check", "--override", "log.retention.hour=48")
+    assert broker.process.wait(30) == 0
     assert "log.retention.hours" in broker.errors.read_text()

@@ -11,7 +11,7 @@ use crate::{root, run, target};
 /// The bound that the image is held to.
 const MAX_BYTES: u64 = 30_000_000;
 
-/// Builds `vltava:latest` with the same contents and settings as `deploy/Dockerfile` gives it.
+/// Builds `vltava:latest` and `vltava:shell` with the same contents and settings as `deploy/Dockerfile` gives them.
 pub fn build() -> anyhow::Result<()> {
     let directory = target().join("image");
     if directory.exists() {
@@ -21,28 +21,13 @@ pub fn build() -> anyhow::Result<()> {
     let binary = directory.join("vltava");
     std::fs::copy(build_release()?, &binary)?;
     run(Command::new("strip").arg(&binary))?;
-    let files = directory.join("root");
-    run(Command::new(root().join("deploy/image/assemble")).arg(&binary).arg(&files))?;
-    let context = directory.join("context");
-    std::fs::create_dir(&context)?;
-    // An archive keeps the owners of directories, which copying files from here would not.
-    run(Command::new("tar").arg("-C").arg(&files).arg("-cf").arg(context.join("root.tar")).arg("."))?;
-    std::fs::write(context.join("Dockerfile"), runtime_stage()?)?;
-    run(Command::new("docker").args(["build", "--quiet", "--tag", "vltava"]).arg(&context))
-        .context("a docker engine is needed (on Debian: apt-get install docker.io, then dockerd)")?;
-    let bytes = size(&files)?;
+    run(Command::new(root().join("deploy/image/build")).arg(&binary).arg(&directory)).context(
+        "a docker engine and busybox are needed (on Debian: apt-get install docker.io busybox, then dockerd)",
+    )?;
+    let bytes = size(&directory.join("image"))?;
     println!("vltava:latest has {:.1} MB", bytes as f64 / 1e6);
     ensure!(bytes < MAX_BYTES, "the image has {bytes} bytes, and should have less than {MAX_BYTES}");
     Ok(())
-}
-
-/// The last stage of the Dockerfile, which copies from this machine instead of the stage before.
-fn runtime_stage() -> anyhow::Result<String> {
-    let dockerfile = std::fs::read_to_string(root().join("deploy/Dockerfile"))?;
-    let (_, stage) = dockerfile.split_once("FROM scratch\n").context("deploy/Dockerfile has no last stage")?;
-    let from_build = "COPY --from=build /image /";
-    ensure!(stage.contains(from_build), "deploy/Dockerfile does not say `{from_build}`");
-    Ok(format!("FROM scratch\n{}", stage.replace(from_build, "ADD root.tar /")))
 }
 
 fn size(directory: &Path) -> anyhow::Result<u64> {

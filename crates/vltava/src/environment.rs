@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 /// Variables that steer Kafka's scripts and its JVM, and are no properties.
-const NOT_PROPERTIES: [&str; 15] = [
+const NOT_PROPERTIES: [&str; 16] = [
     "KAFKA_CLUSTERS_DIR",
     "KAFKA_DEBUG",
+    "KAFKA_ENABLE_KRAFT",
     "KAFKA_GC_LOG_OPTS",
     "KAFKA_HEAP_OPTS",
     "KAFKA_HOME",
@@ -22,29 +23,41 @@ const NOT_PROPERTIES: [&str; 15] = [
 ];
 
 /// `KAFKA_A_B` is `a.b`, `__` stands for `_` and `___` for `-`; `CLUSTER_ID` is `cluster.id`.
+///
+/// Bitnami's `KAFKA_CFG_A_B` is `a.b` too and takes precedence; its `KAFKA_KRAFT_CLUSTER_ID` is `cluster.id`.
 pub fn properties(variables: impl Iterator<Item = (String, String)>) -> BTreeMap<String, String> {
-    let mut properties = BTreeMap::new();
+    let (mut properties, mut bitnami) = (BTreeMap::new(), BTreeMap::new());
     for (variable, value) in variables {
         if variable == "CLUSTER_ID" {
             properties.insert("cluster.id".to_owned(), value);
+        } else if variable == "KAFKA_KRAFT_CLUSTER_ID" {
+            bitnami.insert("cluster.id".to_owned(), value);
+        } else if let Some(name) = variable.strip_prefix("KAFKA_CFG_") {
+            bitnami.insert(property_name(name), value);
         } else if let Some(name) = variable.strip_prefix("KAFKA_")
             && !NOT_PROPERTIES.contains(&variable.as_str())
-            && !is_service_link(name)
+            && !is_service_link(name, &value)
         {
-            let name = name.to_ascii_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
-            properties.insert(name.replace('\0', "_"), value);
+            properties.insert(property_name(name), value);
         }
     }
+    properties.extend(bitnami);
     properties
+}
+
+fn property_name(variable: &str) -> String {
+    variable.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
 /// Kubernetes tells every pod of a service called `kafka` by variables such as `KAFKA_PORT=tcp://10.0.0.1:9092`,
 /// which famously stopped brokers from starting.
-fn is_service_link(name: &str) -> bool {
+/// The same holds for any service whose name starts with `kafka-`.
+fn is_service_link(name: &str, value: &str) -> bool {
     name == "PORT"
-        || name == "SERVICE_HOST"
-        || name.starts_with("SERVICE_PORT")
-        || (name.starts_with("PORT_") && name.contains("_TCP"))
+        || (name.ends_with("_PORT") && value.starts_with("tcp://"))
+        || name.ends_with("SERVICE_HOST")
+        || name.contains("SERVICE_PORT")
+        || (name.contains("PORT_") && name.contains("_TCP"))
 }
 
 #[cfg(test)]
@@ -79,12 +92,22 @@ mod tests {
     }
 
     #[test]
+    fn bitnami_variables_take_precedence() {
+        check(
+            &[("KAFKA_CFG_NODE_ID", "0"), ("KAFKA_NODE_ID", "1"), ("KAFKA_KRAFT_CLUSTER_ID", "abc")],
+            expect!["cluster.id=abc\nnode.id=0"],
+        );
+    }
+
+    #[test]
     fn script_variables_and_service_links_are_no_properties() {
         check(
             &[
                 ("KAFKA_HEAP_OPTS", "-Xmx1g"),
                 ("KAFKA_PORT", "tcp://10.0.0.1:9092"),
                 ("KAFKA_PORT_9092_TCP_ADDR", "10.0.0.1"),
+                ("KAFKA_VLTAVA_PORT", "tcp://10.0.0.2:9092"),
+                ("KAFKA_VLTAVA_SERVICE_HOST", "10.0.0.2"),
                 ("KAFKA_SERVICE_HOST", "10.0.0.1"),
                 ("KAFKA_SERVICE_PORT_CLIENT", "9092"),
             ],

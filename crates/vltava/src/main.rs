@@ -64,6 +64,9 @@ pub struct ServeArguments {
     /// Set one property, over file and environment. May be repeated.
     #[arg(long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<String>,
+    /// Validate and print the settings, then exit without starting the node.
+    #[arg(long)]
+    check: bool,
     /// End when this process, which must be the parent, ends.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<i32>,
@@ -110,6 +113,7 @@ fn main() -> ExitCode {
         return talk(async |console| kafka::run(tool, arguments, console).await);
     }
     let outcome = match Arguments::parse().command {
+        Command::Serve(arguments) if arguments.check => settings::check(&arguments),
         Command::Serve(arguments) => {
             logging::init();
             serve::run(&arguments)

@@ -1,23 +1,38 @@
 //! Where a node's properties come from: the file, then the environment, then the command line.
 
+mod data_directory;
+mod image_listeners;
+mod providers;
+
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use vltava_broker::config::{BrokerConfig, ReadConfig};
 use vltava_cli::properties;
 use vltava_host::fs;
+use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::broker_config;
 
 use crate::ServeArguments;
 use crate::environment;
+
+/// Names the container image's own properties file. Only the image sets it.
+const IMAGE_SETTINGS: &str = "VLTAVA_DEFAULT_SETTINGS";
 
 /// Reads everything; later sources win.
 pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
     let environment = environment::properties(variables());
     let mut properties = BTreeMap::new();
+    let mut image_log_dir = None;
     if let Some(file) = file(arguments.file.clone(), !environment.is_empty()) {
-        let text = fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
-        properties = properties::parse(&text).with_context(|| format!("cannot read {}", file.display()))?;
+        properties = read_properties(&file)?;
+        if arguments.file.is_none() && std::env::var_os(IMAGE_SETTINGS).is_some_and(|own| file == own) {
+            // The operator did not choose this directory, so a mounted volume may replace it.
+            image_log_dir = properties.remove("log.dirs");
+        }
     }
     properties.extend(environment);
     for pair in &arguments.overrides {
@@ -25,15 +40,47 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
         properties.insert(name, value);
     }
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    BrokerConfig::from_properties(&properties, &host_name)
-        .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))
+    providers::resolve(&mut properties)?;
+    let mut warnings = data_directory::choose(&mut properties, image_log_dir)?;
+    if std::env::var_os(IMAGE_SETTINGS).is_some() {
+        let is_confluent_style = std::env::var_os("KAFKA_ZOOKEEPER_CONNECT").is_some();
+        warnings.extend(image_listeners::fill_in(&mut properties, is_confluent_style));
+    }
+    let mut read = BrokerConfig::from_properties(&properties, &host_name)
+        .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))?;
+    read.warnings.extend(warnings);
+    Ok(read)
+}
+
+/// `serve --check`: prints the warnings, the static settings and the resulting topic defaults. Secrets are hidden.
+pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
+    let ReadConfig { config, warnings } = read(arguments)?;
+    for warning in warnings {
+        eprintln!("warning: {warning}");
+    }
+    let mut text = String::from("# Broker settings\n");
+    for (name, value) in &config.properties {
+        if let Some(definition) = broker_config(name) {
+            writeln!(text, "{name}={}", if definition.is_sensitive() { "[hidden]" } else { value.trim() })?;
+        }
+    }
+    text.push_str("# Topic defaults\n");
+    for entry in config.with_image(&ClusterImage::default()).describe_topic_with(&BTreeMap::new()) {
+        writeln!(text, "{}={}", entry.name, entry.value.unwrap_or_default().trim())?;
+    }
+    Ok(std::io::stdout().write_all(text.as_bytes())?)
+}
+
+fn read_properties(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let unreadable = || format!("cannot read {}", file.display());
+    properties::parse_bytes(&fs::read(file).with_context(unreadable)?).with_context(unreadable)
 }
 
 /// The file that was named; else, as in the official Kafka image, one that was mounted; else, if nobody set anything, the
 /// image's own. The image says where these are.
 fn file(named: Option<PathBuf>, is_anything_set: bool) -> Option<PathBuf> {
     let mounted = || std::env::var_os("VLTAVA_MOUNTED_SETTINGS").map(PathBuf::from).filter(|file| file.exists());
-    let default = || std::env::var_os("VLTAVA_DEFAULT_SETTINGS").map(PathBuf::from).filter(|_| !is_anything_set);
+    let default = || std::env::var_os(IMAGE_SETTINGS).map(PathBuf::from).filter(|_| !is_anything_set);
     named.or_else(mounted).or_else(default)
 }
 
