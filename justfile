@@ -8,9 +8,13 @@ default:
 check:
     cargo xtask check
 
-# Run every test, or only the suites named.
+# Run what CI runs, or only the suites named.
 test *suites:
     cargo xtask test {{suites}}
+
+# Run the long suites: old client versions, more simulator seeds, more chaos.
+test-long:
+    cargo xtask test --long
 
 # Run whole clusters on a simulated clock, network and disk.
 sim *arguments:

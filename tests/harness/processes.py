@@ -15,7 +15,8 @@ from typing import NamedTuple
 from . import wire
 
 #: Below the ports that the kernel gives to outgoing connections, so that a restarted broker finds its own free.
-PORTS = range(20_000, 32_000)
+#: Suites that run side by side get separate ranges in TEST_PORTS.
+PORTS = range(*map(int, os.environ.get("TEST_PORTS", "20000..32000").split("..")))
 
 
 def binary() -> Path:

@@ -16,13 +16,26 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct LocalCluster {
     process: Child,
+    data: PathBuf,
     pub bootstrap: String,
 }
 
-/// Builds the broker as users run it; returns the program.
+/// The program under test: `VLTAVA_BINARY`, or else a release build.
 pub fn build_release() -> anyhow::Result<PathBuf> {
-    run(cargo().args(["build", "--release", "--package", "vltava"]))?;
-    Ok(target().join("release/vltava"))
+    build("release")
+}
+
+/// The program to package: `VLTAVA_BINARY`, or else a stripped build with LTO.
+pub fn build_dist() -> anyhow::Result<PathBuf> {
+    build("dist")
+}
+
+fn build(profile: &str) -> anyhow::Result<PathBuf> {
+    if let Some(binary) = std::env::var_os("VLTAVA_BINARY") {
+        return Ok(std::path::absolute(binary)?);
+    }
+    run(cargo().args(["build", "--locked", "--profile", profile, "--package", "vltava"]))?;
+    Ok(target().join(profile).join("vltava"))
 }
 
 impl LocalCluster {
@@ -38,11 +51,11 @@ impl LocalCluster {
     }
 
     fn start_command(mut command: Command) -> anyhow::Result<Self> {
-        let data = target().join("test-cluster");
+        let port = free_ports(9).context("no nine free ports in a row")?;
+        let data = target().join(format!("test-cluster-{port}"));
         if data.exists() {
             std::fs::remove_dir_all(&data).with_context(|| format!("cannot empty {}", data.display()))?;
         }
-        let port = free_ports(9).context("no nine free ports in a row")?;
         command
             .args(["cluster", "--brokers", "3", "--base-port", &port.to_string(), "--data-dir"])
             .arg(&data)
@@ -55,7 +68,7 @@ impl LocalCluster {
         let output = process.stdout.take().expect("standard output is piped");
         BufReader::new(output).read_line(&mut line)?;
         match line.trim().strip_prefix("bootstrap.servers=") {
-            Some(bootstrap) => Ok(Self { process, bootstrap: bootstrap.to_owned() }),
+            Some(bootstrap) => Ok(Self { process, data, bootstrap: bootstrap.to_owned() }),
             None => {
                 let _ = process.kill();
                 let _ = process.wait();
@@ -64,8 +77,15 @@ impl LocalCluster {
         }
     }
 
+    /// Stops the cluster after a suite. Its data and logs are kept only if something failed.
+    pub fn finish(self, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
+        let data = self.data.clone();
+        outcome.and(self.stop()).with_context(|| format!("the brokers' data and logs are in {}", data.display()))?;
+        Ok(std::fs::remove_dir_all(data)?)
+    }
+
     /// As Ctrl-C does, and expects an orderly end.
-    pub fn stop(mut self) -> anyhow::Result<()> {
+    fn stop(mut self) -> anyhow::Result<()> {
         if let Some(status) = self.process.try_wait()? {
             bail!("the cluster ended by itself ({status})");
         }
@@ -95,7 +115,8 @@ impl Drop for LocalCluster {
 
 /// The first of `count` free ports in a row, below those that the kernel gives to outgoing connections.
 fn free_ports(count: u16) -> Option<u16> {
-    let first = 21_000 + u16::try_from(std::process::id() % 5_000).unwrap_or(0);
+    let of_lane = std::env::var("TEST_PORTS").ok().and_then(|ports| ports.split_once("..")?.0.parse().ok());
+    let first = of_lane.unwrap_or(21_000) + u16::try_from(std::process::id() % 2_000).unwrap_or(0);
     (first..32_000)
         .step_by(usize::from(count))
         .find(|port| (*port..*port + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()))

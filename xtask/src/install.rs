@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
 use crate::{root, run, target};
 
@@ -24,7 +24,9 @@ pub const DEPLOYMENT: &[&str] =
     &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "kubernetes-validate==1.34.1"];
 pub const OLD_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.6.1"];
 pub const AIOKAFKA: &[&str] = &["pytest==9.2.0", "aiokafka==0.14.0", "cramjam==2.14.0"];
+pub const PYTHON_LINTS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
 
+const ESLINT: &[&str] = &["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.15.1"];
 const KUSTOMIZE: &str = "sigs.k8s.io/kustomize/kustomize/v5@v5.7.1";
 
 /// A virtual environment with these packages; returns its interpreter.
@@ -44,13 +46,27 @@ pub fn kafkajs() -> anyhow::Result<PathBuf> {
     let source = root().join("tests/clients/node");
     let directory = target().join("clients/kafkajs");
     std::fs::create_dir_all(&directory)?;
-    for file in ["package.json", "package-lock.json", "kafkajs.test.js"] {
-        std::fs::copy(source.join(file), directory.join(file)).with_context(|| format!("cannot copy {file}"))?;
+    for entry in std::fs::read_dir(&source)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            std::fs::copy(entry.path(), directory.join(entry.file_name()))?;
+        }
     }
     let wanted = std::fs::read_to_string(source.join("package-lock.json"))?;
     once(&directory, &wanted, || {
         run(Command::new("npm").args(["ci", "--no-audit", "--no-fund"]).current_dir(&directory))
             .context("node 20 or later with npm is needed (on Debian: apt-get install nodejs npm)")
+    })?;
+    Ok(directory)
+}
+
+/// ESLint beside its configuration; returns the directory.
+pub fn eslint() -> anyhow::Result<PathBuf> {
+    let directory = target().join("clients/eslint");
+    std::fs::create_dir_all(&directory)?;
+    std::fs::copy(root().join("tests/eslint.config.mjs"), directory.join("eslint.config.mjs"))?;
+    once(&directory, &ESLINT.join("\n"), || {
+        run(Command::new("npm").args(["install", "--no-audit", "--no-fund", "--prefix"]).arg(&directory).args(ESLINT))
     })?;
     Ok(directory)
 }
@@ -98,13 +114,16 @@ pub fn kubectl() -> anyhow::Result<PathBuf> {
 
 /// Runs `install` unless it succeeded before for the same contents.
 fn once(directory: &Path, contents: &str, install: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    // Suites that run side by side share installations.
+    std::fs::create_dir_all(directory)?;
+    let lock = std::fs::File::create(directory.with_added_extension("lock"))?;
+    lock.lock()?;
     let marker = directory.join(".installed");
     if std::fs::read_to_string(&marker).is_ok_and(|installed| installed == contents) {
         return Ok(());
     }
     println!("installing into {}", directory.display());
     install()?;
-    ensure!(directory.is_dir(), "{} was not made", directory.display());
     std::fs::write(&marker, contents)?;
     Ok(())
 }

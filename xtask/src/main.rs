@@ -6,11 +6,12 @@ mod cluster;
 mod fuzz;
 mod image;
 mod install;
+mod lanes;
+mod lints;
 mod suites;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use clap::{Parser, Subcommand};
@@ -26,11 +27,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run every test: the workspace's, the simulator's, real broker processes under faults, and real clients.
+    /// Run what every change must pass: lints, the workspace's tests, the simulator, real brokers and real clients.
     Test {
         /// Run only these suites.
         #[arg(value_enum)]
         suites: Vec<Suite>,
+        /// Run the long suites instead: old client versions, more seeds and more chaos.
+        #[arg(long, conflicts_with = "suites")]
+        long: bool,
     },
     /// Check format and lints. Changes no file.
     Check,
@@ -118,9 +122,9 @@ pub struct LongRuns {
 }
 
 impl LongRuns {
-    /// What every change has to survive, within ten minutes on two cores.
-    pub fn of_each_change() -> Self {
-        Self { seeds: Some(200), minutes: Some(1.5), ..Self::default() }
+    /// So many seeds of a minute and a half, from `first` on.
+    pub fn short(first: u64, seeds: u64) -> Self {
+        Self { first: Some(first), seeds: Some(seeds), minutes: Some(1.5), ..Self::default() }
     }
 
     const fn are_asked_for(&self) -> bool {
@@ -145,8 +149,10 @@ impl LongRuns {
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().task {
-        Task::Test { suites } => test(&suites),
-        Task::Check => check(),
+        Task::Test { long: true, .. } => lanes::in_series(Suite::LONG),
+        Task::Test { suites, .. } if suites.is_empty() => lanes::side_by_side(Suite::EACH_CHANGE),
+        Task::Test { suites, .. } => lanes::in_series(&suites),
+        Task::Check => lints::check(),
         Task::Sim { long_runs, .. } if long_runs.are_asked_for() => long_runs.run(),
         Task::Sim { scenario_seeds: Some(seeds), .. } => scenario_seeds(seeds),
         Task::Sim { storage_seeds: Some(seeds), .. } => storage_seeds(seeds),
@@ -167,39 +173,6 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// Runs suites one after another, all of them even if some fail, and sums up.
-fn test(chosen: &[Suite]) -> anyhow::Result<()> {
-    let suites = if chosen.is_empty() { Suite::ALL } else { chosen };
-    let mut results = Vec::new();
-    for suite in suites {
-        headline(&suite.title());
-        let started = Instant::now();
-        let outcome = suite.run();
-        if let Err(error) = &outcome {
-            eprintln!("{}: {error:#}", suite.title());
-        }
-        results.push((suite, outcome, started.elapsed()));
-    }
-    headline("Summary");
-    for (suite, outcome, elapsed) in &results {
-        let word = if outcome.is_ok() { "passed" } else { "FAILED" };
-        println!("{word}  {:>4} s  {}", elapsed.as_secs(), suite.title());
-    }
-    let failed = results.iter().filter(|(_, outcome, _)| outcome.is_err()).count();
-    println!("{} suites passed, {failed} failed", results.len() - failed);
-    if failed > 0 {
-        bail!("{failed} of {} suites failed", results.len());
-    }
-    Ok(())
-}
-
-fn check() -> anyhow::Result<()> {
-    run(cargo().args(["fmt", "--all", "--check"]))?;
-    run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-    run(sim_cargo().args(["fmt", "--check"]))?;
-    run(sim_cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))
 }
 
 fn sim(arguments: &[String]) -> anyhow::Result<()> {
@@ -254,10 +227,10 @@ fn beside_kafka(arguments: &[String]) -> anyhow::Result<()> {
 fn smoke() -> anyhow::Result<()> {
     let python = install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?;
     let cluster = cluster::LocalCluster::start_with_cargo()?;
-    run(Command::new(python)
+    let outcome = run(Command::new(python)
         .arg(root().join("tests/clients/python/quickstart.py"))
-        .env("BOOTSTRAP_SERVERS", &cluster.bootstrap))?;
-    cluster.stop()?;
+        .env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
+    cluster.finish(outcome)?;
     // Fails by itself if a record is lost.
     run(cargo().args(["run", "--release", "--", "demo", "failover", "--plain", "--kills", "2"]))
 }

@@ -5,17 +5,23 @@ use std::process::Command;
 use clap::ValueEnum;
 
 use crate::cluster::{LocalCluster, build_release};
-use crate::{LongRuns, cargo, chaos, install, pytest, root, run, sim, target};
+use crate::{LongRuns, cargo, chaos, install, lints, pytest, root, run, sim, smoke, target};
+
+const SEEDS_OF_EACH_CHANGE: u64 = 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
+    /// rustfmt, clippy, ruff, mypy and ESLint.
+    Lints,
+    /// Compiles the workspace's tests without running them.
+    WorkspaceBuild,
     /// Unit, property and story tests of all crates, and every input that the fuzzers keep.
     Workspace,
     /// Whole clusters on a simulated clock, network and disk.
     Sim,
     /// Real broker processes that are killed, stopped, wiped, starved and fed bad input.
     Cluster,
-    /// Real brokers and real clients under faults from a seed, for a few minutes.
+    /// Real brokers and real clients under faults from a seed, for a minute.
     Chaos,
     /// The command line tools, beside Kafka's own on the same cluster.
     Cli,
@@ -31,28 +37,54 @@ pub enum Suite {
     Kafkajs,
     Java,
     FranzGo,
+    /// A cluster started by `cargo run`, the quick start's client, and the failover demo.
+    Smoke,
+    /// The simulator's seeds beyond those of each change.
+    LongSim,
+    /// Fifteen minutes of chaos from a random seed.
+    LongChaos,
 }
 
 impl Suite {
-    pub const ALL: &[Self] = &[
-        Self::Workspace,
+    /// What CI runs, in the order in which lanes take the suites: the longest first.
+    pub const EACH_CHANGE: &[Self] = &[
+        Self::WorkspaceBuild,
+        Self::Lints,
         Self::Sim,
-        Self::KafkaPython,
-        Self::KafkaPython2,
-        Self::Confluent,
-        Self::Confluent2_6,
-        Self::Aiokafka,
-        Self::Kafkajs,
+        Self::Cluster,
+        Self::Cli,
         Self::Java,
         Self::FranzGo,
-        Self::Cli,
         Self::Deploy,
-        Self::Cluster,
+        Self::Confluent,
+        Self::KafkaPython,
+        Self::Aiokafka,
+        Self::Kafkajs,
         Self::Chaos,
+        Self::Smoke,
+        Self::Workspace,
     ];
+
+    /// What `just test-long` runs.
+    pub const LONG: &[Self] = &[Self::KafkaPython2, Self::Confluent2_6, Self::LongSim, Self::LongChaos];
+
+    /// Whether the suite depends on no real clock, and so can run at the lowest priority.
+    pub const fn is_processor_bound(self) -> bool {
+        matches!(self, Self::WorkspaceBuild | Self::Lints | Self::Sim | Self::LongSim)
+    }
+
+    /// The suite's name on the command line.
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("no suite is hidden").get_name().to_owned()
+    }
 
     pub fn title(self) -> String {
         match self {
+            Self::Lints => "Lints",
+            Self::WorkspaceBuild => "Build of the workspace's tests",
+            Self::Smoke => "Quick start and failover demo",
+            Self::LongSim => "Simulator, more seeds",
+            Self::LongChaos => "Chaos, fifteen minutes",
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
@@ -73,8 +105,13 @@ impl Suite {
 
     pub fn run(self) -> anyhow::Result<()> {
         match self {
+            Self::Lints => lints::check(),
+            Self::WorkspaceBuild => run(cargo().args(["test", "--workspace", "--no-run"])),
+            Self::Smoke => smoke(),
+            Self::LongSim => LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run(),
+            Self::LongChaos => chaos::chaos(&["--minutes", "15"].map(str::to_owned)),
             Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
-            Self::Sim => sim(&[]).and_then(|()| LongRuns::of_each_change().run()),
+            Self::Sim => sim(&[]).and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => {
                 let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
                 let binary = build_release()?;
@@ -83,7 +120,7 @@ impl Suite {
                     .arg(target().join("cluster-tests"))
                     .env("VLTAVA_BINARY", binary))
             }
-            Self::Chaos => chaos::chaos(&["--minutes", "3"].map(str::to_owned)),
+            Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
             Self::Cli => {
                 let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
                 let class_path = install::kafka_tools()?;
@@ -138,6 +175,5 @@ fn python(name: &str, packages: &[&str], file: &str) -> anyhow::Result<()> {
 fn with_cluster(tests: &mut Command) -> anyhow::Result<()> {
     let cluster = LocalCluster::start(&build_release()?)?;
     let outcome = run(tests.env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
-    let stopped = cluster.stop();
-    outcome.and(stopped)
+    cluster.finish(outcome)
 }

@@ -1,0 +1,95 @@
+//! Runs suites side by side. Most suites wait for brokers and timeouts, and leave the processors to the compiler.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use crate::cluster::build_release;
+use crate::suites::Suite;
+use crate::{headline, run, target};
+
+/// How many suites with real brokers run at once.
+const BROKER_LANES: u16 = 3;
+
+/// Each lane has its own ports, so that no suite takes the port of another suite's restarting broker.
+const FIRST_PORT: u16 = 10_000;
+const PORTS_PER_LANE: u16 = 3_000;
+
+struct Stage {
+    title: String,
+    passed: bool,
+    elapsed: Duration,
+}
+
+/// Runs these suites one after another, with their output on the terminal.
+pub fn in_series(suites: &[Suite]) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let stages: Vec<_> = suites.iter().map(|suite| on_terminal(suite.title(), || suite.run())).collect();
+    summarize(&stages, started)
+}
+
+/// Builds the broker, then runs the suites in lanes. A suite's output is printed when it ends.
+pub fn side_by_side(suites: &[Suite]) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let xtask = std::env::current_exe()?;
+    let binary = build_release()?;
+    let mut stages = vec![Stage { title: "Release build".to_owned(), passed: true, elapsed: started.elapsed() }];
+    let (background, with_brokers): (Vec<_>, Vec<_>) = suites.iter().partition(|suite| suite.is_processor_bound());
+    let (background, with_brokers) = (Mutex::new(background.into_iter()), Mutex::new(with_brokers.into_iter()));
+    let run_lane = |lane: u16| {
+        let queue = if lane < BROKER_LANES { &with_brokers } else { &background };
+        let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+        std::iter::from_fn(next).map(|suite| captured(suite, lane, &xtask, &binary)).collect::<Vec<_>>()
+    };
+    thread::scope(|scope| {
+        let lanes: Vec<_> = (0..=BROKER_LANES).map(|lane| scope.spawn(move || run_lane(lane))).collect();
+        stages.extend(lanes.into_iter().flat_map(|lane| lane.join().expect("a lane does not panic")));
+    });
+    summarize(&stages, started)
+}
+
+fn on_terminal(title: String, work: impl FnOnce() -> anyhow::Result<()>) -> Stage {
+    headline(&title);
+    timed(title, work)
+}
+
+fn captured(suite: Suite, lane: u16, xtask: &Path, binary: &Path) -> Stage {
+    let log = target().join(format!("{}.log", suite.name()));
+    let stage = timed(suite.title(), || {
+        let output = File::create(&log)?;
+        let first_port = FIRST_PORT + lane * PORTS_PER_LANE;
+        run(Command::new("nice")
+            .args(["-n", if suite.is_processor_bound() { "19" } else { "0" }])
+            .arg(xtask)
+            .args(["test", &suite.name()])
+            .env("VLTAVA_BINARY", binary)
+            .env("TEST_PORTS", format!("{first_port}..{}", first_port + PORTS_PER_LANE))
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output))
+    });
+    print!("{}", String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()));
+    stage
+}
+
+fn timed(title: String, work: impl FnOnce() -> anyhow::Result<()>) -> Stage {
+    let started = Instant::now();
+    let passed = work().inspect_err(|error| eprintln!("{title}: {error:#}")).is_ok();
+    Stage { title, passed, elapsed: started.elapsed() }
+}
+
+fn summarize(stages: &[Stage], started: Instant) -> anyhow::Result<()> {
+    headline("Summary");
+    for Stage { title, passed, elapsed } in stages {
+        println!("{}  {:>4} s  {title}", if *passed { "passed" } else { "FAILED" }, elapsed.as_secs());
+    }
+    let failed = stages.iter().filter(|stage| !stage.passed).count();
+    println!("{} stages passed, {failed} failed, in {} s", stages.len() - failed, started.elapsed().as_secs());
+    ensure!(failed == 0, "{failed} of {} stages failed", stages.len());
+    Ok(())
+}

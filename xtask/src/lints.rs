@@ -1,0 +1,41 @@
+//! Format, lint and type checks. None of them changes a file.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::ensure;
+
+use crate::{cargo, install, root, run, sim_cargo};
+
+pub fn check() -> anyhow::Result<()> {
+    python()?;
+    let eslint = install::eslint()?;
+    run(Command::new(eslint.join("node_modules/.bin/eslint"))
+        .args(["--max-warnings=0", "tests", "--config"])
+        .arg(eslint.join("eslint.config.mjs"))
+        .current_dir(root()))?;
+    run(cargo().args(["fmt", "--all", "--check"]))?;
+    run(sim_cargo().args(["fmt", "--check"]))?;
+    run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+    run(sim_cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))
+}
+
+/// Runs ruff on every Python file that `ruff.toml` does not exempt, and mypy on those of them that are not tests.
+fn python() -> anyhow::Result<()> {
+    let python = install::python("python-lints", install::PYTHON_LINTS)?;
+    let tool = |name| {
+        let mut command = Command::new(python.with_file_name(name));
+        command.current_dir(root());
+        command
+    };
+    run(tool("ruff").arg("check"))?;
+    let listed = tool("ruff").args(["check", "--show-files"]).output()?;
+    ensure!(listed.status.success(), "ruff cannot list its files");
+    let files = String::from_utf8(listed.stdout)?;
+    run(tool("mypy").arg("--config-file=tests/mypy.ini").args(files.lines().filter(|file| is_python_source(file))))
+}
+
+fn is_python_source(file: &str) -> bool {
+    let name = Path::new(file).file_name().unwrap_or_default().to_string_lossy();
+    name.ends_with(".py") && !name.starts_with("test_") && name != "conftest.py"
+}
