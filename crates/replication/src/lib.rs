@@ -12,6 +12,7 @@ mod follower;
 mod leader;
 mod producer_states;
 mod resumption;
+mod transaction_gate;
 
 pub use completeness::{Completeness, Incomplete};
 pub use cut_off::{CutOff, MAX_SIGHTING_AGE_MS, Sighting, Sign};
@@ -28,3 +29,4 @@ pub use producer_states::{
     RETAINED_BATCHES, SequenceCheck, SequenceError, TransactionMarker,
 };
 pub use resumption::Resumption;
+pub use transaction_gate::{TransactionError, TransactionGate, VerificationGuard};

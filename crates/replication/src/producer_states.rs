@@ -338,14 +338,17 @@ impl ProducerStates {
 
     /// Every known producer, by id.
     pub fn active_producers(&self) -> impl Iterator<Item = ActiveProducer> + '_ {
-        self.producers.iter().map(|(&producer_id, entry)| ActiveProducer {
-            producer_id,
-            producer_epoch: entry.epoch,
-            last_sequence: entry.batches.back().map_or(Sequence::NONE, |batch| batch.last_sequence),
-            last_timestamp: entry.last_timestamp,
-            coordinator_epoch: entry.coordinator_epoch,
-            current_txn_first_offset: entry.current_txn_first_offset,
-        })
+        self.producers.iter().map(|(&producer_id, entry)| entry.describe(producer_id))
+    }
+
+    #[must_use]
+    pub fn get(&self, producer_id: ProducerId) -> Option<ActiveProducer> {
+        self.producers.get(&producer_id).map(|entry| entry.describe(producer_id))
+    }
+
+    /// The first offset and the producer of each transaction without a marker, oldest first.
+    pub fn open_transactions(&self) -> impl ExactSizeIterator<Item = (Offset, ProducerId)> + '_ {
+        self.ongoing_transactions.iter().map(|(first_offset, producer_id)| (*first_offset, *producer_id))
     }
 }
 
@@ -358,6 +361,17 @@ impl ProducerEntry {
             silent_since: SilentSince::default(),
             coordinator_epoch: -1,
             current_txn_first_offset: None,
+        }
+    }
+
+    fn describe(&self, producer_id: ProducerId) -> ActiveProducer {
+        ActiveProducer {
+            producer_id,
+            producer_epoch: self.epoch,
+            last_sequence: self.batches.back().map_or(Sequence::NONE, |batch| batch.last_sequence),
+            last_timestamp: self.last_timestamp,
+            coordinator_epoch: self.coordinator_epoch,
+            current_txn_first_offset: self.current_txn_first_offset,
         }
     }
 

@@ -30,6 +30,7 @@ pub use swap::CleanedSegment;
 pub(crate) use swap::finish_interrupted_swaps;
 pub use throttle::Throttle;
 
+use crate::transaction_index::overlapping;
 use crate::{Log, StorageError};
 use pass::PassLog;
 
@@ -80,8 +81,7 @@ impl Log {
             directory: self.directory.clone(),
             config: Arc::clone(&self.config),
             segments: Vec::clone(&self.segments),
-            active_size: self.active_segment().size(),
-            last_stable_offset,
+            aborted: overlapping(&self.segments, self.segments[0].base_offset..last_stable_offset),
             producers: self.producers.last_records(),
             epochs: Arc::clone(&self.epochs),
             truncations: Arc::clone(&self.truncations),

@@ -37,6 +37,7 @@ mod retention;
 mod scan;
 mod scrub;
 mod segment;
+mod transaction_index;
 mod truncation;
 
 pub use checkpoint::OffsetCheckpoint;
@@ -62,6 +63,7 @@ pub use relocation::{Copied, FutureLog, Rival, is_newer};
 pub use retention::DeletedSegments;
 pub use scrub::SegmentScrub;
 pub use segment::SegmentInfo;
+pub use transaction_index::AbortedTransaction;
 
 /// The directory of the metadata quorum's log, which stands among the partitions but is not loaded with them.
 pub const METADATA_TOPIC_DIRECTORY: &str = "__cluster_metadata-0";

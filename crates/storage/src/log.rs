@@ -21,6 +21,7 @@ use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
 use crate::presence::Presence;
 use crate::segment::{SNAPSHOT_SUFFIX, Segment, SegmentEnd, file_path};
+use crate::transaction_index::TransactionIndexFiles;
 use crate::{
     LoadProgress, LogConfig, LogReader, OffsetCheckpoint, PartitionName, SegmentInfo, StorageError, partition_metadata,
     producer_snapshot,
@@ -99,6 +100,8 @@ pub struct Log {
     pub(crate) producers: ProducerStates,
     /// The offsets of the producer snapshots on disk.
     pub(crate) snapshots: BTreeSet<Offset>,
+    /// Invariant: on disk they cover the log below the newest snapshot.
+    pub(crate) transaction_indexes: TransactionIndexFiles,
     /// Counts truncations. Readers compare it to notice that bytes which they saw are gone.
     pub(crate) truncations: Arc<AtomicU64>,
     /// Each copy under way holds on to it: see [`Log::is_being_copied`].
@@ -173,6 +176,7 @@ impl Log {
             is_complete: true,
             producers: ProducerStates::default(),
             snapshots: BTreeSet::new(),
+            transaction_indexes: TransactionIndexFiles::default(),
             truncations: Arc::new(AtomicU64::new(0)),
             copies: Arc::default(),
             presence: Presence::default(),
@@ -356,6 +360,7 @@ impl Log {
 
     /// Writes the producers' state as of the log end; flushed with the log.
     pub(crate) fn take_snapshot(&mut self) -> Result<(), StorageError> {
+        self.write_transaction_indexes()?;
         let path = file_path(&self.directory, self.log_end_offset, SNAPSHOT_SUFFIX);
         self.unflushed.retain(|unflushed| unflushed.file.path() != path);
         if let Err(error) = producer_snapshot::write(&path, &self.producers) {
@@ -385,7 +390,9 @@ impl Log {
         if header.partition_leader_epoch > LeaderEpoch::NONE {
             self.assign_epoch(header.partition_leader_epoch, end_offset);
         }
-        replay_producer(&mut self.producers, header, batch);
+        if let Some(aborted) = replay_producer(&mut self.producers, header, batch) {
+            self.active_segment().aborted.write().push(aborted);
+        }
     }
 }
 

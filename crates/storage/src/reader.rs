@@ -1,5 +1,6 @@
 //! Reading a log without its owner's lock.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,11 +10,14 @@ use vltava_protocol::batch::{RecordError, Records, batches, records};
 use vltava_replication::EpochCache;
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::StorageError;
 use crate::error::AtPath;
 use crate::index::TimeEntry;
 use crate::scan::{Scan, ScannedBatch};
 use crate::segment::Segment;
+use crate::{AbortedTransaction, StorageError, transaction_index};
+
+/// How many transaction markers in a row a lookup for consumer lag passes over.
+const MAX_SKIPPED_MARKERS: usize = 64;
 
 /// How much to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,11 +124,32 @@ impl LogReader {
 
     /// When the batch was written that holds `offset`, or the next one below `end_offset`: the time of its first record,
     /// or of its append where the topic says so. Reads headers only. `None` if there is no such batch, or if it carries no
-    /// time.
+    /// time. Transaction markers are passed over.
     pub fn timestamp_at(&self, offset: Offset, end_offset: Offset) -> Result<Option<TimestampMs>, StorageError> {
-        let found = self.find(offset.max(self.log_start_offset));
-        let batch = self.unless_truncated(found)?.filter(|(_, batch)| batch.header.base_offset < end_offset);
-        Ok(batch.and_then(|(_, batch)| batch.header.first_timestamp()))
+        let mut offset = offset.max(self.log_start_offset);
+        for _ in 0..=MAX_SKIPPED_MARKERS {
+            match self.unless_truncated(self.find(offset))?.filter(|(_, batch)| batch.header.base_offset < end_offset) {
+                Some((_, batch)) if batch.header.is_control() => offset = batch.header.next_offset(),
+                batch => return Ok(batch.and_then(|(_, batch)| batch.header.first_timestamp())),
+            }
+        }
+        Ok(None)
+    }
+
+    /// `end_offset` less the transaction markers directly below it. Reads headers only.
+    pub fn end_of_data(&self, mut end_offset: Offset) -> Result<Offset, StorageError> {
+        for last in (self.log_start_offset.value()..end_offset.value()).rev().take(MAX_SKIPPED_MARKERS).map(Offset) {
+            match self.unless_truncated(self.find(last))? {
+                Some((_, batch)) if batch.header.is_control() && batch.header.base_offset == last => end_offset = last,
+                _ => break,
+            }
+        }
+        Ok(end_offset)
+    }
+
+    /// The aborted transactions that overlap `offsets`, which lie below the last stable offset. Reads no file.
+    pub fn aborted_transactions(&self, offsets: Range<Offset>) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.unless_truncated(Ok(transaction_index::overlapping(&self.segments, offsets)))
     }
 
     /// Where to read on after what is damaged at `offset`: from the next batch on, or the next segment.

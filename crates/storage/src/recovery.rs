@@ -10,6 +10,7 @@
 mod epochs;
 mod producers;
 mod rebuild;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,12 +32,14 @@ use crate::segment::{
     DELETED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, Segment, TIME_INDEX_SUFFIX, file_path,
     remove_if_present,
 };
+use crate::transaction_index::TRANSACTION_INDEX_SUFFIX;
 use crate::truncation::{is_noted_as_damaged, note_damage};
 use crate::{LoadProgress, Log, LogConfig, LogOptions, StorageError, partition_metadata};
 
 use epochs::{EPOCHS_CHECKPOINTED, EPOCHS_FOUND, forget_epochs_from};
 pub(crate) use producers::load_producers;
 use producers::remove_stray_snapshots;
+use transactions::load_aborted;
 
 /// What opening a log found and did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,8 +123,10 @@ impl Log {
         let mut snapshots = contents.snapshots;
         let offsets = log_start_offset..log_end_offset;
         let active = segments.last().expect("there is a segment");
-        let (producers, damaged_from) = load_producers(directory, &mut snapshots, &segments, active.size(), offsets)?;
-        report.hole_from = report.hole_from.or(damaged_from);
+        let mut loaded = load_producers(directory, &mut snapshots, &segments, active.size(), offsets.clone())?;
+        let transaction_indexes =
+            load_aborted(directory, &contents.transaction_indexes, &segments, offsets, &mut loaded)?;
+        report.hole_from = report.hole_from.or(loaded.damaged_from);
         report.is_hole_known = is_noted_as_damaged(directory, log_start_offset)?;
         if report.hole_from.is_some() {
             // The next start may find nothing wrong: the indexes are built anew, and the checkpoints miss nothing by then.
@@ -156,7 +161,8 @@ impl Log {
             missing_from: (options.log_start_offset < log_start_offset).then_some(options.log_start_offset),
             has_empty_epoch: false,
             is_complete,
-            producers,
+            producers: loaded.producers,
+            transaction_indexes,
             snapshots,
             truncations: Arc::new(AtomicU64::new(0)),
             copies: Arc::default(),
@@ -201,6 +207,7 @@ impl Log {
 struct Contents {
     segments: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
+    transaction_indexes: BTreeSet<Offset>,
 }
 
 impl Contents {
@@ -209,6 +216,7 @@ impl Contents {
         let mut segments = BTreeSet::new();
         let mut snapshots = BTreeSet::new();
         let mut indexes = BTreeSet::new();
+        let mut transaction_indexes = BTreeSet::new();
         for entry in fs::read_dir(directory).at(directory)? {
             let path = entry.at(directory)?.path();
             let Some((stem, suffix)) = path.file_name().and_then(|name| name.to_str()?.split_once('.')) else {
@@ -226,6 +234,7 @@ impl Contents {
                 LOG_SUFFIX => segments.insert(base_offset),
                 SNAPSHOT_SUFFIX => snapshots.insert(base_offset),
                 OFFSET_INDEX_SUFFIX | TIME_INDEX_SUFFIX => indexes.insert(base_offset),
+                TRANSACTION_INDEX_SUFFIX => transaction_indexes.insert(base_offset),
                 _ => continue,
             };
         }
@@ -234,7 +243,7 @@ impl Contents {
                 remove_if_present(&file_path(directory, *orphan, suffix))?;
             }
         }
-        Ok(Self { segments, snapshots })
+        Ok(Self { segments, snapshots, transaction_indexes })
     }
 }
 

@@ -7,6 +7,7 @@ use vltava_host::fs;
 use vltava_types::{Offset, TimestampMs};
 
 use crate::error::AtPath;
+use crate::log::unless_full;
 use crate::segment::{DELETED_SUFFIX, SNAPSHOT_SUFFIX, Segment, file_path, remove_if_present};
 use crate::{Log, StorageError};
 
@@ -68,6 +69,11 @@ impl Log {
         self.rename_deleted(&segment, now)?;
         self.rename_deleted_snapshot(segment.base_offset, now)?;
         self.segments = Arc::new(self.segments[1..].to_vec());
+        if !segment.aborted.read().is_empty() {
+            // The segment must not come back after a crash without its index.
+            let synced = fs::sync_dir(&self.directory).at(&self.directory);
+            unless_full(synced.and_then(|()| self.write_transaction_indexes()))?;
+        }
         Ok(Some(segment.size()))
     }
 

@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use vltava_host::fs::{self, File, FileExt};
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, LOG_OVERHEAD};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::StorageError;
 use crate::error::{AtPath, unless_corrupt};
 use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 use crate::lazy_file::LazyFile;
 use crate::region::Checked;
 use crate::scan::{Scan, ScannedBatch};
+use crate::{AbortedTransaction, StorageError};
 
 /// A segment, for tools, metrics and tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +56,8 @@ pub(crate) struct Segment {
     checked: Mutex<Checked>,
     pub offset_index: OffsetIndex,
     pub time_index: TimeIndex,
+    /// The transactions whose abort markers are in this segment, in order: see [`crate::transaction_index`].
+    pub aborted: RwLock<Vec<AbortedTransaction>>,
 }
 
 /// Where a segment and its indexes ended before an append.
@@ -102,6 +104,7 @@ impl Segment {
             size: AtomicU64::new(size),
             largest_timestamp: Mutex::new(None),
             checked: Mutex::default(),
+            aborted: RwLock::default(),
             offset_index: OffsetIndex::open(path_of(OFFSET_INDEX_SUFFIX), base)?,
             time_index: TimeIndex::open(path_of(TIME_INDEX_SUFFIX), base)?,
         })
@@ -498,6 +501,7 @@ impl Segment {
     pub fn truncate(&self, position: u64, offset: Offset) -> Result<(), StorageError> {
         self.offset_index.truncate_to_offset(offset.value())?;
         self.time_index.truncate_to_offset(offset.value())?;
+        self.aborted.write().retain(|aborted| aborted.last_offset < offset);
         self.cut(position)?;
         self.load_largest_timestamp()
     }

@@ -49,12 +49,13 @@ impl Log {
 
         let directory = self.begin_truncation(index, new_end, new_end)?;
         let (kept, offsets) = (&self.segments[..=index], self.log_start_offset.min(new_end)..new_end);
-        let (producers, damaged_from) = load_producers(&self.directory, &mut self.snapshots, kept, position, offsets)?;
+        let loaded = load_producers(&self.directory, &mut self.snapshots, kept, position, offsets)?;
         let mut epochs = self.epochs().clone();
         epochs.truncate_from_end(new_end);
         self.replace_epochs(epochs)?;
-        self.producers = producers;
-        self.finish_truncation(index, position, new_end, damaged_from, &directory).map_err(StorageError::or_failed)?;
+        self.producers = loaded.producers;
+        self.finish_truncation(index, position, new_end, loaded.damaged_from, &directory)
+            .map_err(StorageError::or_failed)?;
         Ok(new_end)
     }
 

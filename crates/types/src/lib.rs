@@ -7,6 +7,7 @@ mod error_code;
 mod ids;
 pub mod mutation;
 mod numbers;
+mod transactions;
 
 pub use durability::Durability;
 pub use error_code::ErrorCode;
@@ -15,3 +16,4 @@ pub use numbers::{
     BrokerEpoch, BrokerId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs,
 };
+pub use transactions::{EndTxnMarker, ProducerIdAndEpoch};

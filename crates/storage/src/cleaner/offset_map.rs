@@ -86,12 +86,6 @@ impl OffsetMap {
         slot[2].checked_sub(1).map(|offset| Offset(offset.cast_signed()))
     }
 
-    /// Forgets everything.
-    pub fn clear(&mut self) {
-        self.slots.fill([0; 3]);
-        self.used = 0;
-    }
-
     /// How many keys there are.
     #[must_use]
     pub const fn key_count(&self) -> usize {

@@ -29,11 +29,11 @@ use super::offset_map::{OffsetMap, OffsetMapLimits};
 use super::range::CleanableRange;
 use super::retention::{BatchContext, RecordFacts, RecordsFate, batch_fate, is_retained, new_delete_horizon};
 use super::swap::{CleanedSegment, remove_cleaned};
-use super::transactions::{AbortedTransaction, AbortedTransactions, CleanedTransactions};
+use super::transactions::CleanedTransactions;
 use crate::error::AtPath;
 use crate::presence::Presence;
 use crate::segment::Segment;
-use crate::{LogConfig, StorageError};
+use crate::{AbortedTransaction, LogConfig, StorageError};
 
 /// No batch may unfold to more bytes than this: it is held in memory while it is filtered. A delete horizon makes a batch that
 /// was accepted larger, by up to ten bytes for each record, of which none has less than seven.
@@ -121,8 +121,6 @@ pub struct CleaningPass {
     mapped_end: Offset,
     /// Tombstones and markers below may go: see [`CleaningPass::keep_deletions_from`].
     replicated_offset: Offset,
-    /// Looked for when the first transactional batch is met.
-    aborted: Option<Vec<AbortedTransaction>>,
     phase: Phase,
     /// What is left to be cleaned, once everything is mapped.
     groups: Option<VecDeque<Range<usize>>>,
@@ -140,9 +138,8 @@ pub(super) struct PassLog {
     pub config: Arc<LogConfig>,
     /// Without those that were cleaned: see [`CleaningPass::take_first_group`].
     pub segments: Vec<Arc<Segment>>,
-    /// How much of the active segment there was.
-    pub active_size: u64,
-    pub last_stable_offset: Offset,
+    /// Those with records below the last stable offset. Their markers may lie beyond it.
+    pub aborted: Vec<AbortedTransaction>,
     pub producers: BTreeMap<ProducerId, LastRecord>,
     pub epochs: Arc<EpochCache>,
     pub truncations: Arc<AtomicU64>,
@@ -156,10 +153,6 @@ enum Phase {
         cursor: Cursor,
         transactions: CleanedTransactions,
     },
-    FindAborted {
-        cursor: Cursor,
-        found: AbortedTransactions,
-    },
     /// The first of the groups that are left.
     Clean {
         cursor: Cursor,
@@ -167,19 +160,6 @@ enum Phase {
         output: Option<Box<Output>>,
     },
     Done,
-}
-
-/// Why a step did not do what it was about to.
-enum Stop {
-    /// A transactional batch was met, and nobody has looked for aborted transactions yet.
-    NeedsAborted,
-    Error(CleaningError),
-}
-
-impl<E: Into<CleaningError>> From<E> for Stop {
-    fn from(error: E) -> Self {
-        Self::Error(error.into())
-    }
 }
 
 impl CleaningPass {
@@ -200,7 +180,6 @@ impl CleaningPass {
             map,
             mapped_end: range.end_offset,
             replicated_offset: Offset(i64::MAX),
-            aborted: None,
             phase: Phase::Done,
             groups: None,
             writing: None,
@@ -255,24 +234,14 @@ impl CleaningPass {
             // Until here, a crash leaves the files under their names of the swap, and recovery finishes it.
             fs::sync_dir(&self.log.directory).at(&self.log.directory)?;
         }
-        let step = match std::mem::replace(&mut self.phase, Phase::Done) {
+        match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Map { cursor, transactions } => self.map_step(cursor, transactions),
-            Phase::FindAborted { cursor, found } => self.find_aborted_step(cursor, found),
             Phase::Clean { cursor, transactions, output } => self.clean_step(cursor, transactions, output),
             Phase::Done => {
                 let PassLog { truncations, truncations_seen, .. } = &self.log;
                 let (truncations, truncations_seen) = (Arc::clone(truncations), *truncations_seen);
                 let cleaned = CleanedUpTo { offset: self.mapped_end, truncations, truncations_seen };
                 Ok(Some(CleaningStep::Done(cleaned)))
-            }
-        };
-        match step {
-            Ok(step) => Ok(step),
-            Err(Stop::Error(error)) => Err(error),
-            Err(Stop::NeedsAborted) => {
-                let cursor = Cursor { segment: 0, position: 0 };
-                self.phase = Phase::FindAborted { cursor, found: AbortedTransactions::default() };
-                Ok(None)
             }
         }
     }
@@ -311,7 +280,7 @@ impl CleaningPass {
     }
 
     fn transactions_from(&self, offset: Offset) -> CleanedTransactions {
-        CleanedTransactions::new(self.aborted.as_deref().unwrap_or_default(), offset)
+        CleanedTransactions::new(&self.log.aborted, offset)
     }
 
     /// How many segments begin below the offset. Never the active one, where cleaning does not get.
@@ -325,7 +294,7 @@ impl CleaningPass {
         mut cursor: Cursor,
         mut transactions: CleanedTransactions,
         output: Option<Box<Output>>,
-    ) -> Result<Option<CleaningStep>, Stop> {
+    ) -> Result<Option<CleaningStep>, CleaningError> {
         let Some(group) = self.first_group() else { return Ok(None) };
         let mut output = match output {
             Some(output) => output,
@@ -335,7 +304,7 @@ impl CleaningPass {
             }
         };
         let Some(chunk) = self.read_chunk(&mut cursor, group.end)? else {
-            let step = self.finish_group(&output)?;
+            let step = self.finish_group(&output, transactions.take_aborted_with_data())?;
             self.phase = self.clean_first_group(transactions);
             return Ok(step);
         };
@@ -343,7 +312,7 @@ impl CleaningPass {
         let mut cleaned = Vec::with_capacity(chunk.bytes.len());
         let mut headers = Vec::new();
         for batch in chunk.batches(&self.log)? {
-            let is_discardable = self.is_discardable(&mut transactions, &batch)?;
+            let is_discardable = batch.is_discardable(&mut transactions)?;
             let next_epoch = self.log.epochs.epoch_of(batch.header.next_offset());
             let ends_epoch = next_epoch.is_some_and(|next| batch.header.partition_leader_epoch < next);
             let is_last = ends_epoch || batch.end == last_batch_end;
@@ -410,7 +379,11 @@ impl CleaningPass {
         self.log.segments.drain(..group.end).skip(group.start).collect()
     }
 
-    fn finish_group(&mut self, output: &Output) -> Result<Option<CleaningStep>, CleaningError> {
+    fn finish_group(
+        &mut self,
+        output: &Output,
+        aborted: Vec<AbortedTransaction>,
+    ) -> Result<Option<CleaningStep>, CleaningError> {
         let sources = self.take_first_group();
         let before: u64 = sources.iter().map(|segment| segment.size()).sum();
         let after = output.segment.size();
@@ -424,22 +397,11 @@ impl CleaningPass {
         }
         output.flush()?;
         self.has_replaced = true;
-        Ok(Some(CleaningStep::Replace(CleanedSegment { sources, truncations_seen: self.log.truncations_seen })))
-    }
-
-    /// Passes a batch through what is known of transactions: aborted data, or a marker without data, may go.
-    fn is_discardable(&self, transactions: &mut CleanedTransactions, batch: &ReadBatch) -> Result<bool, Stop> {
-        if batch.header.is_transactional() && self.aborted.is_none() {
-            return Err(Stop::NeedsAborted);
-        }
-        if !batch.header.is_control() {
-            return Ok(transactions.on_data(&batch.header));
-        }
-        Ok(match batch.control_kind()? {
-            Some(kind) => transactions.on_marker(&batch.header, kind),
-            // Its marker was dropped before, and only its place was kept.
-            None => true,
-        })
+        Ok(Some(CleaningStep::Replace(CleanedSegment {
+            sources,
+            aborted,
+            truncations_seen: self.log.truncations_seen,
+        })))
     }
 }
 

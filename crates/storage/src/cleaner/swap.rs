@@ -24,7 +24,8 @@ use crate::segment::{
     CLEANED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SWAP_SUFFIX, Segment, TIME_INDEX_SUFFIX, file_path,
     remove_if_present,
 };
-use crate::{Log, StorageError};
+use crate::transaction_index::entries_of;
+use crate::{AbortedTransaction, Log, StorageError};
 
 /// The files of a segment; the log last, since its name decides.
 const SUFFIXES: [&str; 3] = [TIME_INDEX_SUFFIX, OFFSET_INDEX_SUFFIX, LOG_SUFFIX];
@@ -34,6 +35,8 @@ const SUFFIXES: [&str; 3] = [TIME_INDEX_SUFFIX, OFFSET_INDEX_SUFFIX, LOG_SUFFIX]
 pub struct CleanedSegment {
     /// Neighbours, oldest first.
     pub(super) sources: Vec<Arc<Segment>>,
+    /// Its transaction index.
+    pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) truncations_seen: u64,
 }
 
@@ -47,9 +50,10 @@ impl Log {
             remove_cleaned(&self.directory, base_offset)?;
             return Ok(false);
         };
+        let indexed = self.index_transactions_of(cleaned);
         // Readers go on with the sources, of which there may be many. From the renaming on there is no way back.
         let rename = |()| rename_all(&self.directory, base_offset, CLEANED_SUFFIX, Some(SWAP_SUFFIX));
-        if let Err(error) = Segment::keep_all_open(&cleaned.sources).and_then(rename) {
+        if let Err(error) = indexed.and_then(|()| Segment::keep_all_open(&cleaned.sources)).and_then(rename) {
             if error.is_full() {
                 // The log comes last, so that nothing is decided: what there is counts for nothing.
                 for suffix in [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
@@ -61,6 +65,17 @@ impl Log {
         }
         self.swap(cleaned, first, now).map_err(StorageError::or_failed)?;
         Ok(true)
+    }
+
+    /// Writes the transaction indexes as they are after the swap. They are valid before it too: only entries without
+    /// records are dropped, and recovery assigns entries to segments by offset.
+    fn index_transactions_of(&mut self, cleaned: &CleanedSegment) -> Result<(), StorageError> {
+        let mut entries = entries_of(&self.segments);
+        for source in &cleaned.sources {
+            entries.remove(&source.base_offset);
+        }
+        entries.insert(cleaned.sources[0].base_offset, cleaned.aborted.clone());
+        self.transaction_indexes.write(&self.directory, &entries)
     }
 
     /// Goes forward from the decision.
@@ -82,6 +97,7 @@ impl Log {
         let segment = Segment::open(&directory, base_offset)?;
         segment.load_largest_timestamp()?;
         segment.seal()?;
+        segment.aborted.write().clone_from(&cleaned.aborted);
         let mut segments = Vec::clone(&self.segments);
         segments.splice(first..first + cleaned.sources.len(), [Arc::new(segment)]);
         self.segments = Arc::new(segments);

@@ -5,15 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use vltava_protocol::batch::{BatchHeader, ControlKind};
 use vltava_types::{Offset, ProducerId};
 
-/// A transaction that was aborted, as `.txnindex` has it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AbortedTransaction {
-    /// Of its first batch.
-    pub first_offset: Offset,
-    /// Of its marker.
-    pub last_offset: Offset,
-    pub producer_id: ProducerId,
-}
+use crate::AbortedTransaction;
 
 /// Tells, batch after batch in the order of the log, which data were aborted and which markers have no data left (Kafka's
 /// `CleanedTransactionMetadata`). Every batch of the cleaned part passes through, whether its records are kept or not.
@@ -22,7 +14,9 @@ pub struct CleanedTransactions {
     /// By first offset: those that have not begun yet.
     aborted: VecDeque<AbortedTransaction>,
     /// Aborted transactions whose marker has not passed: whether any of their batches is still in the log.
-    aborted_under_way: BTreeMap<ProducerId, HasData>,
+    aborted_under_way: BTreeMap<ProducerId, (AbortedTransaction, HasData)>,
+    /// Aborted transactions whose marker has passed, and that still have batches.
+    aborted_with_data: Vec<AbortedTransaction>,
     /// Transactions with a batch that was not aborted, and whose marker has not passed.
     committed_under_way: BTreeSet<ProducerId>,
 }
@@ -47,7 +41,7 @@ impl CleanedTransactions {
             return false;
         }
         match self.aborted_under_way.get_mut(&batch.producer_id) {
-            Some(has_data) => {
+            Some((_, has_data)) => {
                 *has_data = HasData(true);
                 true
             }
@@ -62,53 +56,32 @@ impl CleanedTransactions {
     pub fn on_marker(&mut self, batch: &BatchHeader, kind: ControlKind) -> bool {
         self.begin_aborted_up_to(batch.last_offset());
         match kind {
-            ControlKind::Abort => {
-                !self.aborted_under_way.remove(&batch.producer_id).is_some_and(|HasData(has_data)| has_data)
-            }
+            ControlKind::Abort => match self.aborted_under_way.remove(&batch.producer_id) {
+                Some((transaction, HasData(true))) => {
+                    self.aborted_with_data.push(transaction);
+                    false
+                }
+                Some((_, HasData(false))) | None => true,
+            },
             ControlKind::Commit => !self.committed_under_way.remove(&batch.producer_id),
             // Nobody's here; never to be dropped.
             ControlKind::Other(_) => false,
         }
     }
 
+    /// The index entries for the markers that have passed since the last call. An entry must not outlast its marker: a
+    /// consumer would discard the producer's later transactions.
+    pub fn take_aborted_with_data(&mut self) -> Vec<AbortedTransaction> {
+        std::mem::take(&mut self.aborted_with_data)
+    }
+
     fn begin_aborted_up_to(&mut self, offset: Offset) {
         while let Some(transaction) = self.aborted.front()
             && transaction.first_offset <= offset
         {
-            self.aborted_under_way.entry(transaction.producer_id).or_insert(HasData(false));
+            self.aborted_under_way.entry(transaction.producer_id).or_insert((*transaction, HasData(false)));
             self.aborted.pop_front();
         }
-    }
-}
-
-/// Finds the aborted transactions of a log by reading it, which takes the place of `.txnindex` until there is one.
-#[derive(Clone, Debug, Default)]
-pub struct AbortedTransactions {
-    first_offsets: BTreeMap<ProducerId, Offset>,
-    aborted: Vec<AbortedTransaction>,
-}
-
-impl AbortedTransactions {
-    pub fn on_data(&mut self, batch: &BatchHeader) {
-        if batch.is_transactional() {
-            self.first_offsets.entry(batch.producer_id).or_insert(batch.base_offset);
-        }
-    }
-
-    pub fn on_marker(&mut self, batch: &BatchHeader, kind: ControlKind) {
-        let first_offset = match kind {
-            ControlKind::Other(_) => None,
-            ControlKind::Abort | ControlKind::Commit => self.first_offsets.remove(&batch.producer_id),
-        };
-        if let (ControlKind::Abort, Some(first_offset)) = (kind, first_offset) {
-            let last_offset = batch.last_offset();
-            self.aborted.push(AbortedTransaction { first_offset, last_offset, producer_id: batch.producer_id });
-        }
-    }
-
-    #[must_use]
-    pub fn into_list(self) -> Vec<AbortedTransaction> {
-        self.aborted
     }
 }
 
@@ -117,11 +90,13 @@ mod tests {
     use bytes::Bytes;
     use expect_test::{Expect, expect};
     use vltava_protocol::batch::{BatchBuilder, BatchHeader, ControlKind};
+    use vltava_replication::ProducerStates;
     use vltava_types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
-    use super::{AbortedTransactions, CleanedTransactions};
+    use super::CleanedTransactions;
+    use crate::log::replay_producer;
 
-    fn header(word: &str, offset: i64) -> (BatchHeader, Option<ControlKind>) {
+    fn header(word: &str, offset: i64) -> (BatchHeader, Option<ControlKind>, Bytes) {
         let (kind, id) = word.split_at(1);
         let builder = BatchBuilder::new().base_offset(Offset(offset)).producer(
             ProducerId(id.parse().expect("a producer")),
@@ -139,11 +114,11 @@ mod tests {
             None => builder,
         };
         match control {
-            Some(kind) => builder.append_control(TimestampMs(0), kind, &[]),
+            Some(kind) => builder.append_control(TimestampMs(0), kind, &[0; 6]),
             None => builder.append(TimestampMs(0), Some(b"k"), None, &[]),
         }
         let batch: Bytes = builder.build();
-        (BatchHeader::parse(&batch).expect("a header"), control)
+        (BatchHeader::parse(&batch).expect("a header"), control, batch)
     }
 
     /// Words: `t1` data of producer 1's transaction, `p1` plain data, `c1` and `a1` its markers, `-` a batch that is gone.
@@ -153,19 +128,17 @@ mod tests {
             let words: Vec<_> = text.split_whitespace().map(str::to_owned).enumerate().collect();
             words.into_iter().filter(|(_, word)| word != "-")
         };
-        let mut aborted = AbortedTransactions::default();
+        let (mut producers, mut aborted) = (ProducerStates::default(), Vec::new());
         for (offset, word) in words(whole) {
-            match header(&word, offset as i64) {
-                (header, Some(kind)) => aborted.on_marker(&header, kind),
-                (header, None) => aborted.on_data(&header),
-            }
+            let (header, _, batch) = header(&word, offset as i64);
+            aborted.extend(replay_producer(&mut producers, &header, &batch));
         }
         let start_offset = words(cleaned).next().map_or(0, |(offset, _)| offset as i64);
-        let mut transactions = CleanedTransactions::new(&aborted.into_list(), Offset(start_offset));
+        let mut transactions = CleanedTransactions::new(&aborted, Offset(start_offset));
         let told: Vec<_> = words(cleaned)
             .map(|(offset, word)| match header(&word, offset as i64) {
-                (header, Some(kind)) if transactions.on_marker(&header, kind) => format!("{word}:empty"),
-                (header, None) if transactions.on_data(&header) => format!("{word}:aborted"),
+                (header, Some(kind), _) if transactions.on_marker(&header, kind) => format!("{word}:empty"),
+                (header, None, _) if transactions.on_data(&header) => format!("{word}:aborted"),
                 _ => word,
             })
             .collect();

@@ -13,7 +13,18 @@ use crate::error::AtPath;
 use crate::log::replay_producer;
 use crate::scan::{Scan, ScannedBatch};
 use crate::segment::{SNAPSHOT_SUFFIX, Segment, file_path};
-use crate::{StorageError, producer_snapshot};
+use crate::{AbortedTransaction, StorageError, producer_snapshot};
+
+/// What [`load_producers`] found.
+#[derive(Default)]
+pub(crate) struct LoadedProducers {
+    pub producers: ProducerStates,
+    /// The offset of the snapshot, or the start of the first segment.
+    pub replayed_from: Offset,
+    /// The transactions that the replayed markers aborted.
+    pub aborted: Vec<AbortedTransaction>,
+    pub damaged_from: Option<Offset>,
+}
 
 /// Newest snapshot that is whole, then the headers of everything after it. Torn snapshots and those outside of the log are
 /// removed. What is damaged is passed over: returns the first offset for which that is so, unless nobody may read it. The log
@@ -24,7 +35,7 @@ pub(crate) fn load_producers(
     segments: &[Arc<Segment>],
     end: u64,
     offsets: Range<Offset>,
-) -> Result<(ProducerStates, Option<Offset>), StorageError> {
+) -> Result<LoadedProducers, StorageError> {
     let mut producers = ProducerStates::default();
     let mut from = segments[0].base_offset;
     while let Some(newest) = snapshots.last().copied() {
@@ -41,17 +52,17 @@ pub(crate) fn load_producers(
         snapshots.remove(&newest);
     }
     let first = segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
-    let mut damaged_from = None;
+    let mut loaded = LoadedProducers { producers, replayed_from: from, ..LoadedProducers::default() };
     for (index, segment) in segments.iter().enumerate().skip(first) {
         let next = segments.get(index + 1);
         let (end, end_offset) = next.map_or((end, offsets.end), |next| (segment.size(), next.base_offset));
         let mut next_offset = segment.base_offset.max(from);
         while next_offset < end_offset {
-            match replay_segment(&mut producers, segment, end, &mut next_offset) {
+            match replay_segment(&mut loaded, segment, end, &mut next_offset) {
                 Err(StorageError::Corrupt { .. }) => {
                     let next = segment.next_batch_after(next_offset, end)?.unwrap_or(end_offset);
                     if offsets.start < next {
-                        damaged_from.get_or_insert(next_offset);
+                        loaded.damaged_from.get_or_insert(next_offset);
                     }
                     next_offset = next;
                 }
@@ -62,12 +73,12 @@ pub(crate) fn load_producers(
             }
         }
     }
-    Ok((producers, damaged_from))
+    Ok(loaded)
 }
 
 /// Replays the batches from `next_offset` on, before the position `end`. On return `next_offset` is the end of what was replayed.
 fn replay_segment(
-    producers: &mut ProducerStates,
+    loaded: &mut LoadedProducers,
     segment: &Segment,
     end: u64,
     next_offset: &mut Offset,
@@ -75,13 +86,17 @@ fn replay_segment(
     let Some(start) = segment.find(*next_offset, end)? else { return Ok(()) };
     let mut scan = segment.scan(start.position, end, Scan::LONG);
     while let Some(batch) = scan.next()? {
-        replay_stored(producers, segment, &batch)?;
+        if batch.header.is_control() && !scan.crc_is_valid(&batch)? {
+            // A single bit tells a commit from an abort.
+            return Err(segment.crc_error(&batch));
+        }
+        replay_stored(loaded, segment, &batch)?;
         *next_offset = batch.header.next_offset();
     }
     Ok(())
 }
 
-fn replay_stored(producers: &mut ProducerStates, segment: &Segment, batch: &ScannedBatch) -> Result<(), StorageError> {
+fn replay_stored(loaded: &mut LoadedProducers, segment: &Segment, batch: &ScannedBatch) -> Result<(), StorageError> {
     /// Far more than a transaction marker takes.
     const MAX_CONTROL_BATCH: u64 = 64 << 10;
     let mut bytes = Vec::new();
@@ -89,7 +104,7 @@ fn replay_stored(producers: &mut ProducerStates, segment: &Segment, batch: &Scan
         bytes.resize(batch.header.size(), 0);
         segment.file().handle()?.read_exact_at(&mut bytes, batch.position).at(segment.path())?;
     }
-    replay_producer(producers, &batch.header, &bytes);
+    loaded.aborted.extend(replay_producer(&mut loaded.producers, &batch.header, &bytes));
     Ok(())
 }
 

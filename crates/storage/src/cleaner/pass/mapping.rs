@@ -1,10 +1,10 @@
-//! The first half of a pass: the latest offset of each key in the dirty part, and what was aborted.
+//! The first half of a pass: the latest offset of each key in the dirty part.
 
 use vltava_protocol::batch::records;
 
 use super::reading::{Cursor, ReadBatch};
-use super::{CleaningError, CleaningPass, CleaningStep, MAX_UNCOMPRESSED_BYTES, Phase, Stop};
-use crate::cleaner::transactions::{AbortedTransactions, CleanedTransactions};
+use super::{CleaningError, CleaningPass, CleaningStep, MAX_UNCOMPRESSED_BYTES, Phase};
+use crate::cleaner::transactions::CleanedTransactions;
 
 impl CleaningPass {
     pub(super) fn begin_mapping(&self) -> Phase {
@@ -18,7 +18,7 @@ impl CleaningPass {
         &mut self,
         mut cursor: Cursor,
         mut transactions: CleanedTransactions,
-    ) -> Result<Option<CleaningStep>, Stop> {
+    ) -> Result<Option<CleaningStep>, CleaningError> {
         let end = self.segments_below(self.range.end_offset);
         let Some(chunk) = self.read_chunk(&mut cursor, end)? else {
             self.phase = self.begin_cleaning();
@@ -28,7 +28,7 @@ impl CleaningPass {
             if batch.header.last_offset() < self.range.first_dirty_offset {
                 continue;
             }
-            let is_discardable = self.is_discardable(&mut transactions, &batch)?;
+            let is_discardable = batch.is_discardable(&mut transactions)?;
             if !is_discardable && !batch.header.is_control() && !self.map_batch(&batch)? {
                 self.mapped_end = batch.header.base_offset;
                 self.phase = self.begin_cleaning();
@@ -60,46 +60,5 @@ impl CleaningPass {
             }
         }
         Ok(true)
-    }
-
-    pub(super) fn find_aborted_step(
-        &mut self,
-        mut cursor: Cursor,
-        mut found: AbortedTransactions,
-    ) -> Result<Option<CleaningStep>, Stop> {
-        // A marker may stand beyond what is cleaned, in the active segment too.
-        let chunk = self.read_chunk(&mut cursor, self.log.segments.len())?;
-        let mut is_at_end = chunk.is_none();
-        if let Some(chunk) = chunk {
-            for batch in chunk.batches(&self.log)? {
-                if batch.header.base_offset >= self.log.last_stable_offset {
-                    is_at_end = true;
-                } else if !batch.header.is_control() {
-                    found.on_data(&batch.header);
-                } else if let Some(kind) = batch.control_kind()? {
-                    found.on_marker(&batch.header, kind);
-                }
-            }
-        }
-        if is_at_end {
-            self.aborted = Some(found.into_list());
-            self.phase = match self.first_group() {
-                // Nothing of a transaction stood before: what was mapped and cleaned so far is right.
-                Some(group) => {
-                    self.clean_first_group(self.transactions_from(self.log.segments[group.start].base_offset))
-                }
-                None => self.begin_again(),
-            };
-        } else {
-            self.phase = Phase::FindAborted { cursor, found };
-        }
-        Ok(None)
-    }
-
-    /// With the aborted transactions known, everything is mapped again: aborted records may be in the map.
-    pub(super) fn begin_again(&mut self) -> Phase {
-        self.map.clear();
-        self.mapped_end = self.range.end_offset;
-        self.begin_mapping()
     }
 }

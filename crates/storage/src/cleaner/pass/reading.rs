@@ -7,6 +7,7 @@ use vltava_types::Offset;
 
 use super::{CleaningError, CleaningPass, MAX_UNCOMPRESSED_BYTES, PassLog};
 use crate::StorageError;
+use crate::cleaner::transactions::CleanedTransactions;
 use crate::error::AtPath;
 use crate::scan::ScannedBatch;
 use crate::segment::Segment;
@@ -60,8 +61,20 @@ impl Chunk {
 }
 
 impl ReadBatch {
+    /// Passes the batch through what is known of transactions: aborted data, or a marker without data, may go.
+    pub(super) fn is_discardable(&self, transactions: &mut CleanedTransactions) -> Result<bool, CleaningError> {
+        if !self.header.is_control() {
+            return Ok(transactions.on_data(&self.header));
+        }
+        Ok(match self.control_kind()? {
+            Some(kind) => transactions.on_marker(&self.header, kind),
+            // Its marker was dropped before, and only its place was kept.
+            None => true,
+        })
+    }
+
     /// What a control batch says; `None` for an empty one.
-    pub(super) fn control_kind(&self) -> Result<Option<ControlKind>, CleaningError> {
+    fn control_kind(&self) -> Result<Option<ControlKind>, CleaningError> {
         if self.header.record_count == 0 {
             return Ok(None);
         }
@@ -74,15 +87,15 @@ impl ReadBatch {
 }
 
 impl CleaningPass {
-    /// Whole batches from the cursor on, which moves behind them; `None` before the segment `end`.
+    /// Whole batches from the cursor on, which moves behind them; `None` before the segment `end`, which is
+    /// at most the active one.
     pub(super) fn read_chunk(&mut self, cursor: &mut Cursor, end: usize) -> Result<Option<Chunk>, CleaningError> {
         loop {
             if cursor.segment >= end {
                 return Ok(None);
             }
             let segment = &self.log.segments[cursor.segment];
-            let is_active = cursor.segment + 1 == self.log.segments.len();
-            let size = if is_active { self.log.active_size } else { segment.size() };
+            let size = segment.size();
             if cursor.position >= size {
                 *cursor = Cursor { segment: cursor.segment + 1, position: 0 };
                 continue;

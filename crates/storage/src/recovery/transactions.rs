@@ -1,0 +1,48 @@
+//! Restores the aborted transactions of a log's segments.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use vltava_types::Offset;
+
+use super::producers::{LoadedProducers, load_producers};
+use crate::StorageError;
+use crate::log::unless_full;
+use crate::segment::Segment;
+use crate::transaction_index::{TransactionIndexFiles, entries_of};
+
+/// Combines the indexes at `base_offsets` with what the replay of `loaded` found. If they cannot be trusted the whole log is
+/// replayed, and damage found on the way is added to `loaded`.
+pub(super) fn load_aborted(
+    directory: &Path,
+    base_offsets: &BTreeSet<Offset>,
+    segments: &[Arc<Segment>],
+    offsets: Range<Offset>,
+    loaded: &mut LoadedProducers,
+) -> Result<TransactionIndexFiles, StorageError> {
+    let (mut files, stored) = TransactionIndexFiles::read(directory, base_offsets)?;
+    let is_rebuilt = stored.is_none();
+    let entries = if let Some(mut stored) = stored {
+        stored.retain(|entry| entry.last_offset < loaded.replayed_from);
+        stored.append(&mut loaded.aborted);
+        stored
+    } else {
+        tracing::warn!(log = %directory.display(), "rebuilding transaction indexes that do not match their checksums");
+        let end = segments.last().expect("a log has a segment").size();
+        let replayed = load_producers(directory, &mut BTreeSet::new(), segments, end, offsets)?;
+        loaded.damaged_from = replayed.damaged_from.or(loaded.damaged_from);
+        replayed.aborted
+    };
+    for entry in entries {
+        let after = segments.partition_point(|segment| segment.base_offset <= entry.last_offset);
+        if let Some(segment) = segments[..after].last() {
+            segment.aborted.write().push(entry);
+        }
+    }
+    if is_rebuilt {
+        unless_full(files.write(directory, &entries_of(segments)))?;
+    }
+    Ok(files)
+}
