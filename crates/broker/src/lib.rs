@@ -13,6 +13,7 @@ mod network;
 mod producer_ids;
 mod shards;
 pub mod topic_creation;
+mod transactions;
 
 pub use api::ConnectionInfo;
 pub use groups as coordinator;
@@ -43,6 +44,7 @@ use crate::network::connection::LargeFrames;
 use crate::producer_ids::ProducerIds;
 use crate::replica_manager::ReplicaManager;
 use crate::topic_creation::TopicCreation;
+use crate::transactions::TransactionCoordinators;
 
 /// How long a client is kept waiting at most until this broker has applied what was decided. On a slow disk a thousand logs
 /// take longer than the client waits: it would ask once more, and be told that its topic exists.
@@ -61,6 +63,7 @@ pub struct Broker {
     fenced_lately: FencedLately,
     fetch_sessions: Mutex<FetchSessions>,
     producer_ids: ProducerIds,
+    transactions: TransactionCoordinators,
     large_frames: LargeFrames,
     unsent_records: UnsentRecords,
     images: watch::Receiver<Arc<ClusterImage>>,
@@ -70,9 +73,10 @@ impl Broker {
     /// A broker over replicas that are open; [`server::Server::open`] lets clients in. Must be called on a runtime.
     #[must_use]
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Arc<Self> {
-        let broker = Arc::new(Self {
+        let broker = Arc::new_cyclic(|broker| Self {
             node_id: config.node_id,
             groups: GroupCoordinators::start(&config, &replicas, controller.images()),
+            transactions: TransactionCoordinators::start(broker.clone(), &config, &replicas),
             group_lags: GroupLags::default(),
             images: controller.images(),
             fenced_lately: FencedLately::start(controller.images()),

@@ -120,7 +120,26 @@ fn wanted(config: &BrokerConfig, name: &str) -> CreateTopic {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .into();
     }
+    if name == TRANSACTION_STATE_TOPIC {
+        configure_transaction_state(config, &mut topic);
+    }
     topic
+}
+
+/// Works on a single broker as it is: the factor is clamped, and `min.insync.replicas` never exceeds the replica count.
+fn configure_transaction_state(config: &BrokerConfig, topic: &mut CreateTopic) {
+    let values = config.values();
+    topic.partition_count = values.int("transaction.state.log.num.partitions");
+    topic.replication_factor = values.short("transaction.state.log.replication.factor");
+    topic.clamp_replication_factor = true;
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "uncompressed"),
+        ("min.insync.replicas", &values.int("transaction.state.log.min.isr").to_string()),
+        ("segment.bytes", &values.int("transaction.state.log.segment.bytes").to_string()),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    topic.configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
 }
 
 #[cfg(test)]

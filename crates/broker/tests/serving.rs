@@ -174,7 +174,7 @@ async fn produce_refuses_what_it_must() {
         no batch: INVALID_RECORD at -1
         garbage: INVALID_RECORD at -1
         too large: MESSAGE_TOO_LARGE at -1
-        transactional: INVALID_TXN_STATE at -1
+        transactional: TRANSACTIONAL_ID_AUTHORIZATION_FAILED at -1
         all is well: NONE at 0
     "#]]
     .assert_eq(&story);
@@ -483,7 +483,7 @@ async fn producer_ids_are_given_once_and_transactions_are_refused() {
         }
         let request = make!(InitProducerIdRequest { transactional_id: Some("t".into()), transaction_timeout_ms: 1 });
         let response = connection.call(version, &request).await.expect("an answer");
-        assert_eq!(response.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
+        assert_eq!(response.error_code, ErrorCode::NotCoordinator.code(), "nobody has looked for a coordinator");
     }
 }
 

@@ -15,6 +15,7 @@ pub mod positions;
 pub mod raft;
 pub mod replica;
 pub mod server;
+pub mod transactions;
 
 /// The longest message either side accepts, in bytes; a leader's records may take more ([`replica`]).
 pub const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;

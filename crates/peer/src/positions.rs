@@ -45,6 +45,7 @@ pub struct Position {
 /// What lies from a position on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
+    /// Without the transaction markers directly below it, if the position is behind.
     pub high_watermark: Offset,
     /// When the first record from the offset on was written. `None` if there is no such record below the high watermark,
     /// if it carries no time, or if it was not asked for.
@@ -99,7 +100,7 @@ impl<H: PositionsHandler> messages::positions_server::Positions for Service<H> {
     }
 }
 
-fn refuse(error: CallError) -> Status {
+pub(crate) fn refuse(error: CallError) -> Status {
     match error {
         CallError::Refused(reason) => Status::failed_precondition(reason),
         CallError::Unreachable(reason) => Status::unavailable(reason),

@@ -85,7 +85,7 @@ impl CoordinatorLog for Partition {
 
     fn append(self: &Arc<Self>, batch: &Bytes, leader_epoch: LeaderEpoch) -> Result<Offset, ErrorCode> {
         let options = AppendOptions { origin: Origin::Coordinator, acks: Acks::All, leader_epoch: Some(leader_epoch) };
-        self.append_as_leader(batch, &options).map(|appended| appended.last_offset).map_err(|error| error.code())
+        self.append_from_coordinator(batch, &options).map(|appended| appended.last_offset).map_err(|error| error.code())
     }
 
     fn subscribe(self: &Arc<Self>, waiter: &Arc<Notify>) -> Subscription {

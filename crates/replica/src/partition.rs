@@ -16,6 +16,7 @@ mod relocation;
 mod role;
 mod status;
 mod surroundings;
+mod transactions;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 use vltava_host::clock;
 use vltava_metadata::controller::LogEnd;
-use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets, Resumption};
+use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets, Resumption, TransactionGate};
 use vltava_storage::{Log, PartitionName};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
@@ -34,7 +35,7 @@ use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
 use crate::partition_config::PartitionConfig;
 
-pub use append::{Acks, AppendError, AppendOptions, Appended};
+pub use append::{Acks, AppendError, AppendOptions, Appended, ProduceError};
 pub(crate) use cleaning::AfterFailure;
 pub use damage::{Damage, on_damage};
 pub use follower::LeaderNewsError;
@@ -42,11 +43,12 @@ pub use follower::LeaderNewsError;
 pub use inspection::{Glance, Inspection, Leads};
 pub use leader::{FollowerRead, NotLeading};
 pub(crate) use leader::{Reach, ThrottledSides};
-pub use read::{Isolation, ReadRequest, ReadResult};
+pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
 use status::{Event, Status};
 pub use surroundings::Surroundings;
+pub use transactions::OpenTransactions;
 
 /// Who leads, as this replica knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +112,10 @@ struct State {
     completeness: Completeness,
     /// As a leader: whose batches may come ahead of a retry.
     resumption: Resumption,
+    /// As a leader: which producers may append to a transaction.
+    transactions: TransactionGate,
+    /// As a leader: a leader epoch and high watermark, and where the data below it ends. Spares lag queries the disk.
+    end_of_data: Option<((LeaderEpoch, Offset), Offset)>,
     /// As a follower: the stream to the leader, for acknowledgements.
     upstream: Option<Listener>,
     /// The records last read for a follower, which the other followers are about to need.
@@ -182,6 +188,8 @@ impl Partition {
             streams: BTreeMap::new(),
             completeness: Completeness::default(),
             resumption: Resumption::default(),
+            transactions: TransactionGate::default(),
+            end_of_data: None,
             upstream: None,
             last_chunk: None,
             unflushed_since_ms: None,

@@ -6,6 +6,7 @@
 //! way.
 
 mod directories;
+mod late_broker;
 mod late_replicas;
 pub mod metrics;
 mod quorum_controller;
@@ -27,12 +28,13 @@ use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
 use vltava_peer::server::{Acceptor, Routes};
-use vltava_peer::{Plane, positions, replica, server};
+use vltava_peer::{Plane, positions, replica, server, transactions};
 use vltava_quorum::{Handle, QuorumConfig};
 use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
 
 use directories::Directories;
+use late_broker::LateBroker;
 use late_replicas::LateReplicas;
 use quorum_controller::QuorumController;
 use view::BrokerView;
@@ -82,6 +84,8 @@ impl Node {
         let replicas = Arc::new(LateReplicas::default());
         let routes = replica::add_routes(Routes::new(), Arc::clone(&replicas));
         let routes = positions::add_routes(routes, Arc::clone(&replicas));
+        let late_broker = Arc::new(LateBroker::default());
+        let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane));
         let listeners = Listeners::bind(&config, acceptor).await?;
@@ -96,6 +100,7 @@ impl Node {
             replicas.set(Arc::clone(&manager));
             let lifecycle = Lifecycle::start(&config, &controller, &manager, incarnation_id);
             let broker = Broker::new(config, controller, Arc::clone(&manager));
+            late_broker.set(&broker);
             let clients = Arc::clone(&node.listeners.clients);
             let opening = open_when_running(lifecycle.state(), clients, Arc::clone(&broker));
             let opening = task::spawn(vital("opening", opening));

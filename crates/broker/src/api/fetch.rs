@@ -14,7 +14,7 @@ use vltava_protocol::fetch_frame::{Part, encode_fetch_response};
 use vltava_protocol::frame::Header;
 use vltava_protocol::make;
 use vltava_protocol::messages::fetch_response::{
-    EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use vltava_protocol::messages::{FetchRequest, FetchResponse, WireId as _};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -26,7 +26,7 @@ use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};
 use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, Position, SessionRequest, TopicKey};
 use crate::fetch::unsent_records::MAX_SHARE;
-use crate::partition::{Isolation, Partition, ReadRequest, ReadResult};
+use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResult};
 
 /// An ordinary consumer, and a debugging one. All other replica ids are those of brokers.
 const CONSUMER: i32 = -1;
@@ -170,6 +170,7 @@ struct Target {
     preferred_replica: Option<BrokerId>,
     /// What the last read gave.
     result: Result<ReadResult, ErrorCode>,
+    aborted: Vec<AbortedTransaction>,
 }
 
 impl Target {
@@ -182,7 +183,7 @@ impl Target {
         let found = topic_id.and_then(|id| hosted_partition(context.broker, &context.image, id, key.partition));
         let id = topic_id.ok().map(|topic_id| TopicPartition { topic_id, partition: PartitionIndex(key.partition) });
         let result = Err(found.as_ref().err().copied().unwrap_or(ErrorCode::UnknownServerError));
-        Self { id, partition: found.ok(), position, preferred_replica: None, result }
+        Self { id, partition: found.ok(), position, preferred_replica: None, result, aborted: vec![] }
     }
 
     fn choose_replica(&mut self, context: &RequestContext<'_>, client_rack: &str) {
@@ -246,7 +247,7 @@ impl Target {
             last_fetched_epoch: epoch_of_client(self.position.last_fetched_epoch),
             allow_follower: limits.allow_follower,
         };
-        let read = match partition.read_warm(&request) {
+        let read = match partition.fetch_warm(&request) {
             Ok(Some(result)) => Ok(result),
             Ok(None) => {
                 let (disk, partition) = (partition.disk(), Arc::clone(partition));
@@ -254,13 +255,20 @@ impl Target {
                 let read = move || {
                     // Others have read while this waited for its turn.
                     let max_copied_bytes = request.max_copied_bytes.min(unsent_records.share());
-                    partition.read(&ReadRequest { max_copied_bytes, ..request })
+                    partition.fetch(&ReadRequest { max_copied_bytes, ..request })
                 };
                 disk.cold_reads.run(read).await
             }
             Err(error) => Err(error),
         };
-        self.result = read.map(|result| ReadResult { records: broker.unsent_records.count(result.records), ..result });
+        self.result = read.map(|FetchResult { read, aborted, .. }| {
+            let aborted = aborted.iter().map(|aborted| {
+                let (producer_id, first_offset) = (aborted.producer_id.value(), aborted.first_offset.value());
+                make!(AbortedTransaction { producer_id, first_offset })
+            });
+            self.aborted = aborted.collect();
+            ReadResult { records: broker.unsent_records.count(read.records), ..read }
+        });
     }
 }
 
@@ -410,8 +418,8 @@ fn describe(
     {
         data.preferred_read_replica = replica.value();
     }
-    // Null says that the client did not ask; no transaction can be aborted yet.
-    data.aborted_transactions = (limits.isolation == Isolation::ReadCommitted).then(Vec::new);
+    // Null says that the client did not ask.
+    data.aborted_transactions = (limits.isolation == Isolation::ReadCommitted).then(|| target.aborted.clone());
     if context.version >= 12
         && let Some(diverging) = result.diverging
     {

@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker coordinates a group. Creates the groups' topic when it is first needed.
+//! FindCoordinator: which broker coordinates a group or a transactional id. Creates their topic at first use.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,9 @@ use vltava_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse}
 use vltava_types::{BrokerId, ErrorCode};
 
 use super::RequestContext;
-use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
+use super::routing::presumed_fenced;
+use crate::topic_creation::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::transactions::{DISABLED_MESSAGE, check_enabled};
 
 /// The kinds of coordinators, as `key_type` numbers them.
 const GROUP: i8 = 0;
@@ -24,12 +26,15 @@ const SHARE: i8 = 2;
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn handle(context: &RequestContext<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
-    let image = match request.key_type {
-        GROUP => image_with_offsets_topic(context).await,
-        _ => Arc::clone(&context.image),
+    let topic = topic_of(context, request.key_type);
+    let image = match topic {
+        Ok(topic) => image_with_topic(context, topic).await,
+        Err(_) => Arc::clone(&context.image),
     };
+    let message = (request.key_type == TRANSACTION && topic.is_err()).then_some(DISABLED_MESSAGE);
+    let find = |key: &str| find(context, &image, topic?, key);
     if context.version < 4 {
-        return match find(context, &image, request.key_type, &request.key) {
+        return match find(&request.key) {
             Ok((node_id, endpoint)) => make!(FindCoordinatorResponse {
                 node_id: node_id.value(),
                 host: endpoint.host.as_str().into(),
@@ -38,32 +43,43 @@ pub async fn handle(context: &RequestContext<'_>, request: FindCoordinatorReques
             }),
             Err(error) => make!(FindCoordinatorResponse {
                 error_code: error.code(),
-                error_message: Some(error.name().into()),
+                error_message: Some(message.unwrap_or(error.name()).into()),
                 node_id: BrokerId::NONE.value(),
                 port: -1,
             }),
         };
     }
-    let coordinators =
-        request.coordinator_keys.into_iter().map(|key| match find(context, &image, request.key_type, &key) {
-            Ok((node_id, endpoint)) => make!(Coordinator {
-                key,
-                node_id: node_id.value(),
-                host: endpoint.host.as_str().into(),
-                port: endpoint.port.into(),
-            }),
-            Err(error) => {
-                make!(Coordinator { key, error_code: error.code(), node_id: BrokerId::NONE.value(), port: -1 })
-            }
-        });
+    let coordinators = request.coordinator_keys.into_iter().map(|key| match find(&key) {
+        Ok((node_id, endpoint)) => make!(Coordinator {
+            key,
+            node_id: node_id.value(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port.into(),
+        }),
+        Err(error) => {
+            let (error_code, error_message) = (error.code(), Some(message.unwrap_or_default().into()));
+            make!(Coordinator { key, error_code, error_message, node_id: BrokerId::NONE.value(), port: -1 })
+        }
+    });
     make!(FindCoordinatorResponse { coordinators: coordinators.collect() })
 }
 
-async fn image_with_offsets_topic(context: &RequestContext<'_>) -> Arc<ClusterImage> {
-    if context.image.topic_by_name(CONSUMER_OFFSETS_TOPIC).is_some() {
+fn topic_of(context: &RequestContext<'_>, key_type: i8) -> Result<&'static str, ErrorCode> {
+    match key_type {
+        GROUP => Ok(CONSUMER_OFFSETS_TOPIC),
+        TRANSACTION => check_enabled(&context.image).map(|()| TRANSACTION_STATE_TOPIC),
+        // Not built yet: to a client, a coordinator that is not there at the moment.
+        SHARE if context.version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
+        _ => Err(ErrorCode::InvalidRequest),
+    }
+}
+
+/// Creates an internal topic if it is missing. The image may still lack it.
+pub(super) async fn image_with_topic(context: &RequestContext<'_>, topic: &str) -> Arc<ClusterImage> {
+    if context.image.topic_by_name(topic).is_some() {
         return Arc::clone(&context.image);
     }
-    let names = BTreeSet::from([CONSUMER_OFFSETS_TOPIC.to_owned()]);
+    let names = BTreeSet::from([topic.to_owned()]);
     let deadline = Instant::now() + CREATION_TIMEOUT;
     // What is refused stays missing from the image, and is asked for again with the client's next try.
     context.broker.topic_creation.create(context.broker, &names, deadline).await;
@@ -74,20 +90,14 @@ async fn image_with_offsets_topic(context: &RequestContext<'_>) -> Arc<ClusterIm
 fn find(
     context: &RequestContext<'_>,
     image: &ClusterImage,
-    key_type: i8,
+    topic: &str,
     key: &str,
 ) -> Result<(BrokerId, Endpoint), ErrorCode> {
-    match key_type {
-        GROUP => {}
-        // Not built yet: to a client, a coordinator that is not there at the moment.
-        TRANSACTION => return Err(ErrorCode::CoordinatorNotAvailable),
-        SHARE if context.version >= 6 => return Err(ErrorCode::CoordinatorNotAvailable),
-        _ => return Err(ErrorCode::InvalidRequest),
-    }
-    let topic = image.topic_by_name(CONSUMER_OFFSETS_TOPIC).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let topic = image.topic_by_name(topic).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let partition_count = i32::try_from(topic.partitions.len()).map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     let partition = partition_for(key, partition_count);
     let leader = image.partition(topic.topic_id, partition).and_then(|partition| partition.leader);
+    let leader = leader.filter(|leader| presumed_fenced(context.broker, image) != Some(*leader));
     let broker = leader.and_then(|leader| image.broker(leader)).filter(|broker| !broker.fenced);
     let broker = broker.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let endpoint = broker.listeners.get(&context.connection.listener).ok_or(ErrorCode::CoordinatorNotAvailable)?;

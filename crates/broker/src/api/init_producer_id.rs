@@ -1,32 +1,41 @@
-//! InitProducerId: identities for idempotent producers.
+//! InitProducerId: identities for idempotent and transactional producers.
 
 use vltava_protocol::make;
 use vltava_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use vltava_types::{ErrorCode, ProducerEpoch, ProducerId};
+use vltava_types::{ErrorCode, ProducerEpoch, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
+use crate::transactions::{check_enabled, downgrade_fenced};
 
 pub async fn handle(context: &RequestContext<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let (error, producer_id, epoch) = match initialize(context, &request).await {
-        Ok(producer_id) => (ErrorCode::None, producer_id, ProducerEpoch(0)),
-        Err(error) => (error, ProducerId::NONE, ProducerEpoch::NONE),
+    let (error, producer) = match initialize(context, &request).await {
+        Ok(producer) => (ErrorCode::None, producer),
+        Err(error) => (downgrade_fenced(error, context.version < 4), ProducerIdAndEpoch::NONE),
     };
     make!(InitProducerIdResponse {
         error_code: error.code(),
-        producer_id: producer_id.value(),
-        producer_epoch: epoch.value(),
+        producer_id: producer.id.value(),
+        producer_epoch: producer.epoch.value(),
     })
 }
 
-async fn initialize(context: &RequestContext<'_>, request: &InitProducerIdRequest) -> Result<ProducerId, ErrorCode> {
-    let has_id = request.producer_id != ProducerId::NONE.value();
-    let has_epoch = request.producer_epoch != ProducerEpoch::NONE.value();
+async fn initialize(
+    context: &RequestContext<'_>,
+    request: &InitProducerIdRequest,
+) -> Result<ProducerIdAndEpoch, ErrorCode> {
+    let expected = match (request.producer_id, request.producer_epoch) {
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
+        (id, epoch) => Some(ProducerIdAndEpoch::new(id, epoch)),
+    };
+    let allocate = context.broker.producer_ids.next(context.broker);
     match &request.transactional_id {
         Some(id) if id.is_empty() => Err(ErrorCode::InvalidRequest),
-        // There are no transactions yet. Clients take this as final, where other codes would make them try for ever.
-        Some(_) => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-        None if has_id != has_epoch => Err(ErrorCode::InvalidRequest),
+        Some(id) => {
+            check_enabled(&context.image)?;
+            context.broker.transactions.initialize(id, request.transaction_timeout_ms, expected, allocate).await
+        }
         // A producer without transactions that lost its place simply begins anew (KIP-360).
-        None => context.broker.producer_ids.next(context.broker).await,
+        None => Ok(ProducerIdAndEpoch { id: allocate.await?, epoch: ProducerEpoch(0) }),
     }
 }

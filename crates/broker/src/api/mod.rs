@@ -4,6 +4,8 @@
 //! of its own, declare the file here, and name it in [`handlers!`]. What is not named there is neither advertised
 //! nor accepted.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
@@ -23,7 +25,9 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod elect_leaders;
+mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod heartbeat;
@@ -35,6 +39,7 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
@@ -44,7 +49,9 @@ mod produce;
 mod refused;
 pub(crate) mod routing;
 mod sync_group;
+mod txn_offset_commit;
 mod unregister_broker;
+mod write_txn_markers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -157,6 +164,8 @@ macro_rules! handlers {
 }
 
 handlers! {
+    AddOffsetsToTxnRequest => add_offsets_to_txn,
+    AddPartitionsToTxnRequest => add_partitions_to_txn,
     AlterConfigsRequest => alter_configs,
     AlterPartitionReassignmentsRequest => alter_partition_reassignments,
     AlterReplicaLogDirsRequest => alter_replica_log_dirs,
@@ -173,7 +182,9 @@ handlers! {
     DescribeProducersRequest => describe_producers,
     DescribeQuorumRequest => describe_quorum,
     DescribeTopicPartitionsRequest => describe_topic_partitions,
+    DescribeTransactionsRequest => describe_transactions,
     ElectLeadersRequest => elect_leaders,
+    EndTxnRequest => end_txn,
     FindCoordinatorRequest => find_coordinator,
     HeartbeatRequest => heartbeat,
     IncrementalAlterConfigsRequest => incremental_alter_configs,
@@ -184,13 +195,16 @@ handlers! {
     ListGroupsRequest => list_groups,
     ListOffsetsRequest => list_offsets,
     ListPartitionReassignmentsRequest => list_partition_reassignments,
+    ListTransactionsRequest => list_transactions,
     MetadataRequest => metadata,
     OffsetCommitRequest => offset_commit,
     OffsetDeleteRequest => offset_delete,
     OffsetFetchRequest => offset_fetch,
     OffsetForLeaderEpochRequest => offset_for_leader_epoch,
     SyncGroupRequest => sync_group,
+    TxnOffsetCommitRequest => txn_offset_commit,
     UnregisterBrokerRequest => unregister_broker,
+    WriteTxnMarkersRequest => write_txn_markers,
 }
 
 /// Begins a request, in the order of its connection.

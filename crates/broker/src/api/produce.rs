@@ -2,6 +2,8 @@
 //!
 //! One request waits for all its partitions at once, against one deadline.
 
+mod transactional;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +24,9 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use crate::Broker;
 use crate::api::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
-use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition};
+use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
 use crate::topic_creation::is_internal;
+use transactional::Verification;
 
 /// The client id that Kafka lets write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -125,23 +128,32 @@ impl From<AppendError> for Failure {
     }
 }
 
+impl From<ProduceError> for Failure {
+    fn from(error: ProduceError) -> Self {
+        match error {
+            ProduceError::Append(error) => error.into(),
+            error => Self { message: Some(error.to_string()), ..error.code().into() },
+        }
+    }
+}
+
 async fn append_all(
     context: &RequestContext<'_>,
     acks: Result<Acks, ErrorCode>,
     request: &ProduceRequest,
 ) -> Vec<PendingTopic> {
+    let verification = match &request.transactional_id {
+        Some(id) if acks.is_ok() => Some(Box::pin(Verification::run(context, request, id)).await),
+        _ => None,
+    };
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in &request.topic_data {
         let topic = find_topic(context, data);
         let mut partitions = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
             let written = match (acks, topic) {
-                // There are no transactions yet; nobody has been given a transactional producer id.
-                (Ok(_), _) if request.transactional_id.is_some() => {
-                    Err(ErrorCode::TransactionalIdAuthorizationFailed.into())
-                }
                 (Err(code), _) | (_, Err(code)) => Err(code.into()),
-                (Ok(acks), Ok(topic)) => append(context, acks, topic, partition).await,
+                (Ok(acks), Ok(topic)) => append(context, acks, topic, partition, verification.as_ref()).await,
             };
             partitions.push((partition.index, written));
         }
@@ -174,6 +186,7 @@ async fn append(
     acks: Acks,
     topic: &TopicImage,
     data: &PartitionProduceData,
+    verification: Option<&Verification>,
 ) -> Result<Written, Failure> {
     let partition = hosted_partition(context.broker, &context.image, topic.topic_id, data.index)?;
     let records = data.records.clone().unwrap_or_default();
@@ -181,7 +194,7 @@ async fn append(
     let header = batch::BatchHeader::parse(&records)
         .map_err(|error| AppendError::Invalid(batch::InvalidBatch::Corrupt(error)))?;
     if header.is_transactional() {
-        return Err(ErrorCode::InvalidTxnState.into());
+        verification.ok_or(ErrorCode::TransactionalIdAuthorizationFailed)?.check(partition.id(), &header)?;
     }
     let options = AppendOptions { origin: Origin::Client, acks, leader_epoch: None };
     let appended = partition.append_from_client(&records, &options).await?;

@@ -1,7 +1,7 @@
 //! What an append asks for, and what it comes to.
 
 use vltava_protocol::batch::{InvalidBatch, Origin};
-use vltava_replication::{FencingError, NotEnoughReplicas, SequenceError};
+use vltava_replication::{FencingError, NotEnoughReplicas, SequenceError, TransactionError};
 use vltava_storage::StorageError;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
@@ -74,6 +74,26 @@ impl AppendError {
             Self::Sequence(error) => error.code(),
             // Retriable, and true: this replica cannot take more for now.
             Self::DiskFull | Self::Storage(_) | Self::Offline => ErrorCode::KafkaStorageError,
+        }
+    }
+}
+
+/// Why an append that is checked against its producer's transaction failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProduceError {
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}
+
+impl ProduceError {
+    #[must_use]
+    pub const fn code(&self) -> ErrorCode {
+        match self {
+            Self::Append(error) => error.code(),
+            Self::Transaction(error) => error.code(),
         }
     }
 }

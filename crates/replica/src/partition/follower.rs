@@ -275,6 +275,8 @@ impl Partition {
                         "truncated below the high watermark: an unclean election has lost committed records"
                     );
                 }
+                // The producer state was replayed, and counts every marker as unreplicated.
+                log.producers_mut().on_high_watermark(follower.high_watermark());
                 truncated.map(drop)
             }
             FollowerAction::RestartAt(offset) => {

@@ -7,16 +7,16 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use vltava_peer::replica::Acknowledge;
-use vltava_protocol::batch::{BatchHeader, TimestampType, ValidatedBatch, ValidationRules, validate};
+use vltava_protocol::batch::{BatchHeader, Origin, TimestampType, ValidatedBatch, ValidationRules, validate};
 use vltava_replication::{
     AckState, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrRejection, LeaderState,
-    NotEnoughReplicas, ProducerBatch, SequenceCheck,
+    NotEnoughReplicas, ProducerBatch, SequenceCheck, TransactionError,
 };
 use vltava_storage::{ReadLimits, StorageError, WarmRead};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, mutation};
 
 use super::status::Event;
-use super::{Acks, AppendError, AppendOptions, Appended, Listener, Partition, Role, State, wall_clock};
+use super::{Acks, AppendError, AppendOptions, Appended, Listener, Partition, ProduceError, Role, State, wall_clock};
 use crate::dirty_set::DirtySet;
 use crate::partition_config::PartitionConfig;
 
@@ -75,38 +75,62 @@ impl Chunk {
 impl Partition {
     /// Appends one batch of a client or coordinator: routing, fencing, validation, stamping, append. Blocks for a write
     /// to the page cache. `records` holds exactly one batch (see `validate_produce_format`).
+    /// Does not check transactions.
     pub fn append_as_leader(
         self: &Arc<Self>,
         records: &Bytes,
         options: &AppendOptions,
     ) -> Result<Appended, AppendError> {
-        let append = || {
-            let batch = validate(records, &self.validation_rules(options, records.len())?)?;
-            self.append_validated(batch, options)
-        };
-        append().inspect_err(|error| self.on_append_refused(error))
+        let appended = self
+            .validate_inline(records, options)
+            .and_then(|batch| self.append_validated(batch, options, |_, _, _| Ok(())));
+        appended.inspect_err(|error| self.on_append_refused(error))
     }
 
-    /// As [`Partition::append_as_leader`], but a batch that takes long to decompress does not block the calling thread.
+    /// As [`Partition::append_as_leader`], but a transactional batch must be [verified](Partition::begin_verification).
+    pub(crate) fn append_from_coordinator(
+        self: &Arc<Self>,
+        records: &Bytes,
+        options: &AppendOptions,
+    ) -> Result<Appended, ProduceError> {
+        let batch = self.validate_inline(records, options)?;
+        self.append_validated(batch, options, |state, header, epoch| self.check_transaction(state, header, epoch))
+    }
+
+    /// As [`Partition::append_as_leader`], but a transactional batch must be [verified](Partition::begin_verification),
+    /// and a batch that takes long to decompress does not block the calling thread.
     /// Nothing is appended if the future is dropped before it completes.
     pub async fn append_from_client(
         self: &Arc<Self>,
         records: &Bytes,
         options: &AppendOptions,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<Appended, ProduceError> {
         let append = async {
             let rules = self.validation_rules(options, records.len())?;
-            let batch = self.surroundings.validator.validate(records, rules).await?;
-            self.append_validated(batch, options)
+            let batch = self.surroundings.validator.validate(records, rules).await.map_err(AppendError::from)?;
+            self.append_validated(batch, options, |state, header, epoch| self.check_transaction(state, header, epoch))
         };
-        append.await.inspect_err(|error| self.on_append_refused(error))
+        append.await.inspect_err(|error| match error {
+            ProduceError::Append(error) => self.on_append_refused(error),
+            ProduceError::Transaction(TransactionError::Unverified) => self.on_interrupted(),
+            ProduceError::Transaction(_) => {}
+        })
+    }
+
+    fn validate_inline(&self, records: &Bytes, options: &AppendOptions) -> Result<ValidatedBatch, AppendError> {
+        Ok(validate(records, &self.validation_rules(options, records.len())?)?)
     }
 
     fn on_append_refused(&self, error: &AppendError) {
         if let AppendError::NotLeader | AppendError::NotEnoughReplicas(_) | AppendError::DiskFull = error {
-            let state = &mut *self.state.lock();
-            state.resumption.on_interrupted(state.role.offsets().log_end_offset);
+            self.on_interrupted();
         }
+    }
+
+    /// A batch was refused that its producer will send again.
+    pub(super) fn on_interrupted(&self) {
+        let state = &mut *self.state.lock();
+        state.resumption.on_interrupted(state.role.offsets().log_end_offset);
     }
 
     /// Fails if the append would be refused anyway, before validation costs anything.
@@ -116,15 +140,19 @@ impl Partition {
         Ok(state.config.validation_rules(options.origin, wall_clock()))
     }
 
-    fn append_validated(
+    fn append_validated<E: From<AppendError>>(
         self: &Arc<Self>,
         batch: ValidatedBatch,
         options: &AppendOptions,
-    ) -> Result<Appended, AppendError> {
+        check: impl FnOnce(&mut State, &BatchHeader, LeaderEpoch) -> Result<(), E>,
+    ) -> Result<Appended, E> {
         let (appended, must_flush) = {
             let mut state = self.state.lock();
             let leader_epoch = self.admit(&state, options, batch.header.size())?.leader_epoch();
-            if let Some(first) = check_sequence(&mut state, &batch.header, leader_epoch)? {
+            check(&mut state, &batch.header, leader_epoch)?;
+            // The group coordinator writes a producer's offsets without sequence numbers.
+            let has_sequence = options.origin == Origin::Client || !batch.header.is_transactional();
+            if has_sequence && let Some(first) = check_sequence(&mut state, &batch.header, leader_epoch)? {
                 return Ok(first);
             }
             self.append(&mut state, batch, leader_epoch)?
@@ -345,7 +373,7 @@ impl Partition {
     }
 
     /// Whether an append may go ahead: routing, fencing, `min.insync.replicas` where it matters (trap 16), and room.
-    fn admit<'a>(
+    pub(super) fn admit<'a>(
         &self,
         state: &'a State,
         options: &AppendOptions,
@@ -376,7 +404,7 @@ impl Partition {
         leader.too_few_alive(&*self.surroundings.cut_off()?, self.surroundings.now_ms())
     }
 
-    fn append(
+    pub(super) fn append(
         self: &Arc<Self>,
         state: &mut parking_lot::MutexGuard<'_, State>,
         mut batch: ValidatedBatch,

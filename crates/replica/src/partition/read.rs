@@ -8,7 +8,9 @@ use vltava_protocol::batch::{BatchHeader, batches, without_empty_batches};
 use vltava_replication::{
     ActiveProducer, EpochEndOffset, FencingError, FetchPosition, OffsetNotAvailable, check_leader_epoch, fetch_position,
 };
-use vltava_storage::{FileRegion, Log, LogReader, ReadLimits, StorageError, TimestampedOffset, WarmRead};
+use vltava_storage::{
+    AbortedTransaction, FileRegion, Log, LogReader, ReadLimits, StorageError, TimestampedOffset, WarmRead,
+};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TimestampMs, mutation};
 
 use super::{Damage, Partition, Role, State};
@@ -76,47 +78,80 @@ impl ReadResult {
     }
 }
 
+/// A read, and what a `read_committed` consumer needs to filter it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FetchResult {
+    pub read: ReadResult,
+    /// The aborted transactions that overlap the records. Empty for [`Isolation::ReadUncommitted`].
+    pub aborted: Vec<AbortedTransaction>,
+}
+
 impl Partition {
-    /// Reads for a client into memory. May wait for the disk.
+    /// [`Partition::fetch`] without the aborted transactions.
     pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ErrorCode> {
+        Ok(self.fetch(request)?.read)
+    }
+
+    /// [`Partition::fetch_warm`] without the aborted transactions.
+    pub fn read_warm(&self, request: &ReadRequest) -> Result<Option<ReadResult>, ErrorCode> {
+        Ok(self.fetch_warm(request)?.map(|fetched| fetched.read))
+    }
+
+    /// Reads for a client into memory. May wait for the disk.
+    pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
         loop {
-            let (result, readable) = self.prepare_read(request)?;
-            let Some((reader, limits)) = readable else { return Ok(result) };
+            let (read, readable) = self.prepare_read(request)?;
+            let Some((reader, limits)) = readable else { return Ok(FetchResult { read, aborted: vec![] }) };
             let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
-            match read_past_empty_batches(&reader, request.offset, limits) {
-                Ok(records) => return Ok(self.counted(ReadResult { records, ..result })),
+            let records = read_past_empty_batches(&reader, request.offset, limits);
+            match records.and_then(|records| self.finish_read(request, &reader, ReadResult { records, ..read })) {
                 Err(StorageError::Truncated) => {}
-                Err(error) => return Err(self.on_read_error(&error)),
+                fetched => return fetched.map_err(|error| self.on_read_error(&error)),
             }
         }
     }
 
-    /// Reads for a client what can be read without waiting for the disk; `None` if [`Partition::read`] has to be called
+    /// Reads for a client what can be read without waiting for the disk; `None` if [`Partition::fetch`] has to be called
     /// where that may block. Long runs of records stay in their file, to be sent from there.
-    pub fn read_warm(&self, request: &ReadRequest) -> Result<Option<ReadResult>, ErrorCode> {
+    pub fn fetch_warm(&self, request: &ReadRequest) -> Result<Option<FetchResult>, ErrorCode> {
         loop {
-            let (result, readable) = self.prepare_read(request)?;
-            let Some((reader, limits)) = readable else { return Ok(Some(result)) };
-            match reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes) {
+            let (read, readable) = self.prepare_read(request)?;
+            let Some((reader, limits)) = readable else { return Ok(Some(FetchResult { read, aborted: vec![] })) };
+            let read = match reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes) {
                 Ok(WarmRead::Bytes(records)) => {
                     let records = without_empty_batches(records);
-                    // The search for the next record may cross many segments.
-                    let must_search = end_of_empty_batch(&records).is_some();
-                    return Ok((!must_search).then(|| self.counted(ReadResult { records, ..result })));
+                    if end_of_empty_batch(&records).is_some() {
+                        // The search for the next record may cross many segments.
+                        return Ok(None);
+                    }
+                    Ok(ReadResult { records, ..read })
                 }
-                Ok(WarmRead::Region(region)) => {
-                    return Ok(Some(self.counted(ReadResult { region: Some(region), ..result })));
-                }
+                Ok(WarmRead::Region(region)) => Ok(ReadResult { region: Some(region), ..read }),
                 Ok(WarmRead::Cold) => return Ok(None),
+                Err(error) => Err(error),
+            };
+            match read.and_then(|read| self.finish_read(request, &reader, read)) {
                 Err(StorageError::Truncated) => {}
-                Err(error) => return Err(self.on_read_error(&error)),
+                fetched => return fetched.map(Some).map_err(|error| self.on_read_error(&error)),
             }
         }
     }
 
-    fn counted(&self, result: ReadResult) -> ReadResult {
-        self.traffic.fetched_bytes.fetch_add(result.record_bytes() as u64, Ordering::Relaxed);
-        result
+    /// The aborted transactions come from the same snapshot as the records: compaction may have changed both since.
+    fn finish_read(
+        &self,
+        request: &ReadRequest,
+        reader: &LogReader,
+        read: ReadResult,
+    ) -> Result<FetchResult, StorageError> {
+        let is_filtered = request.isolation == Isolation::ReadCommitted && !mutation::is_off("txn-aborted-list");
+        let aborted = match is_filtered.then(|| read.next_offset()).flatten() {
+            Some(end_offset) => reader.aborted_transactions(request.offset..end_offset)?,
+            None => vec![],
+        };
+        self.traffic.fetched_bytes.fetch_add(read.record_bytes() as u64, Ordering::Relaxed);
+        Ok(FetchResult { read, aborted })
     }
 
     /// The followers that could serve a consumer at `offset` as well, each with its log end; none if this replica does not
@@ -161,6 +196,7 @@ impl Partition {
         let end_offset = match request.isolation {
             _ if mutation::is_off("high-watermark") => offsets.log_end_offset,
             Isolation::ReadUncommitted => offsets.high_watermark,
+            Isolation::ReadCommitted if mutation::is_off("txn-stable-offset") => offsets.high_watermark,
             Isolation::ReadCommitted => last_stable_offset,
         };
         let (max_bytes, at_least_one_batch) = (request.max_bytes, request.at_least_one_batch);
@@ -300,21 +336,39 @@ impl Partition {
     }
 
     /// How far the leader's log goes beyond `offset`, and if asked for, since when it does. May wait for the disk.
+    ///
+    /// Trailing transaction markers do not count: many consumers commit the offset after their last record.
     pub fn standing(&self, offset: Offset, with_timestamp: bool) -> Result<Standing, ErrorCode> {
         loop {
-            let (reader, high_watermark) = {
+            let (reader, high_watermark, epoch) = {
                 let state = self.state.lock();
-                (self.readable(&state, None, false)?.reader(), certain_high_watermark(&state)?)
+                (self.readable(&state, None, false)?.reader(), certain_high_watermark(&state)?, current_epoch(&state))
             };
-            if !with_timestamp || high_watermark <= offset {
+            if high_watermark <= offset {
                 return Ok(Standing { high_watermark, timestamp: None });
             }
-            match reader.timestamp_at(offset, high_watermark) {
-                Ok(timestamp) => return Ok(Standing { high_watermark, timestamp }),
+            let standing = self.end_of_data(&reader, epoch, high_watermark).and_then(|end| {
+                let timestamp = if with_timestamp && offset < end { reader.timestamp_at(offset, end)? } else { None };
+                Ok(Standing { high_watermark: end, timestamp })
+            });
+            match standing {
                 Err(StorageError::Truncated) => {}
-                Err(error) => return Err(self.on_read_error(&error)),
+                standing => return standing.map_err(|error| self.on_read_error(&error)),
             }
         }
+    }
+
+    fn end_of_data(
+        &self,
+        reader: &LogReader,
+        epoch: LeaderEpoch,
+        high_watermark: Offset,
+    ) -> Result<Offset, StorageError> {
+        let key = (epoch, high_watermark);
+        if let Some((_, end)) = self.state.lock().end_of_data.filter(|(cached, _)| *cached == key) {
+            return Ok(end);
+        }
+        reader.end_of_data(high_watermark).inspect(|end| self.state.lock().end_of_data = Some((key, *end)))
     }
 
     fn look_up(
@@ -399,7 +453,9 @@ pub(super) fn current_epoch(state: &State) -> LeaderEpoch {
 }
 
 pub(super) fn last_stable_offset(log: &Log, high_watermark: Offset) -> Offset {
-    log.producers().first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
+    // Retention may have deleted the beginning of an open transaction.
+    let first_unstable = log.producers().first_unstable_offset().map(|offset| offset.max(log.log_start_offset()));
+    first_unstable.map_or(high_watermark, |unstable| unstable.min(high_watermark))
 }
 
 fn certain_high_watermark(state: &State) -> Result<Offset, ErrorCode> {

@@ -14,8 +14,9 @@ use crate::disk::Disk;
 impl Partition {
     /// Deletes what retention allows, and forgets producers that were silent for `producer_expiration_ms`.
     pub fn clean_up(&self, now: TimestampMs, producer_expiration_ms: i64) -> Result<(), StorageError> {
-        if let Some(log) = &mut self.state.lock().log {
+        if let State { log: Some(log), transactions, .. } = &mut *self.state.lock() {
             log.producers_mut().expire(now, producer_expiration_ms);
+            transactions.expire(log.producers(), self.surroundings.now_ms());
         }
         // What is appended meanwhile, however old, waits for the next time: this would not end while a producer is as fast.
         let end = self.log_end_offset();

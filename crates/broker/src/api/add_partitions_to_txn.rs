@@ -1,0 +1,87 @@
+//! AddPartitionsToTxn. Producers send versions 0 to 3. Later versions batch transactions and can verify without adding.
+
+use vltava_coordinator::transaction::Partitions;
+use vltava_protocol::make;
+use vltava_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
+use vltava_protocol::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use vltava_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use vltava_types::{ErrorCode, PartitionIndex, ProducerIdAndEpoch};
+
+use crate::api::RequestContext;
+use crate::topic_creation::is_internal;
+use crate::transactions::{check_enabled, downgrade_fenced};
+
+pub async fn handle(context: &RequestContext<'_>, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
+    if context.version < 4 {
+        let transaction = make!(AddPartitionsToTxnTransaction {
+            transactional_id: request.v3_and_below_transactional_id,
+            producer_id: request.v3_and_below_producer_id,
+            producer_epoch: request.v3_and_below_producer_epoch,
+            topics: request.v3_and_below_topics,
+        });
+        return make!(AddPartitionsToTxnResponse { results_by_topic_v3_and_below: add(context, &transaction).await });
+    }
+    let mut results_by_transaction = Vec::new();
+    for transaction in request.transactions {
+        let topic_results = add(context, &transaction).await;
+        let transactional_id = transaction.transactional_id;
+        results_by_transaction.push(make!(AddPartitionsToTxnResult { transactional_id, topic_results }));
+    }
+    make!(AddPartitionsToTxnResponse { results_by_transaction })
+}
+
+/// Adds all partitions or none.
+async fn add(
+    context: &RequestContext<'_>,
+    transaction: &AddPartitionsToTxnTransaction,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let mut partitions = Partitions::new();
+    for topic in transaction.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+        let indexes = topic.partitions.iter().copied().map(PartitionIndex);
+        partitions.entry(topic.name.as_str().to_owned()).or_default().extend(indexes);
+    }
+    let outcome = ask_coordinator(context, transaction, partitions.clone()).await;
+    let error_of = |topic: &str, index| match check_partition(context, topic, index).as_ref().and(outcome.as_ref()) {
+        Ok(missing) if missing.get(topic).is_some_and(|set| set.contains(&index)) => ErrorCode::TransactionAbortable,
+        Ok(_) => ErrorCode::None,
+        Err(error) => downgrade_fenced(*error, context.version < 2),
+    };
+    let topics = partitions.iter().map(|(topic, indexes)| {
+        let results = indexes.iter().map(|index| {
+            let partition_error_code = error_of(topic, *index).code();
+            make!(AddPartitionsToTxnPartitionResult { partition_index: index.value(), partition_error_code })
+        });
+        make!(AddPartitionsToTxnTopicResult { name: topic.as_str().into(), results_by_partition: results.collect() })
+    });
+    topics.collect()
+}
+
+/// Returns the partitions that are not in the transaction afterwards.
+async fn ask_coordinator(
+    context: &RequestContext<'_>,
+    transaction: &AddPartitionsToTxnTransaction,
+    partitions: Partitions,
+) -> Result<Partitions, ErrorCode> {
+    check_enabled(&context.image)?;
+    for (topic, indexes) in &partitions {
+        if indexes.iter().any(|index| check_partition(context, topic, *index).is_err()) {
+            return Err(ErrorCode::OperationNotAttempted);
+        }
+    }
+    let (coordinators, id) = (&context.broker.transactions, &transaction.transactional_id);
+    let producer = ProducerIdAndEpoch::new(transaction.producer_id, transaction.producer_epoch);
+    if transaction.verify_only {
+        return coordinators.missing(id, producer, partitions).await;
+    }
+    coordinators.add(id, producer, partitions, context.version >= 4).await.map(|()| Partitions::new())
+}
+
+fn check_partition(context: &RequestContext<'_>, topic: &str, index: PartitionIndex) -> Result<(), ErrorCode> {
+    if context.version < 4 && is_internal(topic) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    let partition = context.image.topic_id(topic).and_then(|topic_id| context.image.partition(topic_id, index));
+    partition.map(drop).ok_or(ErrorCode::UnknownTopicOrPartition)
+}

@@ -1,0 +1,33 @@
+//! Answers transaction calls from other brokers, which may arrive before this node's broker exists.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use vltava_broker::Broker;
+use vltava_peer::CallError;
+use vltava_peer::transactions::{Results, TransactionsHandler, Verify, WriteMarkers};
+
+/// Refuses calls while no broker runs; the caller retries.
+#[derive(Default)]
+pub struct LateBroker {
+    broker: OnceLock<Weak<Broker>>,
+}
+
+impl LateBroker {
+    pub fn set(&self, broker: &Arc<Broker>) {
+        assert!(self.broker.set(Arc::downgrade(broker)).is_ok(), "a node has one broker");
+    }
+
+    fn get(&self) -> Result<Arc<Broker>, CallError> {
+        self.broker.get().and_then(Weak::upgrade).ok_or_else(|| CallError::Refused("no broker runs here".to_owned()))
+    }
+}
+
+impl TransactionsHandler for LateBroker {
+    async fn verify(&self, request: Verify) -> Result<Results, CallError> {
+        self.get()?.verify(request).await
+    }
+
+    async fn write_markers(&self, request: WriteMarkers) -> Result<Results, CallError> {
+        self.get()?.write_markers(request).await
+    }
+}
