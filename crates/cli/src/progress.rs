@@ -4,11 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::Instant;
 
 use crate::console::Console;
-
-const BAR_WIDTH: u64 = 30;
 
 /// How often a line is written where there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
@@ -19,13 +18,15 @@ pub struct Progress {
     total: u64,
     done: u64,
     last_line: Option<Instant>,
+    /// Created at the first update on a terminal.
+    bar: Option<ProgressBar>,
 }
 
 impl Progress {
     /// `what` stands behind the numbers: "partitions moved".
     #[must_use]
     pub const fn new(what: &'static str, total: u64) -> Self {
-        Self { what, total, done: 0, last_line: None }
+        Self { what, total, done: 0, last_line: None, bar: None }
     }
 
     /// So many steps are left, which may be more than there were.
@@ -39,9 +40,11 @@ impl Progress {
         let has_moved = done != self.done || self.last_line.is_none();
         self.done = done.min(self.total);
         if console.is_interactive {
-            self.last_line = Some(Instant::now());
-            write!(console.err, "\r\x1b[K{} {}", bar(self.done, self.total), self.text())?;
-            return console.err.flush();
+            self.bar.get_or_insert_with(|| bar(self.what)).update(|state| {
+                state.set_len(self.total);
+                state.set_pos(self.done);
+            });
+            return Ok(());
         }
         let is_due = self.last_line.is_none_or(|last| last.elapsed() >= LINE_EVERY);
         if has_moved && is_due && self.done < self.total {
@@ -53,7 +56,9 @@ impl Progress {
 
     /// Leaves the last state on the screen.
     pub fn finish(self, console: &mut Console<'_>) -> io::Result<()> {
-        if console.is_interactive { console.complain("") } else { console.complain(self.text()) }
+        let Some(bar) = &self.bar else { return console.complain(self.text()) };
+        bar.abandon();
+        console.complain("")
     }
 
     fn text(&self) -> String {
@@ -61,30 +66,73 @@ impl Progress {
     }
 }
 
-fn bar(done: u64, total: u64) -> String {
-    let filled = (done * BAR_WIDTH).checked_div(total).unwrap_or(BAR_WIDTH);
-    let cells = (0..BAR_WIDTH).map(|cell| if cell < filled { '█' } else { '░' });
-    cells.collect()
+fn bar(what: &'static str) -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} {msg}").expect("a valid template");
+    ProgressBar::no_length().with_style(style).with_message(what).with_finish(ProgressFinish::Abandon)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+    use std::sync::mpsc;
+
+    use indicatif::{ProgressDrawTarget, TermLike};
+
     use super::{Progress, bar};
     use crate::console::Console;
 
+    /// Records what is drawn, with a carriage return for each cleared line.
+    #[derive(Debug)]
+    struct Terminal(mpsc::Sender<String>);
+
+    impl TermLike for Terminal {
+        fn width(&self) -> u16 {
+            80
+        }
+        fn move_cursor_up(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn move_cursor_down(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn move_cursor_right(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn move_cursor_left(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn write_line(&self, text: &str) -> io::Result<()> {
+            self.write_str(&format!("{text}\n"))
+        }
+        fn write_str(&self, text: &str) -> io::Result<()> {
+            self.0.send(text.trim_end_matches(' ').to_owned()).map_err(io::Error::other)
+        }
+        fn clear_line(&self) -> io::Result<()> {
+            self.write_str("\r")
+        }
+        fn flush(&self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
     fn shown(is_interactive: bool, left: &[u64]) -> String {
         let (mut out, mut err) = (vec![], vec![]);
+        let (terminal, drawn) = mpsc::channel();
         {
             let mut console = Console::into_buffers(&mut out, &mut err);
             console.is_interactive = is_interactive;
             let mut progress = Progress::new("partitions moved", left[0]);
+            if is_interactive {
+                let target = ProgressDrawTarget::term_like(Box::new(Terminal(terminal)));
+                progress.bar.insert(bar(progress.what)).set_draw_target(target);
+            }
             for left in left {
                 progress.show_left(*left, &mut console).expect("a buffer takes everything");
             }
             progress.finish(&mut console).expect("a buffer takes everything");
         }
         assert!(out.is_empty(), "results only");
-        String::from_utf8(err).expect("text")
+        drawn.try_iter().chain([String::from_utf8(err).expect("text")]).collect()
     }
 
     #[test]
@@ -103,6 +151,7 @@ mod tests {
 
     #[test]
     fn a_bar_is_full_when_everything_is_done() {
+        let bar = |done: u64, total| shown(true, &[total, total - done]).rsplit('\r').take(1).collect::<String>();
         assert_eq!(bar(0, 10).matches('█').count(), 0);
         assert_eq!(bar(5, 10).matches('█').count(), 15);
         assert_eq!((bar(10, 10).matches('░').count(), bar(0, 0).matches('░').count()), (0, 0));

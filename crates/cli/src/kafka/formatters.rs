@@ -1,7 +1,6 @@
 //! How the console consumer shows records: Kafka's formatters.
 
-use std::fmt::Write as _;
-
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use vltava_client::ConsumerRecord;
@@ -328,16 +327,7 @@ fn object(fields: &[(&str, Value)]) -> String {
 
 /// With padding, as Kafka's JSON carries bytes.
 fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for chunk in bytes.chunks(3) {
-        let bits = chunk.iter().fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for index in 0..4 {
-            let digit = ALPHABET[(bits >> (18 - 6 * index) & 0x3f) as usize];
-            let _ = text.write_char(if index <= chunk.len() { char::from(digit) } else { '=' });
-        }
-    }
-    text
+    BASE64_STANDARD.encode(bytes)
 }
 
 #[cfg(test)]

@@ -1,118 +1,41 @@
 //! Dates and durations as Kafka's tools take them.
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use regex::Regex;
+
 /// Milliseconds since 1970 of `YYYY-MM-DDThh:mm:ss.sss`, in UTC unless `Z`, `+hh`, `+hhmm` or `+hh:mm` follows.
+///
+/// As in Java's `SimpleDateFormat`, the last field counts milliseconds and is not a fraction: `.5` is 5 ms.
 pub fn parse_datetime(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once('T')?;
-    let mut date = date.splitn(3, '-').map(number);
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
-    let (time, zone) = match time.find(['Z', '+', '-']) {
-        Some(place) => time.split_at(place),
-        None => (time, "Z"),
-    };
-    let (time, fraction) = time.split_once('.')?;
-    let mut time = time.splitn(3, ':').map(number);
-    let (hour, minute, second) = (time.next()??, time.next()??, time.next()??);
-    let millisecond = number(fraction)?;
-    let is_valid = (1..=12).contains(&month)
-        && (1..=days_of_month(year, month)).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second < 60
-        && millisecond < 1000;
-    if !is_valid {
-        return None;
-    }
-    let seconds = ((days_since_1970(year, month, day) * 24 + hour) * 60 + minute) * 60 + second;
-    Some((seconds - zone_seconds(zone)?) * 1000 + millisecond)
-}
-
-/// Seconds east of Greenwich.
-fn zone_seconds(zone: &str) -> Option<i64> {
-    if zone == "Z" {
-        return Some(0);
-    }
-    let (sign, digits) = zone.split_at_checked(1)?;
-    let digits = digits.replace(':', "");
-    let (hours, minutes) = match digits.len() {
-        2 => (number(&digits)?, 0),
-        4 => (number(&digits[..2])?, number(&digits[2..])?),
-        _ => return None,
-    };
-    let seconds = (hours < 24 && minutes < 60).then_some((hours * 60 + minutes) * 60)?;
-    Some(if sign == "-" { -seconds } else { seconds })
-}
-
-fn number(text: &str) -> Option<i64> {
-    let is_short = (1..=9).contains(&text.len());
-    (is_short && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().ok())?
-}
-
-const fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-const fn days_of_month(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// By the Gregorian calendar: whole years with their leap days, then whole months.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let leap_days_before =
-        |year: i64| (year - 1).div_euclid(4) - (year - 1).div_euclid(100) + (year - 1).div_euclid(400);
-    let years = (year - 1970) * 365 + leap_days_before(year) - leap_days_before(1970);
-    years + (1..month).map(|month| days_of_month(year, month)).sum::<i64>() + day - 1
+    let grammar = r"^(.+)\.0*([0-9]{1,3})(?:Z|([+-])([01][0-9]|2[0-3])(?::?([0-5][0-9]))?)?$";
+    let fields = Regex::new(grammar).expect("a valid pattern").captures(text)?;
+    let number = |index| fields.get(index).map_or(Some(0), |field| field.as_str().parse::<i32>().ok());
+    let sign = if fields.get(3).is_some_and(|sign| sign.as_str() == "-") { -1 } else { 1 };
+    let offset = Offset::from_seconds(sign * (number(4)? * 60 + number(5)?) * 60).ok()?;
+    let local = DateTime::strptime("%Y-%m-%dT%H:%M:%S", &fields[1]).ok()?;
+    // jiff's instants end a day before its calendar does, so `9999-12-31` is measured from the epoch instead.
+    let since_epoch = local.duration_since(offset.to_datetime(jiff::Timestamp::UNIX_EPOCH));
+    Some(since_epoch.as_secs() * 1000 + i64::from(number(2)?))
 }
 
 /// Milliseconds of an ISO 8601 duration in days and smaller units: `P1DT2H3M4.5S`.
+///
+/// Java's `Duration` allows a sign on each unit and ISO 8601 does not, so the units are parsed one at a time.
 pub fn parse_duration(text: &str) -> Option<i64> {
-    let (is_negative, body) = match text.strip_prefix('-') {
-        Some(body) => (true, body),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    let body = body.strip_prefix(['P', 'p'])?;
-    let (days, time) = match body.split_once(['T', 't']) {
-        Some((days, time)) => (days, Some(time)),
-        None => (body, None),
-    };
-    let mut total = 0;
-    let mut parts = 0;
-    if !days.is_empty() {
-        total += signed(days.strip_suffix(['D', 'd'])?)?.checked_mul(86_400_000)?;
-        parts += 1;
+    let grammar = r"(?i)^([+-])?P(?:([+-]?\d+)D)?(?:T(?:([+-]?\d+)H)?(?:([+-]?\d+)M)?(?:([+-]?\d+(?:\.\d+)?)\.?S)?)?$";
+    let fields = Regex::new(grammar).expect("a valid pattern").captures(text)?;
+    if text.ends_with(['P', 'p', 'T', 't']) {
+        return None;
     }
-    let mut rest = time.unwrap_or_default();
-    for (unit, milliseconds) in [('H', 3_600_000), ('M', 60_000)] {
-        if let Some((amount, after)) = rest.split_once([unit, unit.to_ascii_lowercase()]) {
-            total += signed(amount)?.checked_mul(milliseconds)?;
-            parts += 1;
-            rest = after;
-        }
+    let mut total = SignedDuration::ZERO;
+    for (amount, (unit, factor)) in fields.iter().skip(2).zip([('h', 24), ('h', 1), ('m', 1), ('s', 1)]) {
+        let Some(amount) = amount else { continue };
+        let part: SignedDuration = format!("{}{unit}", amount.as_str()).parse().ok()?;
+        total = total.checked_add(part.checked_mul(factor)?)?;
     }
-    if let Some(seconds) = rest.strip_suffix(['S', 's']) {
-        let (whole, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
-        let fraction = format!("{fraction:0<3}");
-        let milliseconds = number(fraction.get(..3)?)?;
-        let whole_milliseconds = signed(whole)?.checked_mul(1000)?;
-        total +=
-            if whole.starts_with('-') { whole_milliseconds - milliseconds } else { whole_milliseconds + milliseconds };
-        parts += 1;
-        rest = "";
-    }
-    let is_whole = rest.is_empty() && parts > 0 && time != Some("");
-    is_whole.then_some(if is_negative { -total } else { total })
-}
-
-fn signed(text: &str) -> Option<i64> {
-    let (sign, digits) = match text.strip_prefix('-') {
-        Some(digits) => (-1, digits),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
-    };
-    Some(sign * number(digits)?)
+    i64::try_from(if text.starts_with('-') { -total.as_millis() } else { total.as_millis() }).ok()
 }
 
 #[cfg(test)]
@@ -143,5 +66,16 @@ mod tests {
         for wrong in ["", "P", "PT", "1D", "P1H", "PT1D", "P1DT", "PTS", "P1W"] {
             assert_eq!(parse_duration(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn unusual_and_extreme_values() {
+        assert_eq!(parse_datetime("2024-1-1T0:0:0.5"), Some(1_704_067_200_005));
+        assert_eq!(parse_datetime("9999-12-31T23:59:59.999"), Some(253_402_300_799_999));
+        for wrong in ["2024-01-01T00:00:00.123456", "2024-01-01T00:00:00.000+1é1", "999999999-01-01T00:00:00.000"] {
+            assert_eq!(parse_datetime(wrong), None, "{wrong}");
+        }
+        assert_eq!(parse_duration("PT1H-30M"), Some(1_800_000));
+        assert_eq!(parse_duration("P99999999999999D"), None);
     }
 }

@@ -5,6 +5,9 @@ use std::fmt::Write as _;
 use anstyle::{AnsiColor, Style};
 use clap::ValueEnum;
 use serde_json::Value;
+use tabled::builder::Builder;
+use tabled::settings::object::{Columns, Rows};
+use tabled::settings::{Alignment, Color, Padding, Style as Borders};
 
 /// How results are shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -53,42 +56,28 @@ impl Report {
     }
 
     fn table(&self, colours: bool) -> String {
-        let titles: Vec<String> = self.columns.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
-        let cells: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(cell).collect()).collect();
-        let width = |column: usize| {
-            let longest = cells.iter().map(|row| row[column].chars().count()).max();
-            titles[column].chars().count().max(longest.unwrap_or(0))
-        };
-        let widths: Vec<usize> = (0..titles.len()).map(width).collect();
-        // Numbers stand under each other by their last digit.
-        let is_number = |column: usize| {
-            !self.rows.is_empty() && self.rows.iter().all(|row| row[column].is_number() || row[column].is_null())
-        };
-        let numeric: Vec<bool> = (0..titles.len()).map(is_number).collect();
-        let mut text = String::new();
-        let bold = Style::new().bold();
-        let red = Style::new().fg_color(Some(AnsiColor::Red.into()));
-        let lay = |row: &[String], style: &dyn Fn(usize) -> Option<Style>| {
-            let mut line = String::new();
-            for (column, cell) in row.iter().enumerate() {
-                let gap = " ".repeat(widths[column] - cell.chars().count());
-                let shown = match style(column).filter(|_| colours) {
-                    Some(style) => format!("{style}{cell}{style:#}"),
-                    None => cell.clone(),
-                };
-                let separator = if column > 0 { "  " } else { "" };
-                let _ = match numeric[column] {
-                    true => write!(line, "{separator}{gap}{shown}"),
-                    false => write!(line, "{separator}{shown}{gap}"),
-                };
-            }
-            line.trim_end().to_owned() + "\n"
-        };
-        text.push_str(&lay(&titles, &|_| Some(bold)));
-        for (row, cells) in self.rows.iter().zip(&cells) {
-            text.push_str(&lay(cells, &|column| (self.alarm)(self.columns[column], &row[column]).then_some(red)));
+        let mut builder = Builder::new();
+        builder.push_record(self.columns.iter().map(|name| name.to_uppercase().replace('_', " ")));
+        for row in &self.rows {
+            builder.push_record(row.iter().map(cell));
         }
-        text
+        let mut table = builder.build();
+        table.with(Borders::empty()).with(Padding::new(0, 2, 0, 0));
+        let colour = |style: Style| Color::new(style.to_string(), format!("{style:#}"));
+        if colours {
+            table.modify(Rows::first(), colour(Style::new().bold()));
+        }
+        for (column, name) in self.columns.iter().enumerate() {
+            if self.rows.iter().all(|row| row[column].is_number() || row[column].is_null()) {
+                table.modify(Columns::one(column), Alignment::right());
+            }
+            for (index, row) in self.rows.iter().enumerate() {
+                if colours && (self.alarm)(name, &row[column]) {
+                    table.modify((index + 1, column), colour(AnsiColor::Red.on_default()));
+                }
+            }
+        }
+        table.to_string().lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
     }
 
     fn json(&self) -> String {
@@ -175,5 +164,13 @@ mod tests {
         "#]]
         .assert_eq(&report().show(Format::Yaml, true));
         assert_eq!(Report::new(&["a"]).show(Format::Yaml, false), "[]\n");
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let mut report = Report::new(&["group", "lag"]);
+        assert_eq!(report.show(Format::Table, false), "GROUP  LAG\n");
+        report.push(vec![json!("注文"), json!(1)]);
+        assert_eq!(report.show(Format::Table, false), "GROUP  LAG\n注文     1\n");
     }
 }
