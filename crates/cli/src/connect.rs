@@ -1,5 +1,7 @@
 //! From connection options to a client of the cluster.
 
+mod refused;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,6 +11,10 @@ use vltava_host::fs;
 use crate::console::Console;
 use crate::kafka::Failure;
 use crate::properties;
+pub(crate) use refused::fail_if_refused;
+
+/// Kafka's default for `default.api.timeout.ms` and `max.block.ms`.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where the cluster is, and how to talk to it.
 #[derive(Clone, Debug)]
@@ -44,7 +50,7 @@ impl Connection {
         if let Some(timeout) = milliseconds(settings, "request.timeout.ms")? {
             options.timeout = timeout;
         }
-        let limit = milliseconds(settings, "default.api.timeout.ms")?.unwrap_or(Duration::from_secs(60));
+        let limit = milliseconds(settings, "default.api.timeout.ms")?.unwrap_or(DEFAULT_TIMEOUT);
         check_addresses(bootstrap)?;
         Ok(Self { bootstrap: bootstrap.to_owned(), options, limit })
     }
@@ -68,8 +74,8 @@ impl Connection {
 /// Reads a properties file of a client.
 pub fn read_settings(file: &str) -> Result<BTreeMap<String, String>, Failure> {
     let unreadable = |problem: String| Failure::Message(format!("cannot read {file}: {problem}"));
-    let text = fs::read_to_string(file).map_err(|error| unreadable(error.to_string()))?;
-    properties::parse(&text).map_err(|error| unreadable(error.to_string()))
+    let bytes = fs::read(file).map_err(|error| unreadable(error.to_string()))?;
+    properties::parse_bytes(&bytes).map_err(|error| unreadable(error.to_string()))
 }
 
 fn milliseconds(settings: &BTreeMap<String, String>, name: &str) -> Result<Option<Duration>, Failure> {

@@ -8,6 +8,7 @@ use vltava_host::fs;
 
 use crate::console::Console;
 use crate::kafka::Tool;
+use crate::zookeeper;
 
 #[derive(Debug, Args)]
 pub struct InstallLinks {
@@ -24,7 +25,9 @@ pub struct InstallLinks {
 pub fn run(arguments: &InstallLinks, console: &mut Console<'_>) -> anyhow::Result<()> {
     let program = match &arguments.program {
         Some(program) => std::path::absolute(program)?,
-        None => std::env::current_exe().context("cannot find this program's own file")?,
+        None => std::env::current_exe()
+            .and_then(|file| file.canonicalize())
+            .context("cannot find this program's own file")?,
     };
     let directory = &arguments.directory;
     fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
@@ -37,7 +40,8 @@ pub fn run(arguments: &InstallLinks, console: &mut Console<'_>) -> anyhow::Resul
 
 /// Each tool with and without `.sh`.
 fn names() -> impl Iterator<Item = String> {
-    Tool::ALL.iter().flat_map(|tool| [tool.name().to_owned(), format!("{}.sh", tool.name())])
+    let tools = Tool::ALL.iter().map(|tool| tool.name()).chain(zookeeper::SCRIPTS.map(|(name, _)| name));
+    tools.flat_map(|name| [name.to_owned(), format!("{name}.sh")])
 }
 
 /// Makes one link. One that is there already and right is left alone; anything else is replaced only on demand.

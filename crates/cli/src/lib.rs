@@ -17,3 +17,5 @@ pub mod people;
 mod performance;
 mod progress;
 pub mod properties;
+mod text_file;
+pub mod zookeeper;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
+use crate::text_file;
+
 /// A line that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
@@ -24,7 +26,7 @@ pub fn parse_bytes(bytes: &[u8]) -> Result<BTreeMap<String, String>, PropertiesE
 /// Reads names and values; a later line wins over an earlier one of the same name.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
     let mut properties = BTreeMap::new();
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let text = text_file::normalize_line_endings(text);
     let mut lines = text.lines().enumerate();
     while let Some((index, first)) = lines.next() {
         // Concatenated files have byte order marks on later lines too.
@@ -50,17 +52,12 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
 
 /// Bytes that are not UTF-8 are Latin-1, which is how Java reads them.
 fn decode(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => bytes
+    text_file::decode(bytes).unwrap_or_else(|_| {
+        bytes
             .utf8_chunks()
             .flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().copied().map(char::from)))
-            .collect(),
-    }
+            .collect()
+    })
 }
 
 fn is_blank(character: char) -> bool {

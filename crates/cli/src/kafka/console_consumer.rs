@@ -75,6 +75,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let config = config(&options, &source, console)?;
     let limit: Option<u64> = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|limit| u64::try_from(limit).ok());
+    let wait = timeout.map_or(connect::DEFAULT_TIMEOUT, Duration::from_millis);
+    connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
     let mut consumer = Consumer::new(config);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match source {

@@ -11,6 +11,7 @@ use super::client_settings::{pairs, read, warn_of_unused};
 use super::line_reader::LineReader;
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
 use crate::console::Console;
+use crate::text_file::UTF8_BOM;
 use crate::{connect, input};
 
 const OPTIONS: &[OptionSpec] = &[
@@ -86,6 +87,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let message = |error: vltava_client::SettingError| Failure::Message(error.to_string());
     let config = ProducerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
+    connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
     let producer = Producer::new(config);
     let outcome = send_lines(&producer, &reader, options.has("sync"), console).await;
     // What was read before an error is sent all the same.
@@ -144,11 +146,12 @@ async fn send_lines(
     let prompt = (io::stdin().is_terminal() && io::stdout().is_terminal()).then_some(">");
     let mut next_line = input::lines(prompt);
     let mut number = 0;
+    let mut has_warned = false;
     let outcome = loop {
         let line = tokio::select! {
             biased;
-            Some(error) = failed.recv() => {
-                report(&error, console)?;
+            Some((number, error)) = failed.recv() => {
+                report(number, &error, console)?;
                 continue;
             }
             line = next_line.recv() => line,
@@ -159,6 +162,10 @@ async fn send_lines(
             Some(Ok(line)) => line,
         };
         number += 1;
+        if !has_warned && let Some(problem) = encoding_problem(&line) {
+            has_warned = true;
+            console.complain(format_args!("WARN line {number} {problem}; all bytes are sent unchanged"))?;
+        }
         let record = match reader.read(&line, number) {
             Ok(record) => record,
             Err(problem) => break Err(Failure::Message(problem)),
@@ -169,15 +176,15 @@ async fn send_lines(
                 Err(error) => Err(error),
             }
         } else {
-            send(producer, record, errors.clone()).await
+            send(producer, record, number, errors.clone()).await
         };
         if let Err(error) = outcome {
-            report(&error, console)?;
+            report(number, &error, console)?;
         }
     };
     producer.flush().await;
-    while let Ok(error) = failed.try_recv() {
-        report(&error, console)?;
+    while let Ok((number, error)) = failed.try_recv() {
+        report(number, &error, console)?;
     }
     outcome
 }
@@ -185,20 +192,29 @@ async fn send_lines(
 async fn send(
     producer: &Producer,
     record: ProducerRecord,
-    errors: mpsc::UnboundedSender<ProduceError>,
+    line: u64,
+    errors: mpsc::UnboundedSender<(u64, ProduceError)>,
 ) -> Result<(), ProduceError> {
     producer
         .produce(record, move |outcome| {
             if let Err(error) = outcome {
                 // Bounded by the producer's buffer: an error stands for a record that was in it.
-                let _ = errors.send(error);
+                let _ = errors.send((line, error));
             }
         })
         .await
 }
 
-fn report(error: &ProduceError, console: &mut Console<'_>) -> Result<(), Failure> {
-    Ok(console.complain(format_args!("ERROR Error when sending message: {error}"))?)
+/// A sign that the input was saved in an encoding which consumers do not expect.
+fn encoding_problem(line: &[u8]) -> Option<&'static str> {
+    if line.starts_with(UTF8_BOM) {
+        return Some("starts with a byte order mark");
+    }
+    str::from_utf8(line).is_err().then_some("is not valid UTF-8")
+}
+
+fn report(line: u64, error: &ProduceError, console: &mut Console<'_>) -> Result<(), Failure> {
+    Ok(console.complain(format_args!("ERROR Error when sending message: {error} (line {line})"))?)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use vltava_host::{clock, random};
 use super::Failure;
 use super::client_settings::{deprecated, read, warn_of_unused};
 use super::options::{OptionSpec, Options, flag, value};
+use crate::connect;
 use crate::console::Console;
 use crate::performance::{CONSUMER_COLUMNS, ConsumerFigures, date_time};
 
@@ -60,7 +61,10 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     if interval.is_zero() {
         return Err(options.usage("Reporting interval must be greater than 0."));
     }
-    let mut consumer = Consumer::new(config(&options, console)?);
+    let config = config(&options, console)?;
+    let wait = if options.has("timeout") { timeout } else { connect::DEFAULT_TIMEOUT };
+    connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
+    let mut consumer = Consumer::new(config);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match (options.value("topic")?, options.value("include")?) {
         (Some(topic), None) => consumer.subscribe([topic]).map_err(failed)?,

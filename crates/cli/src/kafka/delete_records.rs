@@ -56,15 +56,10 @@ fn lines(outcomes: &ByPartition<i64>) -> String {
 }
 
 fn parse(text: &str) -> Result<BTreeMap<Partition, i64>, String> {
-    let document = json::parse(text).ok_or("The input string is not a valid JSON")?;
-    match document.get("version").map(|version| version.as_i64().ok_or(version)) {
-        None | Some(Ok(1)) => {}
-        Some(Ok(version)) => return Err(format!("Not supported version field value {version}")),
-        Some(Err(version)) => return Err(format!("Expected `Integer` value, received {version}")),
-    }
+    let document = json::parse_version_1(text)?;
     let mut offsets = BTreeMap::new();
     let mut all = vec![];
-    for entry in json::list(&document, "partitions").ok_or("Missing partitions field")? {
+    for entry in json::list(&document, "partitions")?.ok_or("Missing partitions field")? {
         let partition = json::partition(entry)?;
         let offset = json::field(entry, "offset")?;
         let offset = offset.as_i64().ok_or_else(|| format!("Expected `Long` value, received {offset}"))?;
@@ -99,7 +94,10 @@ mod tests {
             r#"{"partitions": [{"topic": "t", "partition": 1, "offset": -1}], "version": 1}"#,
             expect![[r#"Ok({("t", 1): -1})"#]],
         );
-        check("{", expect![[r#"Err("The input string is not a valid JSON")"#]]);
+        check(
+            "{",
+            expect![[r#"Err("The input string is not a valid JSON: EOF while parsing an object at line 1 column 1")"#]],
+        );
         check("{}", expect![[r#"Err("Missing partitions field")"#]]);
         check(r#"{"version": 2}"#, expect![[r#"Err("Not supported version field value 2")"#]]);
         check(

@@ -2,31 +2,39 @@
 
 use serde_json::Value;
 use vltava_client::admin::Partition;
-use vltava_host::fs;
 
 use super::Failure;
+use crate::text_file;
 
 /// Reads a file of at most so many bytes; Kafka's largest real ones are some megabytes.
 const MAX_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The text of a file.
+/// The text of a file, with LF line endings.
 pub fn read_file(file: &str) -> Result<String, Failure> {
-    let unreadable = |error: std::io::Error| Failure::Message(format!("cannot read {file}: {error}"));
-    let size = fs::metadata(file).map_err(unreadable)?.len();
-    if size > MAX_BYTES {
-        return Err(Failure::Message(format!("cannot read {file}: it is larger than {MAX_BYTES} bytes")));
+    Ok(text_file::normalize_line_endings(&text_file::read(file, MAX_BYTES)?))
+}
+
+/// Parses a JSON object. A syntax error names its line and column.
+pub fn parse(text: &str) -> Result<Value, String> {
+    serde_json::from_str(text)
+        .map(Value::Object)
+        .map_err(|error| format!("The input string is not a valid JSON: {error}"))
+}
+
+/// Parses a JSON object whose `version` is 1 or absent.
+pub fn parse_version_1(text: &str) -> Result<Value, String> {
+    let document = parse(text)?;
+    match document.get("version").map(|version| version.as_i64().ok_or(version)) {
+        None | Some(Ok(1)) => Ok(document),
+        Some(Ok(version)) => Err(format!("Not supported version field value {version}")),
+        Some(Err(version)) => Err(format!("Expected `Integer` value, received {version}")),
     }
-    fs::read_to_string(file).map_err(unreadable)
 }
 
-/// The text as JSON, if it is.
-pub fn parse(text: &str) -> Option<Value> {
-    serde_json::from_str(text).ok()
-}
-
-/// The elements of a list field.
-pub fn list<'a>(object: &'a Value, name: &str) -> Option<&'a Vec<Value>> {
-    object.get(name)?.as_array()
+/// The elements of a list field, or `None` if the field is absent.
+pub fn list<'a>(object: &'a Value, name: &str) -> Result<Option<&'a Vec<Value>>, String> {
+    let elements = |found: &'a Value| found.as_array().ok_or_else(|| format!("Expected JSON array, received {found}"));
+    object.get(name).map(elements).transpose()
 }
 
 /// `{"topic": ..., "partition": ...}`.

@@ -8,7 +8,7 @@ use vltava_types::ErrorCode;
 
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, exceptions, json, last_words, names};
-use crate::connect::Connection;
+use crate::connect::{Connection, fail_if_refused};
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -54,6 +54,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let config = options.value("admin.config")?.or(options.value("command-config")?);
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let mut connection = Connection::new(bootstrap, config)?;
+    fail_if_refused(bootstrap, connection.limit, console).await?;
     connection.limit = connection.limit.min(std::time::Duration::from_secs(30));
     let mut admin = super::reach(&connection, console).await?;
     let outcomes = match admin.elect_leaders(election, partitions.as_deref()).await {
@@ -107,8 +108,9 @@ fn election(text: &str) -> Result<(ElectionType, &'static str), Failure> {
 }
 
 fn parse(text: &str) -> Result<Vec<Partition>, String> {
-    let document = json::parse(text).ok_or("Replica election data is empty")?;
-    let entries = json::list(&document, "partitions").ok_or("Replica election data is missing \"partitions\" field")?;
+    let document = json::parse(text)?;
+    let entries =
+        json::list(&document, "partitions")?.ok_or("Replica election data is missing \"partitions\" field")?;
     let partitions = entries.iter().map(json::partition).collect::<Result<Vec<_>, _>>()?;
     let repeated = names::repeated(&partitions);
     if !repeated.is_empty() {

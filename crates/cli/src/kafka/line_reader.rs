@@ -1,6 +1,7 @@
 //! From lines of text to records: Kafka's `LineMessageReader` and its properties.
 
 use bytes::Bytes;
+use regex::bytes::Regex;
 use vltava_client::ProducerRecord;
 use vltava_protocol::batch::RecordHeader;
 
@@ -13,6 +14,7 @@ pub struct LineReader {
     parse_headers: bool,
     headers_delimiter: String,
     headers_separator: String,
+    headers_pattern: Regex,
     headers_key_separator: String,
     null_marker: Option<String>,
     ignore_error: bool,
@@ -25,13 +27,15 @@ impl LineReader {
             |name: &str| properties.iter().rev().find(|(given, _)| given == name).map(|(_, value)| unescape(value));
         let is_set = |name: &str| given(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
         let or = |name: &str, default: &str| given(name).unwrap_or_else(|| default.to_owned());
+        let headers_separator = or("headers.separator", ",");
         let reader = Self {
             topic: given("topic").unwrap_or_else(|| topic.to_owned()),
             parse_key: is_set("parse.key"),
             key_separator: or("key.separator", "\t"),
             parse_headers: is_set("parse.headers"),
             headers_delimiter: or("headers.delimiter", "\t"),
-            headers_separator: or("headers.separator", ","),
+            headers_pattern: separator_pattern(&headers_separator)?,
+            headers_separator,
             headers_key_separator: or("headers.key.separator", ":"),
             null_marker: given("null.marker"),
             ignore_error: is_set("ignore.error"),
@@ -102,13 +106,12 @@ impl LineReader {
         }
     }
 
-    fn headers(&self, mut text: &[u8], number: u64) -> Result<Vec<RecordHeader>, String> {
+    fn headers(&self, text: &[u8], number: u64) -> Result<Vec<RecordHeader>, String> {
         let mut headers = Vec::new();
-        loop {
-            let (pair, after) = match split_once(text, self.headers_separator.as_bytes()) {
-                Some((pair, after)) => (pair, Some(after)),
-                None => (text, None),
-            };
+        let mut pairs: Vec<&[u8]> = self.headers_pattern.split(text).collect();
+        // Java's `Pattern.split` drops trailing empty strings.
+        while !text.is_empty() && pairs.pop_if(|pair| pair.is_empty()).is_some() {}
+        for pair in pairs {
             match split_once(pair, self.headers_key_separator.as_bytes()) {
                 Some((key, _)) if self.is_null(key) => {
                     return Err(format!(
@@ -129,11 +132,8 @@ impl LineReader {
                     ));
                 }
             }
-            match after {
-                Some(after) => text = after,
-                None => return Ok(headers),
-            }
         }
+        Ok(headers)
     }
 
     fn field(&self, field: &[u8]) -> Option<Bytes> {
@@ -142,6 +142,14 @@ impl LineReader {
 
     fn is_null(&self, field: &[u8]) -> bool {
         self.null_marker.as_ref().is_some_and(|marker| marker.as_bytes() == field)
+    }
+}
+
+/// A separator that Kafka reads as a regular expression. One that is useless as such, like `|` or `*`, is taken literally.
+pub fn separator_pattern(separator: &str) -> Result<Regex, String> {
+    match Regex::new(separator) {
+        Ok(pattern) if !pattern.is_match(b"") => Ok(pattern),
+        _ => Regex::new(&regex::escape(separator)).map_err(|error| error.to_string()),
     }
 }
 
@@ -228,5 +236,15 @@ mod tests {
             &expect!["headers.separator and headers.key.separator may not be equal"],
         );
         check("null.marker=, parse.headers=true", "", &expect!["null.marker and headers.separator may not be equal"]);
+    }
+
+    #[test]
+    fn the_header_separator_is_a_regular_expression() {
+        for separator in [r"\|", "[|;]", "|"] {
+            let properties = [("parse.headers", "true"), ("headers.separator", separator)];
+            let reader = LineReader::new("t", &properties.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            let record = reader.unwrap().read(b"a:1|b:2|\tv", 1).unwrap();
+            assert_eq!(record.headers.iter().map(|header| &header.key[..]).collect::<Vec<_>>(), [b"a", b"b"]);
+        }
     }
 }

@@ -40,7 +40,7 @@ use std::path::Path;
 
 use vltava_client::{Admin, AdminError};
 
-use crate::connect::Connection;
+use crate::connect::{Connection, fail_if_refused};
 use crate::console::Console;
 
 /// Declares each tool once: its variant and Kafka's name for it.
@@ -111,9 +111,6 @@ impl Tool {
             return Some((tool, arguments));
         }
         let (first, rest) = arguments.split_first()?;
-        if first.contains('/') {
-            return None;
-        }
         Some((Self::named(first.as_ref())?, rest))
     }
 }
@@ -173,6 +170,7 @@ fn not_built(tool: Tool, what: &str) -> Failure {
 
 /// A client that has reached the cluster; without one, says what to do.
 async fn reach(connection: &Connection, console: &mut Console<'_>) -> Result<Admin, Failure> {
+    fail_if_refused(&connection.bootstrap, connection.limit, console).await?;
     connection.admin(console).await.map_err(|error| {
         Failure::Message(format!(
             "Timed out waiting for a node assignment: no broker answered at {} ({error}); is one running? try `vltava serve`",
@@ -210,6 +208,7 @@ mod tests {
         assert_eq!(requested("kafka-topics --list"), Some((Tool::Topics, list())));
         assert_eq!(requested("vltava kafka-topics --list"), Some((Tool::Topics, list())));
         assert_eq!(requested("vltava kafka-topics.sh --list"), Some((Tool::Topics, list())));
+        assert_eq!(requested("vltava /opt/kafka/bin/kafka-topics.sh --list"), Some((Tool::Topics, list())));
         assert_eq!(requested("vltava topics list"), None);
         assert_eq!(requested("vltava serve"), None);
         assert_eq!(requested("vltava"), None);

@@ -71,7 +71,7 @@ impl Options {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (body, None),
             };
-            let Some((name, argument)) = options.find(name) else {
+            let Some((name, argument)) = options.find(name).or_else(|| options.find(current_name(name)?)) else {
                 // A cluster of one-letter options is told by its first unknown letter.
                 let unknown = if word.starts_with("--") { name } else { &name[..char_end(name)] };
                 return Err(Failure::Message(format!("{unknown} is not a recognized option")));
@@ -191,6 +191,15 @@ impl Options {
 
 /// The version of Kafka whose tools these are like.
 pub const VERSION: &str = "4.3.1";
+
+/// The replacement for an option that Kafka has removed but tutorials still use.
+fn current_name(removed: &str) -> Option<&'static str> {
+    match removed {
+        "broker-list" => Some("bootstrap-server"),
+        "whitelist" => Some("include"),
+        _ => None,
+    }
+}
 
 /// The word without its dashes, if it looks like an option. A single dash is a word.
 fn option_body(word: &str) -> Option<&str> {

@@ -1,18 +1,22 @@
 //! kafka-producer-perf-test: sends records at full or bounded speed and says how fast they were acknowledged.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, SettingError, Settings};
-use vltava_host::fs;
 
 use super::Failure;
 use super::client_settings::{pairs, warn_of_unused};
-use crate::connect;
+use super::line_reader::separator_pattern;
 use crate::console::Console;
 use crate::performance::{ProducerFigures, throttle_ms};
+use crate::{connect, text_file};
+
+/// A payload file is held in memory.
+const MAX_PAYLOAD_FILE_BYTES: u64 = 2 << 30;
 
 const USAGE: &str = "usage: kafka-producer-perf-test
        [-h] [--bootstrap-server BOOTSTRAP-SERVER] --topic TOPIC
@@ -44,7 +48,7 @@ enum Payload {
     /// The same capital letters in each record.
     Random(Bytes),
     /// One of these, at random.
-    OneOf(Vec<Bytes>),
+    OneOf(PathBuf, Vec<Bytes>),
     /// The record's number as text.
     Monotonic,
 }
@@ -64,6 +68,11 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let config = ProducerConfig::from_settings(&mut arguments.settings)
         .map_err(|error: SettingError| Failure::Message(error.to_string()))?;
     warn_of_unused(&arguments.settings, console)?;
+    if let Payload::OneOf(file, payloads) = &arguments.payload {
+        console.line(format_args!("Reading payloads from: {}", std::path::absolute(file)?.display()))?;
+        console.line(format_args!("Number of messages read: {}", payloads.len()))?;
+    }
+    connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
     measure(&arguments, Producer::new(config), console).await?;
     Ok(0)
 }
@@ -108,7 +117,7 @@ async fn measure(arguments: &Arguments, producer: Producer, console: &mut Consol
         }
         let value = match payload {
             Payload::Random(bytes) => bytes.clone(),
-            Payload::OneOf(lines) => {
+            Payload::OneOf(_, lines) => {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 lines[(random >> 33) as usize % lines.len()].clone()
             }
@@ -162,6 +171,7 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
             Some((name, value)) if name.starts_with("--") => (name, Some(value.to_owned())),
             _ => (word.as_str(), None),
         };
+        let name = if name == "--broker-list" { "--bootstrap-server" } else { name };
         match name {
             "--producer-props" | "--command-property" => {
                 properties.extend(attached);
@@ -236,17 +246,12 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
             Payload::Random(letters(size as usize))
         }
         (None, Some(file), None) => {
-            let delimiter = value("--payload-delimiter").unwrap_or("\\n").replace("\\n", "\n").replace("\\t", "\t");
-            let text = fs::read_to_string(file).map_err(|error| refuse(format!("cannot read {file}: {error}")))?;
-            let lines: Vec<Bytes> = text
-                .split(&delimiter)
-                .filter(|line| !line.is_empty())
-                .map(|line| Bytes::copy_from_slice(line.as_bytes()))
-                .collect();
+            let text = text_file::read(file, MAX_PAYLOAD_FILE_BYTES)?;
+            let lines = split_payloads(&text.into(), value("--payload-delimiter").unwrap_or("\n")).map_err(refuse)?;
             if lines.is_empty() {
                 return Err(refuse(format!("File does not exist or empty file provided: {file}")));
             }
-            Payload::OneOf(lines)
+            Payload::OneOf(file.into(), lines)
         }
         (None, None, Some(_)) => Payload::Monotonic,
         _ => {
@@ -264,6 +269,16 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
         payload,
         settings,
     })
+}
+
+/// Splits as Java's `Scanner` does: empty payloads count, except before the first delimiter and after the last.
+fn split_payloads(text: &Bytes, delimiter: &str) -> Result<Vec<Bytes>, String> {
+    let mut payloads: Vec<Bytes> = separator_pattern(delimiter)?.split(text).map(|part| text.slice_ref(part)).collect();
+    payloads.pop_if(|last| last.is_empty());
+    if payloads.first().is_some_and(Bytes::is_empty) {
+        payloads.remove(0);
+    }
+    Ok(payloads)
 }
 
 /// Capital letters, which compress about as badly as those of Kafka's tool.
@@ -309,5 +324,15 @@ mod tests {
         );
         assert!(problem(&format!("{base} --record-size 5 --what")).ends_with("unrecognized arguments: '--what'"));
         assert!(problem(&format!("{base} --record-size 5 --transactional-id x")).contains("not supported"));
+    }
+
+    #[test]
+    fn payloads_are_split_as_kafka_splits_them() {
+        let split = |text: &'static str, delimiter| split_payloads(&text.into(), delimiter).unwrap();
+        assert_eq!(split("a\n\nb\n", r"\n"), ["a", "", "b"]);
+        assert_eq!(split("\na\r\nb\n\n", "\n"), ["a\r", "b", ""]);
+        assert_eq!(split("a\r\nb\r\n", r"\r\n"), ["a", "b"]);
+        assert_eq!(split("a|b", r"\|"), ["a", "b"]);
+        assert!(split("\n", "\n").is_empty());
     }
 }

@@ -84,7 +84,8 @@ pub fn stop(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failu
         Some("KILL") => Signal::KILL,
         Some(other) => return Err(Failure::Message(format!("SIGNAL={other} is not one of TERM, INT and KILL"))),
     };
-    let nodes = nodes().map_err(|error| Failure::Message(format!("cannot list processes in /proc: {error}")))?;
+    let nodes = if vltava_host::process::HAS_PROCFS { nodes() } else { nodes_without_procfs() };
+    let nodes = nodes.map_err(|error| Failure::Message(format!("cannot list processes: {error}")))?;
     if nodes.is_empty() {
         console.line("No kafka server to stop")?;
         return Ok(1);
@@ -121,7 +122,7 @@ impl NodeProcess {
         let file = self.arguments.get(1).filter(|file| !file.starts_with('-'));
         value.or_else(|| {
             let file = self.directory.as_deref().unwrap_or(Path::new("/")).join(file?);
-            properties::parse(&fs::read_to_string(file).ok()?).ok()?.remove(name)
+            properties::parse_bytes(&fs::read(file).ok()?).ok()?.remove(name)
         })
     }
 }
@@ -140,6 +141,26 @@ fn nodes() -> std::io::Result<Vec<NodeProcess>> {
         let arguments = arguments(&line);
         if is_same_program(&file, &program) && is_node(&arguments) {
             nodes.push(NodeProcess { pid, directory: std::fs::read_link(directory.join("cwd")).ok(), arguments });
+        }
+    }
+    Ok(nodes)
+}
+
+/// As [`nodes`], through `lsof` and `ps`. `ps` joins arguments with spaces, so a file name that contains one is lost.
+fn nodes_without_procfs() -> std::io::Result<Vec<NodeProcess>> {
+    let output = |command: &mut Command| match command.output() {
+        Ok(output) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Err(error) => Err(std::io::Error::other(format!("{}: {error}", command.get_program().display()))),
+    };
+    let mut nodes = vec![];
+    for id in output(Command::new("lsof").args(["-t", "-a", "-d", "txt"]).arg(std::env::current_exe()?))?.lines() {
+        let Some(pid) = id.parse().ok().and_then(Pid::from_raw) else { continue };
+        let line = output(Command::new("ps").args(["-ww", "-o", "args=", "-p", id]))?;
+        let arguments: Vec<String> = line.split_whitespace().skip(1).map(str::to_owned).collect();
+        if is_node(&arguments) {
+            let fields = output(Command::new("lsof").args(["-Fn", "-a", "-d", "cwd", "-p", id]))?;
+            let directory = fields.lines().find_map(|field| field.strip_prefix('n')).map(PathBuf::from);
+            nodes.push(NodeProcess { pid, directory, arguments });
         }
     }
     Ok(nodes)

@@ -67,6 +67,7 @@ pub enum Command {
 pub struct Common {
     /// Brokers to begin with, host:port, separated by commas.
     #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", default_value = "localhost:9092", value_name = "HOST:PORT")]
+    #[arg(alias = "broker-list")]
     bootstrap_server: String,
     /// A properties file with settings of the client.
     #[arg(long, value_name = "FILE")]

@@ -7,13 +7,14 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
-use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
+use vltava_client::{Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 use vltava_protocol::batch::RecordHeader;
 
 use super::report::Report;
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::input;
+use crate::text_file::UTF8_BOM;
 
 #[derive(Debug, Args)]
 pub struct Produce {
@@ -61,27 +62,41 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let mut written: BTreeMap<i32, Written> = BTreeMap::new();
     let mut lines = arguments.values.is_empty().then(|| input::lines(None));
     let mut values = arguments.values.iter();
-    loop {
-        let value = match &mut lines {
-            None => values.next().map(|value| value.clone().into_bytes()),
-            Some(lines) => lines.recv().await.transpose().context("cannot read standard input")?,
-        };
-        let Some(value) = value else { break };
-        let record = record(&arguments, &headers, value)?;
-        let outcomes = outcomes.clone();
-        let taken = producer.produce(record, move |outcome| {
-            // Bounded by the producer's buffer.
-            let _ = outcomes.send(outcome);
-        });
-        taken.await.map_err(|error| anyhow::anyhow!("cannot write to {}: {error}", arguments.topic))?;
-        while let Ok(outcome) = told.try_recv() {
-            count(&mut written, outcome)?;
+    let unit = if lines.is_some() { "line" } else { "value" };
+    let send_all = async {
+        for number in 1_u64.. {
+            let value = match &mut lines {
+                None => values.next().map(|value| value.clone().into_bytes()),
+                Some(lines) => lines.recv().await.transpose().context("cannot read standard input")?,
+            };
+            let Some(mut value) = value else { break };
+            if number == 1 && lines.is_some() && value.starts_with(UTF8_BOM) {
+                value.drain(..UTF8_BOM.len());
+            }
+            let place = move || format!("{unit} {number}");
+            let record = record(&arguments, &headers, value).with_context(place)?;
+            let outcomes = outcomes.clone();
+            let taken = producer.produce(record, move |outcome| {
+                // Bounded by the producer's buffer.
+                let _ = outcomes.send(outcome.with_context(place));
+            });
+            taken
+                .await
+                .map_err(|error| anyhow::anyhow!("{}: cannot write to {}: {error}", place(), arguments.topic))?;
+            while let Ok(outcome) = told.try_recv() {
+                count(&mut written, outcome)?;
+            }
         }
-    }
+        anyhow::Ok(())
+    };
+    let sent = send_all.await;
+    // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
     producer.close(Duration::from_secs(150)).await;
-    while let Ok(outcome) = told.try_recv() {
-        count(&mut written, outcome)?;
+    let acknowledged = std::iter::from_fn(|| told.try_recv().ok()).try_for_each(|outcome| count(&mut written, outcome));
+    if let (Err(_), Err(error)) = (&sent, &acknowledged) {
+        console.complain(format_args!("vltava: {error:#}"))?;
     }
+    sent.and(acknowledged)?;
     let mut report = Report::new(&["topic", "partition", "records", "first_offset", "last_offset"]);
     for (partition, written) in written {
         let Written { records, first_offset, last_offset } = written;
@@ -96,7 +111,7 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
     arguments.common.show(&report, console)
 }
 
-fn count(written: &mut BTreeMap<i32, Written>, outcome: Result<RecordMetadata, ProduceError>) -> Outcome {
+fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {
     let metadata = outcome.context("a record was not acknowledged")?;
     let of_partition = written.entry(metadata.partition).or_default();
     of_partition.records += 1;

@@ -1,5 +1,7 @@
 //! `--reset-offsets`: which partitions, to which offsets, and what is said about it.
 
+mod offsets_file;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -13,6 +15,7 @@ use crate::console::Console;
 use crate::kafka::options::Options;
 use crate::kafka::time::{parse_datetime, parse_duration};
 use crate::kafka::{exceptions, json};
+pub use offsets_file::csv;
 
 /// New offsets by group.
 pub type Plan = BTreeMap<String, BTreeMap<Partition, i64>>;
@@ -24,6 +27,7 @@ pub async fn run(
     admin: &mut Admin,
     console: &mut Console<'_>,
 ) -> Result<Plan, GroupError> {
+    let from_file = read_file(options, groups, console)?;
     let mut plan = Plan::new();
     for group in groups {
         let state = match admin.describe_group(group).await {
@@ -33,7 +37,7 @@ pub async fn run(
         };
         let mut offsets = BTreeMap::new();
         if state == "Empty" || state == "Dead" {
-            offsets = plan_group(options, group, admin, console).await?;
+            offsets = plan_group(options, group, from_file.as_ref(), admin, console).await?;
             if options.has("execute") && !offsets.is_empty() {
                 admin.commit_offsets(group, &offsets).await.map_err(without_class)?;
             }
@@ -48,9 +52,23 @@ pub async fn run(
     Ok(plan)
 }
 
+/// Reads `--from-file` once, because it may be a pipe, and reports the groups in it that are not being reset.
+fn read_file(options: &Options, groups: &[String], console: &mut Console<'_>) -> Result<Option<Plan>, GroupError> {
+    let Some(file) = options.value("from-file")? else { return Ok(None) };
+    let text = json::read_file(file).map_err(|failure| GroupError::Failed(failure.to_string()))?;
+    let single = options.value("group").ok().flatten();
+    let parsed = offsets_file::parse(&text, single);
+    let parsed = parsed.map_err(|problem| GroupError::Failed(format!("cannot read {file}: {problem}")))?;
+    for (group, line) in parsed.first_lines.iter().filter(|(group, _)| !groups.contains(group)) {
+        console.complain(format_args!("WARN {file}: line {line}: skipping group {group:?}, which is not selected"))?;
+    }
+    Ok(Some(parsed.plan))
+}
+
 async fn plan_group(
     options: &Options,
     group: &str,
+    from_file: Option<&Plan>,
     admin: &mut Admin,
     console: &mut Console<'_>,
 ) -> Result<BTreeMap<Partition, i64>, GroupError> {
@@ -89,18 +107,16 @@ async fn plan_group(
     if let Some(text) = options.value("by-duration")? {
         let duration =
             parse_duration(text).ok_or_else(|| GroupError::Failed("Text cannot be parsed to a Duration".to_owned()))?;
-        let timestamp = clock::now().value() - duration;
+        let timestamp = clock::now().value().saturating_sub(duration);
         return since(all(timestamp), admin, console).await;
     }
-    if let Some(file) = options.value("from-file")? {
-        let text = json::read_file(file).map_err(|failure| GroupError::Failed(failure.to_string()))?;
-        let single = options.values("group").count() == 1;
-        let mut plans = parse_csv(&text, single.then_some(group)).map_err(GroupError::Failed)?;
-        let Some(plan) = plans.remove(group) else {
+    if let Some(plans) = from_file {
+        let Some(plan) = plans.get(group) else {
             error(&format!("No reset plan for group {group} found."), console)?;
             return Ok(BTreeMap::new());
         };
-        return within_log(plan, admin, console).await;
+        check_scope(&plan.keys().cloned().collect(), admin).await?;
+        return within_log(plan.clone(), admin, console).await;
     }
     if options.has("to-current") {
         let committed = admin.committed_offsets(group).await?;
@@ -246,38 +262,6 @@ const fn incomplete() -> vltava_client::ClientError {
     vltava_client::ClientError::Incomplete
 }
 
-/// `topic,partition,offset` for `single`, or `group,topic,partition,offset`.
-fn parse_csv(text: &str, single: Option<&str>) -> Result<Plan, String> {
-    let mut plan = Plan::new();
-    for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        let fields: Vec<&str> = line.split(',').map(|field| field.trim().trim_matches('"')).collect();
-        let (group, topic, partition, offset) = match (fields.as_slice(), single) {
-            ([topic, partition, offset], Some(group)) => (group, *topic, *partition, *offset),
-            ([group, topic, partition, offset], _) => (*group, *topic, *partition, *offset),
-            _ => return Err(format!("cannot read line \"{line}\"")),
-        };
-        let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
-            return Err(format!("cannot read line \"{line}\""));
-        };
-        plan.entry(group.to_owned()).or_default().insert((topic.to_owned(), partition), offset);
-    }
-    Ok(plan)
-}
-
-/// With the group unless it is the only one.
-pub fn csv(plan: &Plan, is_single: bool) -> String {
-    let mut text = String::new();
-    for (group, offsets) in plan {
-        for ((topic, partition), offset) in offsets {
-            if !is_single {
-                let _ = write!(text, "{group},");
-            }
-            let _ = writeln!(text, "{topic},{partition},{offset}");
-        }
-    }
-    text
-}
-
 pub fn table(plan: &Plan) -> String {
     let group_width = plan.keys().map(String::len).fold(15, usize::max);
     let topics = plan.values().flat_map(BTreeMap::keys).map(|(topic, _)| topic.len());
@@ -299,17 +283,18 @@ pub fn table(plan: &Plan) -> String {
 mod tests {
     use expect_test::expect;
 
-    use super::{csv, parse_csv, partitions, table};
+    use super::{csv, offsets_file, partitions, table};
 
     #[test]
     fn plans_are_exported_as_they_are_read() {
+        let parse_csv = |text, single| offsets_file::parse(text, single).map(|file| file.plan);
         let text = "a,t,0,5\nb,t,1,7\n";
         let plan = parse_csv(text, None).expect("a plan");
         assert_eq!(csv(&plan, false), text);
         let single = parse_csv("\"t\",0,5\n\nt,1,6\n", Some("g")).expect("a plan");
         assert_eq!(csv(&single, true), "t,0,5\nt,1,6\n");
-        assert_eq!(parse_csv("t,0,5", None), Err("cannot read line \"t,0,5\"".to_owned()));
-        assert_eq!(parse_csv("t,x,5", Some("g")), Err("cannot read line \"t,x,5\"".to_owned()));
+        assert_eq!(parse_csv("t,0,5", None), Err("line 1: expected group,topic,partition,offset".to_owned()));
+        assert_eq!(parse_csv("t,x,5", Some("g")), Err("line 1: partition \"x\" is not a whole number".to_owned()));
         expect![[r#"
 
             GROUP           TOPIC           PARTITION  NEW-OFFSET

@@ -40,26 +40,16 @@ impl fmt::Display for Replica {
     }
 }
 
-/// Version 1 of both files, which is what a file without version is.
-fn versioned(text: &str) -> Result<Value, String> {
-    let document = read::parse(text).ok_or("The input string is not a valid JSON")?;
-    match document.get("version").map(|version| version.as_i64().ok_or(version)) {
-        None | Some(Ok(1)) => Ok(document),
-        Some(Ok(version)) => Err(format!("Not supported version field value {version}")),
-        Some(Err(version)) => Err(format!("Expected `Integer` value, received {version}")),
-    }
-}
-
 /// `{"version":1,"topics":[{"topic":"t"}]}`.
 pub fn topics(text: &str) -> Result<Vec<String>, String> {
-    let document = versioned(text)?;
-    read::list(&document, "topics").into_iter().flatten().map(|entry| read::text(entry, "topic")).collect()
+    let document = read::parse_version_1(text)?;
+    read::list(&document, "topics")?.into_iter().flatten().map(|entry| read::text(entry, "topic")).collect()
 }
 
 /// `{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2],"log_dirs":["any","any"]}]}`.
 pub fn parse(text: &str) -> Result<Vec<Target>, String> {
-    let document = versioned(text)?;
-    read::list(&document, "partitions").into_iter().flatten().map(target).collect()
+    let document = read::parse_version_1(text)?;
+    read::list(&document, "partitions")?.into_iter().flatten().map(target).collect()
 }
 
 fn target(entry: &Value) -> Result<Target, String> {
@@ -154,7 +144,7 @@ mod tests {
 
     #[test]
     fn files_must_make_sense() {
-        refused("{", expect!["The input string is not a valid JSON"]);
+        refused("{", expect!["The input string is not a valid JSON: EOF while parsing an object at line 1 column 1"]);
         refused(r#"{"version": 2}"#, expect!["Not supported version field value 2"]);
         refused("{}", expect!["Partition reassignment list cannot be empty"]);
         let one = |fields: &str| format!(r#"{{"partitions": [{{"topic": "t", "partition": 0, {fields}}}]}}"#);
@@ -169,5 +159,14 @@ mod tests {
         );
         assert_eq!(topics(r#"{"topics": [{"topic": "t"}]}"#), Ok(vec!["t".to_owned()]));
         assert!(topics(r#"{"topics": [{}]}"#).is_err());
+    }
+
+    #[test]
+    fn a_misshapen_file_is_not_read_as_an_empty_one() {
+        assert_eq!(parse(r#"{"partitions": {}}"#).unwrap_err(), "Expected JSON array, received {}");
+        assert_eq!(topics(r#"{"topics": "t"}"#).unwrap_err(), r#"Expected JSON array, received "t""#);
+        for text in ["\n[]", "{}\n{}", "{\"version\": 1,\n}", "{\n// a comment\n}"] {
+            assert!(parse(text).unwrap_err().contains(" at line 2 column "), "{text}");
+        }
     }
 }
