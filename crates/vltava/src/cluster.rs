@@ -21,6 +21,10 @@ use crate::signals::Signals;
 /// How long brokers may take to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
+pub const DEFAULT_DATA_DIR: &str = "vltava-cluster";
+pub const DEFAULT_BROKERS: u16 = 3;
+pub const DEFAULT_BASE_PORT: u16 = 9092;
+
 pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
     let plans = plan(arguments)?;
     // One thread: the kernel ties "the parent died" to the thread that started the child.
@@ -68,7 +72,7 @@ pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
     }
     let data_dir = std::path::absolute(&arguments.data_dir)?;
     let peer_port = |index: u16| arguments.base_port + count + index;
-    let http_port = |index: u16| arguments.base_port + 2 * count + index;
+    let http_port = |index: u16| http_port(arguments.base_port, count, index);
     let voters: Vec<String> = (0..count).map(|index| format!("{}@{host}:{}", index + 1, peer_port(index))).collect();
     let plans = (0..count).map(|index| {
         let node_id = index + 1;
@@ -105,6 +109,28 @@ pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
     Ok(plans.collect())
 }
 
+const fn http_port(base_port: u16, brokers: u16, index: u16) -> u16 {
+    base_port + 2 * brokers + index
+}
+
+/// The HTTP listeners of a cluster that was started without options, in the order of node ids.
+pub fn default_http_listeners() -> Vec<String> {
+    (0..DEFAULT_BROKERS)
+        .map(|index| format!("127.0.0.1:{}", http_port(DEFAULT_BASE_PORT, DEFAULT_BROKERS, index)))
+        .collect()
+}
+
+/// The HTTP listeners of the cluster that was last started in `data_dir`, in the order of node ids.
+pub fn http_listeners(data_dir: &Path) -> anyhow::Result<Vec<String>> {
+    let setting = |node_id: usize, name: &str| {
+        let file = data_dir.join(format!("broker-{node_id}/server.properties"));
+        let mut settings = vltava_cli::connect::read_settings(&file.to_string_lossy())?;
+        settings.remove(name).with_context(|| format!("{} does not set {name}", file.display()))
+    };
+    let brokers = setting(1, "controller.quorum.voters")?.split(',').count();
+    (1..=brokers).map(|node_id| setting(node_id, "vltava.http.listener")).collect()
+}
+
 /// Someone else's broker on one of our ports would answer in the place of ours.
 pub async fn check_ports(arguments: &ClusterArguments) -> anyhow::Result<()> {
     for port in arguments.base_port..arguments.base_port + 3 * arguments.brokers {
@@ -126,6 +152,16 @@ pub struct Broker {
     process: Child,
     /// Set once it ended.
     ended: Option<ExitStatus>,
+    pid_file: Option<PidFile>,
+}
+
+/// A file that holds a broker's process id. Dropping it removes the file, because ids are reused.
+struct PidFile(PathBuf);
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
 }
 
 impl Broker {
@@ -171,7 +207,7 @@ impl Broker {
             log = %plan.log_file.display(),
             "broker started"
         );
-        Ok(Self { plan, process, ended: None })
+        Ok(Self { plan, process, ended: None, pid_file: None })
     }
 
     pub fn node_id(&self) -> u16 {
@@ -194,6 +230,14 @@ impl Broker {
     /// Starts it again after its end, with the data that it has.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         *self = Self::start(self.plan.clone()).await?;
+        Ok(())
+    }
+
+    fn write_pid_file(&mut self) -> anyhow::Result<()> {
+        let pid = self.process.id().context("the broker has exited")?;
+        let file = self.plan.directory.join("pid");
+        fs::write(&file, format!("{pid}\n")).with_context(|| format!("cannot write {}", file.display()))?;
+        self.pid_file = Some(PidFile(file));
         Ok(())
     }
 
@@ -232,6 +276,7 @@ async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], signals
         }
         ready = wait_until_ready(brokers, &bootstrap, deadline) => ready?,
     }
+    brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
     println!("bootstrap.servers={}", bootstrap.join(","));
     loop {
         tokio::select! {
@@ -244,6 +289,7 @@ async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], signals
         }
         for broker in brokers.iter_mut() {
             if let Some(status) = broker.newly_ended() {
+                broker.pid_file = None;
                 tracing::error!(
                     node_id = broker.plan.node_id,
                     %status,

@@ -5,29 +5,63 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
-use crate::HealthArguments;
+use crate::{HealthArguments, cluster};
+
+/// The default of `vltava.http.listener`.
+const DEFAULT_ADDRESS: &str = "localhost:9644";
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest answer that is read.
 const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 
-/// Prints what the node says; an error if it is not well, or does not answer.
+/// Prints the state of a node, or of each broker of a local cluster. Fails if one is unhealthy or does not answer.
 pub fn run(arguments: &HealthArguments) -> anyhow::Result<()> {
     let path = if arguments.ready { "/readyz" } else { "/livez" };
-    let address = reachable(&arguments.address);
-    let nobody = || format!("no node answers at http://{address}{path}");
-    let resolved = address.to_socket_addrs().with_context(nobody)?;
-    let mut connection = None;
-    for candidate in resolved {
-        connection = TcpStream::connect_timeout(&candidate, TIMEOUT).ok();
-        if connection.is_some() {
-            break;
-        }
+    let Some(listeners) = find_cluster(arguments)? else {
+        println!("{}", probe(arguments.address.as_deref().unwrap_or(DEFAULT_ADDRESS), path)?);
+        return Ok(());
+    };
+    let mut unhealthy = 0;
+    for (node_id, listener) in (1..).zip(&listeners) {
+        let state = probe(listener, path).unwrap_or_else(|error| {
+            unhealthy += 1;
+            format!("{error:#}")
+        });
+        println!("broker {node_id} ({listener}): {state}");
     }
-    let mut connection = connection.with_context(nobody)?;
+    ensure!(unhealthy == 0, "{unhealthy} of {} brokers failed the check", listeners.len());
+    Ok(())
+}
+
+/// The listeners of the `vltava cluster` to check, or `None` to check a single node.
+fn find_cluster(arguments: &HealthArguments) -> anyhow::Result<Option<Vec<String>>> {
+    if let Some(data_dir) = &arguments.data_dir {
+        return cluster::http_listeners(data_dir).map(Some);
+    }
+    if arguments.address.is_some() || connect(DEFAULT_ADDRESS).is_ok() {
+        return Ok(None);
+    }
+    // Other programs use these ports too: 9100 is the default of Prometheus's node exporter.
+    let is_broker = |listener: &String| probe(listener, "/livez").is_ok_and(|state| state == "live");
+    let in_this_directory = cluster::http_listeners(cluster::DEFAULT_DATA_DIR.as_ref()).unwrap_or_default();
+    Ok([in_this_directory, cluster::default_http_listeners()]
+        .into_iter()
+        .find(|listeners| listeners.iter().any(is_broker)))
+}
+
+fn connect(address: &str) -> anyhow::Result<TcpStream> {
+    let mut candidates = address.to_socket_addrs()?;
+    candidates.find_map(|candidate| TcpStream::connect_timeout(&candidate, TIMEOUT).ok()).context("cannot connect")
+}
+
+/// The body of the response, which is an error unless the status is 200.
+fn probe(listener: &str, path: &str) -> anyhow::Result<String> {
+    let address = reachable(listener);
+    let nobody = || format!("no node answers at http://{address}{path}");
+    let mut connection = connect(&address).with_context(nobody)?;
     connection.set_read_timeout(Some(TIMEOUT))?;
     connection.set_write_timeout(Some(TIMEOUT))?;
     write!(connection, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").with_context(nobody)?;
@@ -37,8 +71,7 @@ pub fn run(arguments: &HealthArguments) -> anyhow::Result<()> {
     if head.split_whitespace().nth(1) != Some("200") {
         bail!("{}", body.trim_end());
     }
-    print!("{body}");
-    Ok(())
+    Ok(body.trim_end().to_owned())
 }
 
 /// A listener on all interfaces is reached on this machine at the loopback address.

@@ -1,6 +1,8 @@
 //! `vltava log`: what lies in a log directory, and what is wrong with it, told without a broker.
 
-use std::path::PathBuf;
+mod discovery;
+
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -19,7 +21,8 @@ pub enum LogCommand {
 
 #[derive(Debug, Args)]
 pub struct LogArguments {
-    /// A log directory (an entry of log.dirs), a partition's directory, or a .log file. No broker may be using it.
+    /// A log directory (an entry of log.dirs), a partition's directory, a .log file, or a directory that contains log
+    /// directories, such as ./vltava-cluster. No broker may be using it.
     path: PathBuf,
     /// How to show results.
     #[arg(short, long, value_enum, default_value_t)]
@@ -33,16 +36,7 @@ pub fn run(command: &LogCommand, console: &mut Console<'_>) -> anyhow::Result<u8
         LogCommand::Verify(arguments) => (arguments, Depth::Everything),
     };
     let path = &arguments.path;
-    let inspection = inspect(path, depth).map_err(|error| match error {
-        StorageError::Locked { path } => {
-            anyhow::anyhow!(
-                "a broker is using {}: stop it first, since its files change while they are read",
-                path.display()
-            )
-        }
-        error => error.into(),
-    });
-    let inspection = inspection.with_context(|| format!("cannot look at {}", path.display()))?;
+    let inspection = inspect_all(path, depth).with_context(|| format!("cannot look at {}", path.display()))?;
     let report = match depth {
         Depth::Headers => segments(&inspection),
         Depth::Everything => findings(&inspection),
@@ -52,6 +46,26 @@ pub fn run(command: &LogCommand, console: &mut Console<'_>) -> anyhow::Result<u8
         console.line(summary(&inspection))?;
     }
     Ok(u8::from(!inspection.is_sound()))
+}
+
+fn inspect_all(path: &Path, depth: Depth) -> anyhow::Result<Inspection> {
+    let logs = discovery::find_logs(path)?;
+    anyhow::ensure!(!logs.is_empty(), "found no log directory, partition or segment there");
+    let mut all = Inspection::default();
+    for log in logs {
+        let inspection = inspect(&log, depth).map_err(|error| match error {
+            StorageError::Locked { path } => {
+                anyhow::anyhow!(
+                    "a broker is using {}: stop it first, since its files change while they are read",
+                    path.display()
+                )
+            }
+            error => error.into(),
+        })?;
+        all.segments.extend(inspection.segments);
+        all.findings.extend(inspection.findings);
+    }
+    Ok(all)
 }
 
 /// A row for each segment, and one for each other place where something was found.
@@ -144,5 +158,24 @@ mod tests {
         let (code, told) = verify(directory.path(), Format::Json);
         assert_eq!(code, Some(1));
         assert!(told.contains(r#""severity": "damage""#) && told.contains("partition.metadata is missing"), "{told}");
+    }
+
+    #[test]
+    fn a_cluster_directory_is_searched_for_log_directories() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let cluster = directory.path();
+        fs::create_dir(cluster.join("logs")).expect("created");
+        fs::write(cluster.join("logs/broker-1.log"), "started").expect("written");
+        assert_eq!(verify(cluster, Format::Table).0, None, "a directory without data is neither healthy nor damaged");
+        for data in ["broker-1/data", "broker-2/data"] {
+            let log_dir = LogDir::open(&cluster.join(data)).expect("opened");
+            let name = PartitionName::new("orders", PartitionIndex(0));
+            log_dir.create(&name, TopicId::from_random([1; 16]), Arc::default()).expect("created");
+        }
+        let (code, output) = verify(cluster, Format::Table);
+        assert_eq!((code, output.lines().last()), (Some(0), Some("2 segments, 0 bytes: nothing is damaged")));
+        fs::remove_file(cluster.join("broker-2/data/orders-0/partition.metadata")).expect("removed");
+        let codes = ["", "broker-1", "broker-2"].map(|path| verify(&cluster.join(path), Format::Table).0);
+        assert_eq!(codes, [Some(1), Some(0), Some(1)]);
     }
 }

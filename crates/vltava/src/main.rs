@@ -80,21 +80,24 @@ pub struct HealthArguments {
     /// Whether the process is alive; it is while it recovers its logs.
     #[arg(long)]
     live: bool,
-    /// The node's vltava.http.listener.
-    #[arg(long, env = "KAFKA_VLTAVA_HTTP_LISTENER", default_value = "localhost:9644", value_name = "HOST:PORT")]
-    address: String,
+    /// The node's vltava.http.listener. Default: localhost:9644, or else every broker of a running `vltava cluster`.
+    #[arg(long, env = "KAFKA_VLTAVA_HTTP_LISTENER", value_name = "HOST:PORT")]
+    address: Option<String>,
+    /// Check every broker of the `vltava cluster` that uses this directory, instead of one address.
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
 }
 
 #[derive(clap::Args)]
 pub struct ClusterArguments {
     /// How many brokers to run. Each votes in the metadata quorum.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=99))]
+    #[arg(long, default_value_t = cluster::DEFAULT_BROKERS, value_parser = clap::value_parser!(u16).range(1..=99))]
     brokers: u16,
     /// Where data and logs are kept. Started again on the same directory, the cluster has the same data.
-    #[arg(long, default_value = "vltava-cluster")]
+    #[arg(long, default_value = cluster::DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// The first broker's port. The others follow, and after them the ports that brokers use among themselves.
-    #[arg(long, default_value_t = 9092)]
+    #[arg(long, default_value_t = cluster::DEFAULT_BASE_PORT)]
     base_port: u16,
     /// The address that brokers listen on and are reached at.
     #[arg(long, default_value = "127.0.0.1")]
@@ -109,6 +112,10 @@ pub struct ClusterArguments {
 
 fn main() -> ExitCode {
     let command_line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    if let Some(advice) = vltava_cli::zookeeper::advice(&command_line) {
+        eprintln!("{advice}");
+        return ExitCode::FAILURE;
+    }
     if let Some((tool, arguments)) = kafka::Tool::requested(&command_line) {
         return talk(async |console| kafka::run(tool, arguments, console).await);
     }

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use terminal_size::{Height, Width, terminal_size};
 use tokio::time::Instant;
 
 use super::load::{Load, Observed};
@@ -11,8 +12,11 @@ use crate::cluster::Broker;
 /// Between two pictures.
 const FRAME_MS: u128 = 100;
 
-/// Tenths of a second in the curve.
-const CURVE: usize = 60;
+/// Seconds in the curve, at ten columns each, if the terminal is wide enough.
+const MAX_CURVE_SECONDS: usize = 6;
+
+/// Columns to the left of the curve.
+const CURVE_LABEL_WIDTH: usize = 26;
 
 /// The latest events in the picture.
 const EVENTS: usize = 12;
@@ -24,12 +28,27 @@ pub struct Display {
     /// Lines of the last picture, which the next one covers.
     drawn: usize,
     drawn_at: Option<Instant>,
+    size: Size,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Size {
+    columns: usize,
+    rows: usize,
+}
+
+impl Size {
+    fn of_terminal() -> Self {
+        let (Width(columns), Height(rows)) = terminal_size().unwrap_or((Width(80), Height(24)));
+        Self { columns: columns.into(), rows: rows.into() }
+    }
 }
 
 impl Display {
     /// Draws only on a terminal.
     pub fn new(is_plain: bool) -> Self {
-        Self { is_plain: is_plain || !io::stdout().is_terminal(), printed: 0, drawn: 0, drawn_at: None }
+        let can_draw = io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
+        Self { is_plain: is_plain || !can_draw, printed: 0, drawn: 0, drawn_at: None, size: Size::of_terminal() }
     }
 
     pub fn show(&mut self, brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Timeline) {
@@ -44,14 +63,21 @@ impl Display {
             return;
         }
         self.drawn_at = Some(Instant::now());
-        let lines = picture(brokers, observed, load, timeline);
+        let previous_size = std::mem::replace(&mut self.size, Size::of_terminal());
+        let lines = picture(brokers, observed, load, timeline, self.size);
         let mut text = String::new();
-        if self.drawn > 0 {
+        if self.size != previous_size {
+            // A resize rewraps the previous frame, so its height is no longer known.
+            text.push_str(CLEAR_SCREEN);
+        } else if self.drawn > 0 {
             text.push_str(&format!("\x1b[{}A", self.drawn));
         }
+        // A wrapped line would make the frame taller than the distance that the cursor moves back.
+        text.push_str(WRAP_OFF);
         for line in &lines {
             text.push_str(&format!("\r\x1b[2K{line}\n"));
         }
+        text.push_str(WRAP_ON);
         // A shorter picture leaves nothing of a longer one behind.
         text.push_str("\x1b[J");
         self.drawn = lines.len();
@@ -65,6 +91,9 @@ impl Display {
     }
 }
 
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";
 const BOLD: &str = "\x1b[1m";
 const DIM: &str = "\x1b[2m";
 const GREEN: &str = "\x1b[32m";
@@ -72,7 +101,7 @@ const RED: &str = "\x1b[31m";
 const YELLOW: &str = "\x1b[33m";
 const PLAIN: &str = "\x1b[0m";
 
-fn picture(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Timeline) -> Vec<String> {
+fn picture(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Timeline, size: Size) -> Vec<String> {
     let mut lines = vec![format!("{BOLD}vltava demo failover{PLAIN}  {:>6.1} s", timeline.now_ms() as f64 / 1_000.0)];
     lines.push(String::new());
     for broker in brokers {
@@ -87,10 +116,14 @@ fn picture(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Time
     let (produced, acknowledged, consumed) = load.counts();
     lines.push(String::new());
     lines.push(format!("  produced {produced:>9}   acknowledged {acknowledged:>9}   consumed {consumed:>9}"));
-    lines.push(format!("  acknowledged, last {} s  {}", CURVE / 10, curve(&load.recent(timeline.now_ms(), CURVE))));
+    let seconds = (size.columns.saturating_sub(CURVE_LABEL_WIDTH) / 10).clamp(1, MAX_CURVE_SECONDS);
+    lines.push(format!("  acknowledged, last {seconds} s  {}", curve(&load.recent(timeline.now_ms(), seconds * 10))));
     lines.push(String::new());
-    let first = timeline.len().saturating_sub(EVENTS);
-    lines.extend(timeline.lines_from(first).into_iter().map(|line| format!("{DIM}{line}{PLAIN}")));
+    // The cursor needs the last row.
+    let rows = size.rows.saturating_sub(1);
+    lines.truncate(rows);
+    let first = timeline.len().saturating_sub(EVENTS.min(rows - lines.len()));
+    lines.extend(timeline.lines_from(first).into_iter().map(|line| format!("{DIM}{line:.0$}{PLAIN}", size.columns)));
     lines
 }
 

@@ -185,13 +185,13 @@ impl Scene<'_> {
             Target::Random => i32::try_from(random::u64() % u64::from(BROKERS)).expect("a small number") + 1,
         };
         let mut roles = vec![];
-        roles.extend((before.leader == Some(victim)).then_some("leader of the partition"));
+        roles.extend((before.leader == Some(victim)).then_some("leader"));
         roles.extend((before.controller == Some(victim)).then_some("controller"));
         let roles = if roles.is_empty() { String::new() } else { format!(" ({})", roles.join(", ")) };
         let index = self.brokers.iter().position(|b| i32::from(b.node_id()) == victim).context("an unknown broker")?;
         let fault_ms = self.timeline.now_ms();
         let pid = self.brokers[index].kill().await?;
-        self.timeline.note(format!("killed broker {victim}{roles}, process {pid}, with SIGKILL"));
+        self.timeline.note(format!("killed broker {victim}{roles}, pid {pid}, with SIGKILL"));
         if victim == leader {
             let elected = |now: &Observed, _: &Load| now.leader.is_some_and(|now| now != victim);
             self.wait("a new leader", elected).await?;
@@ -265,7 +265,7 @@ fn report(verdict: &verdict::Verdict, pauses: &[u64], history: &verdict::History
     let median = (middle[0] + middle[1]) / 2;
     let longest = sorted.last().copied().unwrap_or(0);
     let mut text = format!(
-        "\nRecords are written to {TOPIC} with acks=all by an idempotent producer, to 3 replicas of which 2 must be in sync.\n\n"
+        "\nRecords are written to {TOPIC} with acks=all by an idempotent producer,\nto 3 replicas of which 2 must be in sync.\n\n"
     );
     text.push_str(&format!("  {:<42} {}\n", "kills", pauses.len()));
     text.push_str(&format!("  {:<42} median {median} ms, longest {longest} ms\n", "writes paused"));
