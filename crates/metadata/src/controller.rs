@@ -6,6 +6,7 @@
 //! when it last heard of each broker. A new controller starts without that memory, and safely so.
 
 mod brokers;
+mod client_metrics;
 mod configs;
 mod draft;
 mod election;
@@ -27,6 +28,7 @@ use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 use sessions::Sessions;
 
+pub use configs::check_topic_operations;
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ConfigOperation,
     ControllerError, ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics,

@@ -1,10 +1,12 @@
 //! Frames: `int32 length`, header, body. The connection reads the length and the bytes; here they become requests, and
 //! responses become bytes.
 
-use bytes::{Bytes, BytesMut};
-use kafka_wire_core::{ApiVersion, DecodeError, DecodeLimits, Decoder, EncodeError, Encoder, KafkaDecode, KafkaEncode};
+mod lossy;
 
-use crate::messages::{KafkaRequest, KafkaResponse, RequestHeader, ResponseHeader, StrBytes};
+use bytes::{Bytes, BytesMut};
+use kafka_wire_core::{ApiVersion, DecodeError, DecodeLimits, Decoder, EncodeError, Encoder, KafkaEncode};
+
+use crate::messages::{KafkaRequest, KafkaResponse, ResponseHeader, StrBytes};
 use crate::refusal::refuse;
 use crate::versions::ApiKey;
 
@@ -14,6 +16,9 @@ pub const MAX_CONTROL_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
 /// No array of a request may have more elements. A Produce request may not have more topics and partitions in total.
 const MAX_ARRAY_ELEMENTS: usize = 200_000;
+
+/// Kafka's limit for every string, also where a compact length could express more.
+const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
 /// What a request says of itself before its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,10 +59,10 @@ pub enum FrameError {
 pub fn read_header(frame: Bytes) -> Result<Incoming, FrameError> {
     // Key, version and correlation id have the same place in every header version.
     let size = frame.len();
-    let mut peek = Decoder::new(frame.clone(), limits(size)).map_err(FrameError::MalformedHeader)?;
-    let api_key = peek.read_i16().map_err(FrameError::MalformedHeader)?;
-    let version = peek.read_i16().map_err(FrameError::MalformedHeader)?;
-    let correlation_id = peek.read_i32().map_err(FrameError::MalformedHeader)?;
+    let mut decoder = Decoder::new(frame, limits(size)).map_err(FrameError::MalformedHeader)?;
+    let api_key = decoder.read_i16().map_err(FrameError::MalformedHeader)?;
+    let version = decoder.read_i16().map_err(FrameError::MalformedHeader)?;
+    let correlation_id = decoder.read_i32().map_err(FrameError::MalformedHeader)?;
 
     let Some(api) = ApiKey::from_code(api_key) else {
         return match refuse(api_key, version, correlation_id) {
@@ -75,25 +80,38 @@ pub fn read_header(frame: Bytes) -> Result<Incoming, FrameError> {
         return Err(FrameError::TooLarge { api, size, limit: MAX_CONTROL_FRAME_BYTES });
     }
 
-    let mut decoder = Decoder::new(frame, limits(size)).map_err(FrameError::MalformedHeader)?;
-    let header_version = ApiVersion::new(api.request_header_version(version));
-    let header = RequestHeader::decode(&mut decoder, header_version).map_err(FrameError::MalformedHeader)?;
+    let client_id = read_client_id(&mut decoder).map_err(FrameError::MalformedHeader)?;
+    if api.is_flexible(version) {
+        decoder.read_tagged_fields().map_err(FrameError::MalformedHeader)?;
+    }
     let body = decoder.take_bytes(decoder.remaining()).map_err(FrameError::MalformedHeader)?;
-    let header = Header { api, version, correlation_id, client_id: header.client_id };
+    let header = Header { api, version, correlation_id, client_id };
     Ok(Incoming::Request { header, body })
+}
+
+/// Replaces invalid UTF-8, as Kafka does.
+fn read_client_id(decoder: &mut Decoder) -> Result<Option<StrBytes>, DecodeError> {
+    let Ok(length) = usize::try_from(decoder.read_i16()?) else { return Ok(None) };
+    let bytes = decoder.take_bytes(length)?;
+    Ok(Some(StrBytes::try_from(bytes.clone()).unwrap_or_else(|_| {
+        let text = String::from_utf8_lossy(&bytes);
+        text[..text.floor_char_boundary(MAX_STRING_BYTES)].into()
+    })))
 }
 
 /// Decodes a request's body. Byte fields stay slices of `body`.
 pub fn decode_body<R: KafkaRequest>(header: &Header, body: Bytes) -> Result<R, FrameError> {
     assert_eq!(R::API_KEY.value(), header.api.code(), "the caller picks the request type by the header's key");
-    let limits = limits(body.len());
-    let malformed = |error| FrameError::MalformedBody { api: header.api, error };
-    if header.api == ApiKey::Produce {
-        bound_produce(body.clone(), header.version).map_err(malformed)?;
-    }
-    // Bytes after the body are left alone, as Kafka does: librdkafka's Metadata requests carry some.
-    let mut decoder = Decoder::new(body, limits).map_err(malformed)?;
-    R::decode(&mut decoder, ApiVersion::new(header.version)).map_err(malformed)
+    let decode = |body: Bytes| {
+        let limits = limits(body.len());
+        if header.api == ApiKey::Produce {
+            bound_produce(body.clone(), header.version)?;
+        }
+        // Bytes after the body are left alone, as Kafka does: librdkafka's Metadata requests carry some.
+        R::decode(&mut Decoder::new(body, limits)?, ApiVersion::new(header.version))
+    };
+    lossy::decode(body, header.api.is_flexible(header.version), decode)
+        .map_err(|error| FrameError::MalformedBody { api: header.api, error })
 }
 
 /// Encodes a whole response frame: length, header, body.
@@ -173,7 +191,7 @@ fn bound_produce(body: Bytes, version: i16) -> Result<(), DecodeError> {
 fn limits(size: usize) -> DecodeLimits {
     let mut limits = DecodeLimits::default();
     limits.max_frame_bytes = size;
-    limits.max_string_bytes = size;
+    limits.max_string_bytes = MAX_STRING_BYTES.min(size);
     limits.max_bytes_bytes = size;
     limits.max_array_elements = MAX_ARRAY_ELEMENTS.min(size);
     limits.max_tagged_fields = 64;

@@ -266,3 +266,43 @@ fn partitions_of_a_few_bytes_cannot_fill_the_memory() {
     let error = read(frame(0, 3, false, &body)).expect_err("a million partitions");
     assert!(error.to_string().contains("topics and partitions"), "{error}");
 }
+
+/// Decodes a DeleteGroups request, which is an array of strings, and returns them.
+fn decode_strings(is_flexible: bool, strings: &[Vec<u8>]) -> Result<Vec<String>, FrameError> {
+    let put_length = |body: &mut BytesMut, length: usize, width: usize| {
+        if is_flexible {
+            let length = u32::try_from(length + 1).expect("a short length");
+            kafka_wire_core::Encoder::new(body).write_unsigned_varint(length).expect("a growing buffer");
+        } else {
+            body.put_uint(length as u64, width);
+        }
+    };
+    let mut body = BytesMut::new();
+    put_length(&mut body, strings.len(), 4);
+    for string in strings {
+        put_length(&mut body, string.len(), 2);
+        body.put_slice(string);
+    }
+    body.put_u8(0);
+    let frame = frame(ApiKey::DeleteGroups.code(), 2 * i16::from(is_flexible), is_flexible, &body);
+    let Incoming::Request { header, body } = read_header(frame)? else { panic!("a served request") };
+    Ok(decode_body::<DeleteGroupsRequest>(&header, body)?.groups_names.iter().map(ToString::to_string).collect())
+}
+
+#[test]
+fn invalid_utf8_is_replaced_within_limits() {
+    for is_flexible in [false, true] {
+        // The last byte of a string may look like the start of the next one's length.
+        let strings = ["ř".into(), b"caf\xe9".to_vec(), vec![0xff; 100], vec![], vec![0xc3; 10_000]];
+        let expected = strings.iter().map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect();
+        assert_eq!(decode_strings(is_flexible, &strings), Ok(expected));
+        assert!(decode_strings(is_flexible, &[vec![0xff; 11_000]]).is_err(), "too long after the replacement");
+        assert!(decode_strings(is_flexible, &vec![vec![0xff; 100]; 1000]).is_err(), "too many passes");
+    }
+}
+
+#[test]
+fn compact_strings_have_the_limit_of_classic_ones() {
+    assert!(decode_strings(true, &[vec![b'a'; 32_767]]).is_ok());
+    assert!(decode_strings(true, &[vec![b'a'; 32_768]]).is_err());
+}

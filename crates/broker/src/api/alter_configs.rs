@@ -8,7 +8,7 @@ use vltava_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::config_resources::{Alteration, alter};
+use crate::api::config_resources::{Alteration, alter, check_distinct};
 use crate::api::refused::{refuse, told};
 
 pub async fn handle(context: &RequestContext<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
@@ -31,6 +31,7 @@ pub async fn handle(context: &RequestContext<'_>, request: AlterConfigsRequest) 
 }
 
 fn operations(configs: &[AlterableConfig]) -> Result<Vec<ConfigOperation>, ControllerError> {
+    check_distinct(configs.iter().map(|config| config.name.as_str()))?;
     let without_value: Vec<&str> =
         configs.iter().filter(|config| config.value.is_none()).map(|config| config.name.as_str()).collect();
     if !without_value.is_empty() {

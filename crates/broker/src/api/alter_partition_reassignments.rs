@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tokio::time::Instant;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse, Reassignment};
 use vltava_protocol::make;
 use vltava_protocol::messages::alter_partition_reassignments_response::{
@@ -12,13 +11,13 @@ use vltava_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartiti
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::refused::{mismatched, refuse, timeout, told, unanswered};
+use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
 
 pub async fn handle(
     context: &RequestContext<'_>,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let deadline = Instant::now() + timeout(request.timeout_ms);
+    let timeout = ControllerTimeout::start(request.timeout_ms);
     let mut response = make!(AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change
     });
@@ -29,7 +28,7 @@ pub async fn handle(
             partitions: wanted,
             allow_replication_factor_change: request.allow_replication_factor_change,
         };
-        let failure = match context.broker.controller.call(asked, deadline).await {
+        let failure = match timeout.call(context.broker, asked).await {
             Ok(ControllerResponse::AlterPartitionReassignments(decided)) => {
                 outcomes.extend(decided);
                 None

@@ -10,17 +10,20 @@ use vltava_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsR
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
+use crate::api::routing::by_topic;
 
 /// Answers once the moves have begun. DescribeLogDirs shows them, as future replicas, until they are done.
 pub async fn handle(context: &RequestContext<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let topics = request.dirs.iter().flat_map(|dir| dir.topics.iter().map(move |topic| (dir, topic)));
-    let results = topics.map(|(dir, topic)| {
-        let partition_results = topic.partitions.iter().map(|&partition_index| {
-            let outcome = alter(context, &dir.path, &topic.name, partition_index);
+    let entries =
+        topics.flat_map(|(dir, topic)| topic.partitions.iter().map(|index| (topic.name.as_str(), *index, &dir.path)));
+    let results = by_topic(entries).into_iter().map(|(name, paths)| {
+        let partition_results = paths.into_iter().map(|(partition_index, path)| {
+            let outcome = alter(context, path, name, partition_index);
             let error_code = outcome.err().unwrap_or(ErrorCode::None).code();
             make!(AlterReplicaLogDirPartitionResult { partition_index, error_code })
         });
-        make!(AlterReplicaLogDirTopicResult { topic_name: topic.name.clone(), partitions: partition_results.collect() })
+        make!(AlterReplicaLogDirTopicResult { topic_name: name.into(), partitions: partition_results.collect() })
     });
     make!(AlterReplicaLogDirsResponse { results: results.collect() })
 }

@@ -3,12 +3,13 @@
 use tokio::time::{Duration, Instant};
 use vltava_metadata::configs::Configs;
 use vltava_metadata::controller::{
-    AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse,
+    AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,
 };
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
+use crate::api::create_topics::duplicates;
 use crate::api::refused::{mismatched, refuse, unanswered};
 use crate::topic_creation::is_valid_name;
 
@@ -96,6 +97,26 @@ pub struct Alteration<'a> {
     pub operations: Result<Vec<ConfigOperation>, ControllerError>,
 }
 
+impl Alteration<'_> {
+    /// As in Kafka, invalid operations are reported before a missing topic.
+    fn resolve(self, image: &ClusterImage) -> Result<(ConfigResource, Vec<ConfigOperation>), ControllerError> {
+        let operations = self.operations?;
+        let resource = alterable(image, self.type_code, self.name);
+        if resource.as_ref().is_err_and(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
+            check_topic_operations(&operations)?;
+        }
+        Ok((resource?, operations))
+    }
+}
+
+/// A request may name each config of a resource once.
+pub fn check_distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ControllerError> {
+    if duplicates(names).is_empty() {
+        return Ok(());
+    }
+    Err(refuse(ErrorCode::InvalidRequest, "Error due to duplicate config keys"))
+}
+
 /// Has the controller decide what is in order, and answers for each alteration in turn.
 pub async fn alter(
     context: &RequestContext<'_>,
@@ -106,16 +127,14 @@ pub async fn alter(
     let mut resources: Vec<(ConfigResource, Vec<ConfigOperation>)> = vec![];
     // For each alteration: its place among the resources, or why it has none.
     let mut places: Vec<Result<usize, ControllerError>> = vec![];
-    for (index, alteration) in alterations.iter().enumerate() {
-        let is_repeated = alterations.iter().enumerate().any(|(other, repeated)| {
-            other != index && (repeated.type_code, repeated.name) == (alteration.type_code, alteration.name)
-        });
-        let place = if is_repeated {
+    let repeated = duplicates(alterations.iter().map(|alteration| (alteration.type_code, alteration.name)));
+    for alteration in alterations {
+        let place = if repeated.contains(&(alteration.type_code, alteration.name)) {
             Err(refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
-            alterable(&context.image, alteration.type_code, alteration.name).and_then(|resource| {
-                resources.push((resource, alteration.operations.clone()?));
-                Ok(resources.len() - 1)
+            alteration.resolve(&context.image).map(|resolved| {
+                resources.push(resolved);
+                resources.len() - 1
             })
         };
         places.push(place);

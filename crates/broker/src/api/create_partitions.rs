@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tokio::time::Instant;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{
     ControllerError, ControllerRequest, ControllerResponse, CreatePartitionsTopic as Expansion,
@@ -15,10 +14,10 @@ use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
 use crate::api::create_topics::duplicates;
-use crate::api::refused::{mismatched, refuse, timeout, told, unanswered};
+use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
 
 pub async fn handle(context: &RequestContext<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
-    let deadline = Instant::now() + timeout(request.timeout_ms);
+    let timeout = ControllerTimeout::start(request.timeout_ms);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
     let mut outcomes: BTreeMap<String, Result<(), ControllerError>> = duplicates
         .iter()
@@ -27,7 +26,7 @@ pub async fn handle(context: &RequestContext<'_>, request: CreatePartitionsReque
     let wanted: Vec<Expansion> =
         request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())).map(to_expand).collect();
     if !wanted.is_empty() {
-        outcomes.extend(expand(context, &wanted, request.validate_only, deadline).await);
+        outcomes.extend(expand(context, &wanted, request.validate_only, timeout).await);
     }
     let results = outcomes.iter().map(|(name, outcome)| {
         let (error_code, error_message) = told(outcome);
@@ -48,10 +47,10 @@ async fn expand(
     context: &RequestContext<'_>,
     wanted: &[Expansion],
     validate_only: bool,
-    deadline: Instant,
+    timeout: ControllerTimeout,
 ) -> Vec<(String, Result<(), ControllerError>)> {
     let asked = ControllerRequest::CreatePartitions { topics: wanted.to_vec(), validate_only };
-    let failure = match context.broker.controller.call(asked, deadline).await {
+    let failure = match timeout.call(context.broker, asked).await {
         Ok(ControllerResponse::CreatePartitions(outcomes)) => {
             if !validate_only {
                 let succeeded = |name: &str| outcomes.iter().any(|(other, outcome)| other == name && outcome.is_ok());
@@ -61,7 +60,7 @@ async fn expand(
                         count as i64 >= i64::from(topic.count)
                     })
                 };
-                context.broker.wait_for_image(deadline, grown).await;
+                context.broker.wait_for_image(timeout.deadline, grown).await;
             }
             return outcomes;
         }

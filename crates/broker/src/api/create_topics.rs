@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::time::Instant;
 use vltava_host::random;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{
@@ -16,7 +15,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 
 use crate::api::RequestContext;
 use crate::api::config_resources::configs;
-use crate::api::refused::{mismatched, refuse, timeout, told, unanswered};
+use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
 
 /// Holds the metadata log itself, whose replicas are the quorum's.
 const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
@@ -24,13 +23,13 @@ const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
 
 pub async fn handle(context: &RequestContext<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let deadline = Instant::now() + timeout(request.timeout_ms);
-    let outcomes = create(context, &request, deadline).await;
+    let timeout = ControllerTimeout::start(request.timeout_ms);
+    let outcomes = create(context, &request, timeout).await;
     if !request.validate_only {
         // A client that goes on with this broker finds its topics here.
         let created: Vec<TopicId> = outcomes.values().flatten().map(|(_, detail)| detail.topic_id).collect();
         let are_known = |image: &ClusterImage| created.iter().all(|id| image.topic(*id).is_some());
-        context.broker.wait_for_image(deadline, are_known).await;
+        context.broker.wait_for_image(timeout.deadline, are_known).await;
     }
     let topics = outcomes.iter().map(|(name, outcome)| describe(context, name, outcome)).collect();
     make!(CreateTopicsResponse { topics })
@@ -39,7 +38,7 @@ pub async fn handle(context: &RequestContext<'_>, request: CreateTopicsRequest) 
 async fn create(
     context: &RequestContext<'_>,
     request: &CreateTopicsRequest,
-    deadline: Instant,
+    timeout: ControllerTimeout,
 ) -> BTreeMap<String, Outcome> {
     let mut outcomes = BTreeMap::new();
     let mut wanted = vec![];
@@ -61,7 +60,7 @@ async fn create(
 
     let asked =
         ControllerRequest::CreateTopics(CreateTopics { topics: wanted.clone(), validate_only: request.validate_only });
-    let failure = match context.broker.controller.call(asked, deadline).await {
+    let failure = match timeout.call(context.broker, asked).await {
         Ok(ControllerResponse::CreateTopics(created)) => {
             let mut created: BTreeMap<_, _> = created.into_iter().map(|topic| (topic.name, topic.result)).collect();
             for topic in wanted {
@@ -79,7 +78,7 @@ async fn create(
 }
 
 /// Names that appear more than once.
-pub fn duplicates<'a>(names: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
+pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     names.filter(|name| !seen.insert(*name)).collect()
 }

@@ -14,7 +14,8 @@ use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
 use crate::api::config_resources::configs;
-use crate::api::refused::timeout;
+use crate::api::refused::{MIN_COMMIT_TIMEOUT, timeout};
+use crate::api::routing::by_topic;
 use crate::partition::Partition;
 use crate::topic_creation::is_internal;
 
@@ -23,10 +24,13 @@ const HIGH_WATERMARK: i64 = -1;
 
 pub async fn handle(context: &RequestContext<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = Instant::now() + timeout(request.timeout_ms);
-    let topics = request.topics.iter().map(async |topic| {
-        let partitions = topic.partitions.iter().map(async |partition| {
-            let index = PartitionIndex(partition.partition_index);
-            let outcome = delete(context, &topic.name, index, partition.offset, deadline).await;
+    let entries = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index, asked.offset))
+    });
+    let topics = by_topic(entries).into_iter().map(|(name, offsets)| async move {
+        let partitions = offsets.into_iter().map(|(index, offset)| async move {
+            let index = PartitionIndex(index);
+            let outcome = delete(context, name, index, offset, deadline).await;
             let (low_watermark, error) = match outcome {
                 Ok(low_watermark) => (low_watermark.value(), ErrorCode::None),
                 Err(error) => (-1, error),
@@ -34,7 +38,7 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteRecordsRequest)
             let error_code = error.code();
             make!(DeleteRecordsPartitionResult { partition_index: index.value(), low_watermark, error_code })
         });
-        make!(DeleteRecordsTopicResult { name: topic.name.clone(), partitions: join_all(partitions).await })
+        make!(DeleteRecordsTopicResult { name: name.into(), partitions: join_all(partitions).await })
     });
     make!(DeleteRecordsResponse { topics: join_all(topics).await })
 }
@@ -47,7 +51,7 @@ async fn delete(
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     let image = context.image.topic_by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    image.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let has_followers = image.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?.replicas.len() > 1;
     if is_internal(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -65,6 +69,8 @@ async fn delete(
     let start = task::blocking(move || deleting.delete_records_before(before)).await?;
     // Retention may have come further than was asked for, which nobody has to wait for.
     let target = before.map_or(start, |before| before.min(start));
+    // The timeout bounds the wait for followers, not the leader's own checkpoint.
+    let deadline = if has_followers { deadline } else { deadline.max(Instant::now() + MIN_COMMIT_TIMEOUT) };
     let waited = tokio::time::timeout_at(deadline, wait_for_replicas(&partition, target)).await;
     waited.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }

@@ -4,9 +4,7 @@
 //! by then the name may be that of another topic.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
-use tokio::time::Instant;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{
     ControllerError, ControllerRequest, ControllerResponse, DeletedTopics, TopicSelector,
@@ -17,15 +15,26 @@ use vltava_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, WireI
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::api::RequestContext;
-use crate::api::refused::{mismatched, refuse, timeout, told, unanswered};
+use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
 
 pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let deadline = Instant::now() + timeout(request.timeout_ms);
+    let timeout = ControllerTimeout::start(request.timeout_ms);
     let mut results = vec![];
     let mut wanted = vec![];
     let mut selected = Selected::new();
-    for (name, topic_id) in selections(&request) {
-        match select(context, name.as_deref(), topic_id, &mut selected) {
+    let selections = selections(&request);
+    for ((name, topic_id), count) in &selections {
+        let topic_id = *topic_id;
+        let is_named_too = context
+            .image
+            .topic(topic_id)
+            .is_some_and(|topic| selections.contains_key(&(Some(topic.name.clone()), TopicId::ZERO)));
+        let has_id_too = name
+            .as_deref()
+            .and_then(|name| context.image.topic_id(name))
+            .is_some_and(|topic_id| selections.contains_key(&(None, topic_id)));
+        let is_repeated = *count > 1 || is_named_too || has_id_too;
+        match select(context, name.as_deref(), topic_id, is_repeated, &mut selected) {
             Ok(selector) => wanted.push(selector),
             Err(refused) => results.push(describe::<()>(context, name.as_deref(), topic_id, &Err(refused))),
         }
@@ -35,7 +44,7 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) 
     }
 
     let asked = ControllerRequest::DeleteTopics { topics: wanted.clone() };
-    let outcomes: DeletedTopics = match context.broker.controller.call(asked, deadline).await {
+    let outcomes: DeletedTopics = match timeout.call(context.broker, asked).await {
         Ok(ControllerResponse::DeleteTopics(deleted)) => deleted,
         Ok(other) => {
             let failure = mismatched(&other);
@@ -48,7 +57,7 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) 
     };
     let deleted: Vec<TopicId> = outcomes.iter().filter_map(|(_, outcome)| Some(outcome.as_ref().ok()?.0)).collect();
     let is_gone = |image: &ClusterImage| deleted.iter().all(|id| image.topic(*id).is_none());
-    context.broker.wait_for_image(deadline, is_gone).await;
+    context.broker.wait_for_image(timeout.deadline, is_gone).await;
 
     results.extend(outcomes.iter().map(|(selector, outcome)| match (outcome, selector) {
         (Ok((topic_id, name)), _) => describe(context, Some(name), *topic_id, outcome),
@@ -64,21 +73,26 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) 
 /// The topics to delete that are known, each with its name if it was given by that.
 type Selected = BTreeMap<TopicId, Option<String>>;
 
-/// Name and id of each topic, as given.
-fn selections(request: &DeleteTopicsRequest) -> Vec<(Option<String>, TopicId)> {
+/// Name and id of each topic, as given, and how often.
+fn selections(request: &DeleteTopicsRequest) -> BTreeMap<(Option<String>, TopicId), usize> {
     let named = request.topic_names.iter().map(|name| (Some(name.to_string()), TopicId::ZERO));
     let selected = request.topics.iter().map(|topic| {
         let name = topic.name.as_ref().map(ToString::to_string);
         (name, TopicId::from_wire(topic.topic_id))
     });
-    named.chain(selected).collect()
+    let mut counts = BTreeMap::new();
+    for selection in named.chain(selected) {
+        *counts.entry(selection).or_default() += 1;
+    }
+    counts
 }
 
-/// Says which topic is meant, each only once.
+/// Says which topic is meant. One that the request names more than once is not deleted.
 fn select(
     context: &RequestContext<'_>,
     name: Option<&str>,
     topic_id: TopicId,
+    is_repeated: bool,
     selected: &mut Selected,
 ) -> Result<TopicSelector, ControllerError> {
     if !context.broker.config.topics.delete_enabled {
@@ -92,6 +106,7 @@ fn select(
         (None, true) => {
             return Err(refuse(ErrorCode::InvalidRequest, "Neither topic name nor id were specified."));
         }
+        _ if is_repeated => return Err(refuse(ErrorCode::InvalidRequest, "Duplicate topic name or id.")),
         (Some(name), true) => match context.image.topic_by_name(name) {
             Some(topic) => topic.topic_id,
             // The controller may have heard of it already.
@@ -99,13 +114,8 @@ fn select(
         },
         (None, false) => topic_id,
     };
-    match selected.entry(topic_id) {
-        Entry::Occupied(_) => Err(refuse(ErrorCode::InvalidRequest, "The topic was already named in this request.")),
-        Entry::Vacant(entry) => {
-            entry.insert(name.map(str::to_owned));
-            Ok(TopicSelector::Id(topic_id))
-        }
-    }
+    selected.insert(topic_id, name.map(str::to_owned));
+    Ok(TopicSelector::Id(topic_id))
 }
 
 /// Who gave a name is not told of an id.

@@ -22,7 +22,17 @@ pub async fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = &context.image;
-    let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index.max(0)));
+    let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
+    let is_requested =
+        |name| request.topics.is_empty() || request.topics.iter().any(|topic| topic.name.as_str() == name);
+    if cursor.is_some_and(|(name, partition)| partition < 0 || !is_requested(name)) {
+        let error_code = ErrorCode::InvalidRequest.code();
+        let topics = request
+            .topics
+            .iter()
+            .map(|topic| make!(DescribeTopicPartitionsResponseTopic { error_code, name: Some(topic.name.clone()) }));
+        return make!(DescribeTopicPartitionsResponse { topics: topics.collect() });
+    }
     let limit = request.response_partition_limit.clamp(1, MAX_PARTITIONS).unsigned_abs() as usize;
     let names = wanted(image, &request, cursor.map(|(name, _)| name));
 
@@ -79,6 +89,7 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(name.into()),
         is_internal: is_internal(name),
+        topic_authorized_operations: ALL_TOPIC_OPERATIONS,
     })
 }
 

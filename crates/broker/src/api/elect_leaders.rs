@@ -1,84 +1,89 @@
 //! ElectLeaders: back to preferred leaders, or to anyone at all if nothing else is left (KIP-183, KIP-460).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::time::Instant;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse, ElectionType};
 use vltava_protocol::make;
+use vltava_protocol::messages::elect_leaders_request::TopicPartitions;
 use vltava_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use vltava_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::refused::{mismatched, refuse, timeout, told, unanswered};
+use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
 
 /// By topic and partition.
-type Outcomes = BTreeMap<(String, i32), Result<(), ControllerError>>;
+type Outcomes = BTreeMap<String, BTreeMap<i32, Result<(), ControllerError>>>;
 
 pub async fn handle(context: &RequestContext<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let elected = elect(context, &request).await;
+    let unknown = Err(refuse(ErrorCode::UnknownTopicOrPartition, "No such topic or partition."));
+    let describe = |topic: &str, indexes: &[i32]| {
+        let results = indexes.iter().map(|&partition_id| {
+            let (error_code, error_message) = match &elected {
+                Ok(outcomes) => {
+                    told(outcomes.get(topic).and_then(|topic| topic.get(&partition_id)).unwrap_or(&unknown))
+                }
+                Err(_) => told(&elected),
+            };
+            make!(PartitionResult { partition_id, error_code, error_message })
+        });
+        make!(ReplicaElectionResult { topic: topic.into(), partition_result: results.collect() })
+    };
+    let replica_election_results = match &request.topic_partitions {
+        Some(topics) => topics.iter().map(|topic| describe(&topic.topic, &topic.partitions)).collect(),
+        None => {
+            let topics = elected.iter().flatten();
+            topics.map(|(topic, outcomes)| describe(topic, &outcomes.keys().copied().collect::<Vec<_>>())).collect()
+        }
+    };
+    let mut response = make!(ElectLeadersResponse { replica_election_results });
+    if context.version >= 1 {
+        response.error_code = told(&elected).0;
+    }
+    response
+}
+
+/// Unknown partitions have no outcome.
+async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> Result<Outcomes, ControllerError> {
     // Version 0 knew preferred elections only.
     let election_type = match request.election_type {
         0 => ElectionType::Preferred,
         1 => ElectionType::Unclean,
-        _ => return make!(ElectLeadersResponse { error_code: ErrorCode::InvalidRequest.code() }),
+        other => return Err(refuse(ErrorCode::InvalidRequest, format!("Unknown election type {other}"))),
     };
+    let partitions = request.topic_partitions.as_deref().map(|topics| known_partitions(&context.image, topics));
     let mut outcomes = Outcomes::new();
-    let mut wanted = request.topic_partitions.as_ref().map(|_| vec![]);
-    for topic in request.topic_partitions.iter().flatten() {
-        let known = context.image.topic_by_name(&topic.topic);
-        for &index in &topic.partitions {
-            let partition = known.filter(|topic| topic.partition(PartitionIndex(index)).is_some());
-            match (partition, &mut wanted) {
-                (Some(topic), Some(wanted)) => {
-                    wanted.push(TopicPartition { topic_id: topic.topic_id, partition: PartitionIndex(index) });
-                }
-                _ => {
-                    let refused = refuse(ErrorCode::UnknownTopicOrPartition, "No such topic or partition.");
-                    outcomes.insert((topic.topic.to_string(), index), Err(refused));
-                }
-            }
-        }
+    match &partitions {
+        Some(partitions) if partitions.is_empty() => return Ok(outcomes),
+        Some(_) => {}
+        // Kafka lists every topic, also those in which no election was needed.
+        None => outcomes.extend(context.image.topic_ids.keys().map(|name| (name.clone(), BTreeMap::new()))),
     }
-    let has_work = wanted.as_ref().is_none_or(|wanted| !wanted.is_empty());
-    if has_work && let Err(failure) = elect(context, election_type, wanted.clone(), &request, &mut outcomes).await {
-        if context.version >= 1 {
-            return make!(ElectLeadersResponse { error_code: failure.code.code() });
-        }
-        // Version 0 has no error of its own; each partition carries it.
-        for partition in wanted.unwrap_or_default() {
-            outcomes.insert(named(context, partition), Err(failure.clone()));
-        }
-    }
-
-    let mut results: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
-    for ((topic, index), outcome) in &outcomes {
-        let (error_code, error_message) = told(outcome);
-        let result = make!(PartitionResult { partition_id: *index, error_code, error_message });
-        results.entry(topic.clone()).or_default().push(result);
-    }
-    let results = results
-        .into_iter()
-        .map(|(topic, partition_result)| make!(ReplicaElectionResult { topic: topic.into(), partition_result }));
-    make!(ElectLeadersResponse { replica_election_results: results.collect() })
-}
-
-async fn elect(
-    context: &RequestContext<'_>,
-    election_type: ElectionType,
-    partitions: Option<Vec<TopicPartition>>,
-    request: &ElectLeadersRequest,
-    outcomes: &mut Outcomes,
-) -> Result<(), ControllerError> {
-    let deadline = Instant::now() + timeout(request.timeout_ms);
     let asked = ControllerRequest::ElectLeaders { election_type, partitions };
-    match context.broker.controller.call(asked, deadline).await {
+    match ControllerTimeout::start(request.timeout_ms).call(context.broker, asked).await {
         Ok(ControllerResponse::ElectLeaders(elected)) => {
-            outcomes.extend(elected.into_iter().map(|(partition, outcome)| (named(context, partition), outcome)));
-            Ok(())
+            for (partition, outcome) in elected {
+                let (topic, index) = named(context, partition);
+                outcomes.entry(topic).or_default().insert(index, outcome);
+            }
+            Ok(outcomes)
         }
         Ok(other) => Err(mismatched(&other)),
         Err(_unavailable) => Err(unanswered(ErrorCode::RequestTimedOut)),
     }
+}
+
+fn known_partitions(image: &ClusterImage, topics: &[TopicPartitions]) -> Vec<TopicPartition> {
+    let mut known = BTreeSet::new();
+    for asked in topics {
+        let Some(topic) = image.topic_by_name(&asked.topic) else { continue };
+        let indexes =
+            asked.partitions.iter().copied().map(PartitionIndex).filter(|index| topic.partition(*index).is_some());
+        known.extend(indexes.map(|partition| TopicPartition { topic_id: topic.topic_id, partition }));
+    }
+    known.into_iter().collect()
 }
 
 fn named(context: &RequestContext<'_>, partition: TopicPartition) -> (String, i32) {

@@ -8,8 +8,7 @@ use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlter
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::config_resources::{Alteration, alter};
-use crate::api::create_topics::duplicates;
+use crate::api::config_resources::{Alteration, alter, check_distinct};
 use crate::api::refused::{refuse, told};
 
 /// Kafka's `AlterConfigOp.OpType`.
@@ -38,9 +37,7 @@ pub async fn handle(
 }
 
 fn operations(configs: &[AlterableConfig]) -> Result<Vec<ConfigOperation>, ControllerError> {
-    if !duplicates(configs.iter().map(|config| config.name.as_str())).is_empty() {
-        return Err(refuse(ErrorCode::InvalidRequest, "Error due to duplicate config keys"));
-    }
+    check_distinct(configs.iter().map(|config| config.name.as_str()))?;
     let without_value: Vec<&str> = configs
         .iter()
         .filter(|config| config.config_operation != DELETE && config.value.is_none())

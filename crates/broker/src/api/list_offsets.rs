@@ -8,7 +8,7 @@ use vltava_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespo
 use vltava_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-use crate::api::routing::{epoch_of_client, hosted_partition_by_name};
+use crate::api::routing::{by_topic, hosted_partition_by_name, isolation, strict_epoch_of_client};
 use crate::api::{RequestContext, catch_up};
 use crate::partition::Isolation;
 
@@ -37,32 +37,36 @@ impl Found {
 pub async fn handle(context: &RequestContext<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = catch_up::image_for_list_offsets(context, &request).await;
     let context = &RequestContext { image, ..*context };
-    let isolation = if request.isolation_level == 1 { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
     let repeated = repeated_partitions(&request);
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let found = if repeated.contains(&(topic.name.to_string(), asked.partition_index)) {
-                Err(ErrorCode::InvalidRequest)
-            } else {
-                find(context, &topic.name, asked, isolation).await
+    let entries = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index, asked)));
+    let wanted = by_topic(entries);
+    let mut topics = Vec::with_capacity(wanted.len());
+    for (name, entries) in wanted {
+        let mut partitions = Vec::with_capacity(entries.len());
+        for (index, asked) in entries {
+            let found = match isolation(request.isolation_level) {
+                Ok(_) if repeated.contains(&(name, index)) => Err(ErrorCode::InvalidRequest),
+                Ok(isolation) => find(context, name, asked, isolation).await,
+                Err(error) => Err(error),
             };
-            partitions.push(describe(context.version, asked.partition_index, found));
+            partitions.push(describe(context.version, index, found));
         }
-        topics.push(make!(ListOffsetsTopicResponse { name: topic.name, partitions }));
+        topics.push(make!(ListOffsetsTopicResponse { name: name.into(), partitions }));
     }
     make!(ListOffsetsResponse { topics })
 }
 
-/// A partition asked for twice is refused both times.
-fn repeated_partitions(request: &ListOffsetsRequest) -> BTreeSet<(String, i32)> {
+/// A partition asked for twice is refused.
+fn repeated_partitions(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
     let mut seen = BTreeSet::new();
     let mut repeated = BTreeSet::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             if !seen.insert((topic.name.as_str(), partition.partition_index)) {
-                repeated.insert((topic.name.to_string(), partition.partition_index));
+                repeated.insert((topic.name.as_str(), partition.partition_index));
             }
         }
     }
@@ -77,7 +81,7 @@ async fn find(
 ) -> Result<Found, ErrorCode> {
     check_timestamp(context.version, asked.timestamp)?;
     let partition = hosted_partition_by_name(context.broker, &context.image, topic, asked.partition_index)?;
-    let believed = epoch_of_client(asked.current_leader_epoch);
+    let believed = strict_epoch_of_client(asked.current_leader_epoch);
     let at_end = |(offset, leader_epoch)| Found { offset, timestamp: TimestampMs::NONE, leader_epoch };
     let found = match asked.timestamp {
         LATEST => return partition.latest_offset(isolation, believed).map(at_end),

@@ -7,7 +7,7 @@ use vltava_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoc
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::api::RequestContext;
-use crate::api::routing::{epoch_of_client, hosted_partition_by_name};
+use crate::api::routing::{hosted_partition_by_name, strict_epoch_of_client};
 
 pub async fn handle(
     context: &RequestContext<'_>,
@@ -38,7 +38,7 @@ fn end_offset(
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     let partition = hosted_partition_by_name(context.broker, &context.image, topic, asked.partition)?;
-    let believed = epoch_of_client(asked.current_leader_epoch);
+    let believed = strict_epoch_of_client(asked.current_leader_epoch);
     let end = partition.end_offset_for_epoch(LeaderEpoch(asked.leader_epoch), believed)?;
     Ok(end.map(|end| (end.epoch, end.end_offset)))
 }

@@ -1,12 +1,47 @@
 //! How refusals of the controller, or of a handler itself, are told to clients.
 
-use tokio::time::Duration;
-use vltava_metadata::controller::{ControllerError, ControllerResponse};
+use tokio::time::{Duration, Instant};
+use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_protocol::messages::StrBytes;
 use vltava_types::ErrorCode;
 
+use crate::Broker;
+use crate::controller::ControllerUnavailable;
+
 /// The longest that one request may wait for the controller, whatever it asks for.
 const MAX_TIMEOUT_MS: i32 = 5 * 60 * 1000;
+
+/// The time that a change gets to become durable, however short the request's timeout is. In Kafka the timeout bounds the
+/// wait in the controller's queue or for followers, not the write itself.
+pub const MIN_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Messages quote the request, and must still fit into a string of the response.
+const MAX_MESSAGE_BYTES: usize = 4096;
+
+/// The timeout of a request that the controller decides.
+#[derive(Clone, Copy)]
+pub struct ControllerTimeout {
+    pub deadline: Instant,
+    is_expired: bool,
+}
+
+impl ControllerTimeout {
+    pub fn start(timeout_ms: i32) -> Self {
+        Self { deadline: Instant::now() + timeout(timeout_ms).max(MIN_COMMIT_TIMEOUT), is_expired: timeout_ms <= 0 }
+    }
+
+    /// As in Kafka, a request with a timeout of zero or less times out and changes nothing.
+    pub async fn call(
+        self,
+        broker: &Broker,
+        request: ControllerRequest,
+    ) -> Result<ControllerResponse, ControllerUnavailable> {
+        if self.is_expired {
+            return Err(ControllerUnavailable);
+        }
+        broker.controller.call(request, self.deadline).await
+    }
+}
 
 /// How long a client that asked for this is kept waiting.
 pub fn timeout(timeout_ms: i32) -> Duration {
@@ -23,7 +58,9 @@ pub fn told<T>(outcome: &Result<T, ControllerError>) -> (i16, Option<StrBytes>) 
     match outcome {
         Ok(_) => (ErrorCode::None.code(), None),
         Err(error) if error.message.is_empty() => (error.code.code(), None),
-        Err(error) => (error.code.code(), Some(error.message.as_str().into())),
+        Err(ControllerError { code, message }) => {
+            (code.code(), Some(message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)].into()))
+        }
     }
 }
 

@@ -1,13 +1,13 @@
 //! From names, ids and indexes of a request to the partitions hosted here, and to those who lead them otherwise.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_metadata::ClusterImage;
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
-use crate::partition::Partition;
+use crate::partition::{Isolation, Partition};
 
 /// The partition if it is hosted here. One that exists elsewhere is NOT_LEADER_OR_FOLLOWER: the client's metadata are
 /// old.
@@ -47,6 +47,39 @@ pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId
 /// The epoch that a client says it believes in; -1 is none (KIP-320).
 pub fn epoch_of_client(leader_epoch: i32) -> Option<LeaderEpoch> {
     (leader_epoch >= 0).then_some(LeaderEpoch(leader_epoch))
+}
+
+/// As [`epoch_of_client`], for the APIs in which Kafka takes epochs below -1 for stale ones.
+pub fn strict_epoch_of_client(leader_epoch: i32) -> Option<LeaderEpoch> {
+    Some(LeaderEpoch(leader_epoch)).filter(|epoch| *epoch != LeaderEpoch::NONE)
+}
+
+/// Reads Kafka's `IsolationLevel`.
+pub const fn isolation(level: i8) -> Result<Isolation, ErrorCode> {
+    match level {
+        0 => Ok(Isolation::ReadUncommitted),
+        1 => Ok(Isolation::ReadCommitted),
+        _ => Err(ErrorCode::InvalidRequest),
+    }
+}
+
+/// Groups a request's entries by topic, in the order of first mention. As in Kafka, the last entry for a partition counts.
+pub fn by_topic<'a, T>(entries: impl Iterator<Item = (&'a str, i32, T)>) -> Vec<(&'a str, Vec<(i32, T)>)> {
+    let mut topics: Vec<(&str, Vec<(i32, T)>)> = vec![];
+    let (mut topic_positions, mut partition_positions) = (BTreeMap::new(), BTreeMap::new());
+    for (name, index, entry) in entries {
+        let topic = *topic_positions.entry(name).or_insert_with(|| {
+            topics.push((name, vec![]));
+            topics.len() - 1
+        });
+        let partitions = &mut topics[topic].1;
+        let position = *partition_positions.entry((topic, index)).or_insert(partitions.len());
+        match partitions.get_mut(position) {
+            Some(earlier) => earlier.1 = entry,
+            None => partitions.push((index, entry)),
+        }
+    }
+    topics
 }
 
 /// Leaders named in a response, so that clients find them without asking for metadata first (KIP-951).

@@ -146,7 +146,7 @@ impl FetchSessions {
             self.remove(session_id);
             let wants_session = session_epoch == INITIAL_EPOCH;
             let kind = if wants_session { PlanKind::Full { uses_topic_ids } } else { PlanKind::Sessionless };
-            return Ok(Plan { kind, partitions });
+            return Ok(Plan { kind, partitions: distinct(partitions) });
         }
 
         let session = self.sessions.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -157,8 +157,8 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         let before = session.partitions.len();
-        for (key, position) in partitions {
-            session.set(key, position);
+        for (key, position) in &partitions {
+            session.set(key.clone(), *position);
         }
         for key in &forgotten {
             session.forget(key);
@@ -175,7 +175,7 @@ impl FetchSessions {
 
         if plan.partitions.is_empty() {
             self.remove(session_id);
-            return Ok(Plan { kind: PlanKind::Sessionless, ..plan });
+            return Ok(Plan { kind: PlanKind::Sessionless, partitions: distinct(partitions) });
         }
         if self.cached_partitions > self.max_partitions {
             // The client begins again with a full request, which is answered without a session.
@@ -325,6 +325,16 @@ impl Session {
         }
         is_news
     }
+}
+
+/// A partition that a request names more than once is read once, at the position given last.
+fn distinct(partitions: Vec<(PartitionKey, Position)>) -> Vec<(PartitionKey, Position)> {
+    let mut last = BTreeMap::new();
+    last.extend(partitions.iter().map(|(key, position)| (key, *position)));
+    if last.len() == partitions.len() {
+        return partitions;
+    }
+    partitions.iter().filter_map(|(key, _)| Some((key.clone(), last.remove(key)?))).collect()
 }
 
 /// Epochs of incremental requests go from 1 to the largest and then to 1 again: 0 and -1 mean something else.

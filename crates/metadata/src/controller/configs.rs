@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_types::{ErrorCode, TopicPartition};
+use vltava_types::{ErrorCode, TopicId, TopicPartition};
 
 use super::draft::{Draft, error};
-use super::growth;
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
+use super::{client_metrics, growth};
 use crate::configs::{
     ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
     topic_config, validate_topic_overrides,
@@ -38,6 +38,11 @@ impl Controller {
 pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
     let configs = configs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     validate_topic_overrides(configs).map_err(|invalid| error(ErrorCode::InvalidConfig, invalid.to_string()))
+}
+
+/// Checks operations as if they were applied to a topic that has no configs of its own.
+pub fn check_topic_operations(operations: &[ConfigOperation]) -> Result<(), ControllerError> {
+    check_topic_configs(&altered(&ConfigResource::Topic(TopicId::ZERO), &ConfigImage::new(), operations, false)?)
 }
 
 fn alter_resource(
@@ -174,10 +179,15 @@ fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&Str
                 }
             }
             check_scopes(resource, changed)?;
-            check_values(resource, after, changed)?;
+            // Kafka has this code for brokers only (KAFKA-13609).
+            check_values(resource, after, changed)
+                .map_err(|invalid| error(ErrorCode::InvalidRequest, invalid.message))?;
             check_applicable(resource, after, changed)
         }
-        ConfigResource::ClientMetrics(_) => Ok(()),
+        ConfigResource::ClientMetrics(_) => {
+            let mut set = changed.iter().filter_map(|name| after.get_key_value(*name));
+            set.try_for_each(|(name, value)| client_metrics::check_config(name, value))
+        }
     }
 }
 

@@ -151,7 +151,7 @@ pub fn validate_produce_format(version: i16, records: &Bytes) -> Result<Bytes, I
         let batch = match batch {
             Ok(batch) => batch,
             Err(BatchError::Incomplete { .. }) => break,
-            Err(BatchError::UnsupportedMagic { .. }) => return Err(InvalidBatch::OldFormat { version }),
+            Err(BatchError::UnsupportedMagic { magic: 0 | 1 }) => return Err(InvalidBatch::OldFormat { version }),
             Err(error @ BatchError::InvalidOffsets { .. }) => {
                 return Err(InvalidBatch::InvalidRecord(RecordError::Batch(error)));
             }
@@ -393,8 +393,7 @@ fn check_timestamp(header: &BatchHeader, rules: &ValidationRules, timestamp: Tim
                  [{earliest}, {latest}]"
             ));
         }
-    }
-    if rules.origin == Origin::Client && header.timestamp_type() == TimestampType::LogAppendTime {
+    } else if rules.origin == Origin::Client && header.timestamp_type() == TimestampType::LogAppendTime {
         return Err(
             "Invalid timestamp type in message. Producer should not set timestamp type to LogAppendTime.".to_owned()
         );
