@@ -527,6 +527,8 @@ async fn load_all(
                     loaded.absent.entry(partition).or_insert(Absent::Lost);
                 }
             }
+            // The limit is the process's. The directory has not failed, and the others would fare no better.
+            Err(error @ StorageError::TooManyFiles { .. }) => return Err(error),
             Err(error) => {
                 tracing::error!(log_dir = %log_dir.path().display(), %error, "log directory failed");
                 epochs.insert(BrokerEpoch::NONE);

@@ -39,6 +39,7 @@ pub enum StorageError {
     #[error("log directory {} is in use by another process", path.display())]
     Locked { path: PathBuf },
     /// A directory's contents contradict what the node is told to be: another node's disk, or another cluster's.
+    /// Also a name that the file system does not accept. The disk itself works.
     #[error("{}: {reason}", path.display())]
     Foreign { path: PathBuf, reason: String },
     /// The partition has a log here already, or is being created twice.
@@ -64,6 +65,7 @@ impl StorageError {
         match self {
             Self::Full { path } => Self::Io { path, source: io::ErrorKind::StorageFull.into() },
             Self::TooManyFiles { path } => Self::Io { path, source: io::Error::other("too many files are open") },
+            Self::Foreign { path, reason } => Self::Io { path, source: io::Error::other(reason) },
             other => other,
         }
     }
@@ -108,5 +110,12 @@ pub(crate) fn unless_corrupt<T>(found: Result<Option<T>, StorageError>) -> Resul
 
 fn failure(path: &Path, source: io::Error) -> StorageError {
     let path = path.to_owned();
-    if fs::are_too_many_open(&source) { StorageError::TooManyFiles { path } } else { StorageError::Io { path, source } }
+    match source.kind() {
+        _ if fs::are_too_many_open(&source) => StorageError::TooManyFiles { path },
+        // The name is too long, or the directory has reached its limit of subdirectories.
+        io::ErrorKind::InvalidFilename | io::ErrorKind::TooManyLinks => {
+            StorageError::Foreign { path, reason: source.to_string() }
+        }
+        _ => StorageError::Io { path, source },
+    }
 }

@@ -51,7 +51,7 @@ pub use flusher::{Flush, Flushable, Flusher};
 pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
 pub use load_progress::{LoadProgress, Loading};
 pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
-pub use log_dir::{LoadFailure, LoadedLog, LogDir};
+pub use log_dir::{LoadFailure, LoadedLog, LogDir, Survey, is_log_file};
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;
 pub use partition_name::{ParsePartitionNameError, PartitionName};

@@ -2,27 +2,35 @@
 
 mod checkpoints;
 mod doubts;
+mod entries;
 mod loading;
 mod lock;
 mod siblings;
+mod survey;
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use vltava_host::fs;
 use vltava_host::fs::Directory;
-use vltava_host::{fs, random};
 use vltava_types::{BrokerEpoch, DirectoryId, TimestampMs, TopicId, Uuid};
 
 use crate::error::AtPath;
 use crate::log::{LogOptions, check_is_free};
 use crate::segment::Segment;
-use crate::{LoadProgress, Log, LogConfig, MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
+use crate::{
+    LoadProgress, Log, LogConfig, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, meta_properties,
+};
 
+pub use entries::is_log_file;
+pub(crate) use entries::{Entry, parse_unique_name, split_log_file, unique_name};
 pub use loading::{LoadFailure, LoadedLog};
 pub(crate) use lock::Lock;
+pub use survey::Survey;
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// Stands in a directory that has failed, until everything in it was read from the disk again. It need not be durable: it
@@ -140,6 +148,20 @@ impl LogDir {
         Ok(())
     }
 
+    /// Records in `meta.properties`, which must exist, that the data may depend on these feature levels. A recorded
+    /// level is never lowered. Durable on return.
+    pub fn require_features(&self, levels: &BTreeMap<String, i16>) -> Result<(), StorageError> {
+        let path = self.path.join(MetaProperties::FILE_NAME);
+        let recorded = meta_properties::parse_features(&fs::read_to_string(&path).at(&path)?);
+        let mut required = recorded.clone();
+        for (name, level) in levels {
+            let entry = required.entry(name.clone()).or_default();
+            *entry = (*entry).max(*level);
+        }
+        let Some(properties) = self.meta_properties().filter(|_| required != recorded) else { return Ok(()) };
+        fs::write_atomically(&path, properties.print_with(&required).as_bytes()).unless_full(&path)
+    }
+
     /// The broker epoch of the last run if it ended with a clean shutdown. The marker is durably gone on return, so
     /// that a crash during loading counts as unclean (KAFKA-10471). Call once, before [`LogDir::load`].
     pub fn take_clean_shutdown_marker(&self) -> Result<Option<BrokerEpoch>, StorageError> {
@@ -169,6 +191,7 @@ impl LogDir {
     }
 
     /// Partitions that were being moved to this directory when the last run ended, once. What was copied is gone.
+    /// The names are [`PartitionName::shortened`].
     #[must_use]
     pub fn take_interrupted_moves(&self) -> Vec<PartitionName> {
         std::mem::take(&mut *self.interrupted_moves.lock())
@@ -179,8 +202,7 @@ impl LogDir {
     #[must_use]
     pub fn lost_partitions(&self) -> Vec<PartitionName> {
         let is_gone = |partition: &PartitionName| {
-            let found = fs::metadata(self.path.join(partition.to_string()));
-            found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+            Entry::at(&self.path.join(partition.to_string())).is_ok_and(|entry| !matches!(entry, Entry::Log(_)))
         };
         self.recovery_points.partitions().into_iter().filter(is_gone).collect()
     }
@@ -199,13 +221,9 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<Log, StorageError> {
         let directory = self.path.join(partition.to_string());
-        if fs::metadata(&directory).is_ok_and(|found| found.is_dir()) && loading::is_unfinished(&directory)? {
-            // An earlier attempt had too many open files, and could not remove what it had made either.
-            fs::remove_dir_all(&directory).at(&directory)?;
-        }
         // The offsets of a log that is there stay; those of an earlier topic of this name must not be taken for the new one's
         // (trap 31).
-        check_is_free(&directory)?;
+        free_name(&directory)?;
         self.forget(partition)?;
         Log::create(
             &directory,
@@ -240,9 +258,7 @@ impl LogDir {
 
     fn rename_with_uuid(&self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
         let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let uuid = Uuid::from_random(random::bytes());
-        // Kafka prints the 32 hexadecimal digits here, since the usual text may begin with a hyphen.
-        let renamed = self.path.join(format!("{name}.{:032x}{suffix}", u128::from_be_bytes(uuid.0)));
+        let renamed = self.path.join(unique_name(name, suffix));
         fs::rename(directory, &renamed).unless_full(directory)?;
         self.sync()?;
         Ok(renamed)
@@ -271,6 +287,17 @@ impl LogDir {
         }
         Ok(())
     }
+}
+
+/// Removes what an interrupted creation left under a log's name. Fails if anything else has that name.
+pub(crate) fn free_name(directory: &Path) -> Result<(), StorageError> {
+    match Entry::at(directory)? {
+        Entry::Unfinished => fs::remove_dir_all(directory).at(directory)?,
+        // A mount point cannot be removed, and is reported below.
+        Entry::Empty => drop(fs::remove_dir(directory)),
+        _ => {}
+    }
+    check_is_free(directory)
 }
 
 pub(crate) fn read_meta_properties(directory: &Path) -> Result<Option<MetaProperties>, StorageError> {

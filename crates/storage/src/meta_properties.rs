@@ -1,8 +1,13 @@
 //! `meta.properties`: whose directory this is.
+//!
+//! Version 2 adds a line `feature.<name>=<level>` for each feature level that the data may depend on. The first
+//! release refuses that version, and later releases refuse levels that they do not support.
+
+use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, DirectoryId};
 
-/// The contents of `meta.properties` (version 1).
+/// The contents of `meta.properties` that identify the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     pub node_id: BrokerId,
@@ -15,10 +20,16 @@ impl MetaProperties {
     pub(crate) const FILE_NAME: &'static str = "meta.properties";
 
     pub(crate) fn print(&self) -> String {
-        format!(
-            "version=1\nnode.id={}\ncluster.id={}\ndirectory.id={}\n",
-            self.node_id, self.cluster_id, self.directory_id
-        )
+        self.print_with(&BTreeMap::new())
+    }
+
+    pub(crate) fn print_with(&self, features: &BTreeMap<String, i16>) -> String {
+        let Self { node_id, cluster_id, directory_id } = self;
+        let version = if features.is_empty() { 1 } else { 2 };
+        let mut text =
+            format!("version={version}\nnode.id={node_id}\ncluster.id={cluster_id}\ndirectory.id={directory_id}\n");
+        text.extend(features.iter().map(|(name, level)| format!("feature.{name}={level}\n")));
+        text
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -31,7 +42,7 @@ impl MetaProperties {
                 .map(|(_, value)| value.trim())
                 .ok_or_else(|| format!("{key} is missing"))
         };
-        if value("version")? != "1" {
+        if !matches!(value("version")?, "1" | "2") {
             return Err("unknown version".to_owned());
         }
         let node_id = value("node.id")?.parse().map_err(|_| "node.id is not a number".to_owned())?;
@@ -42,6 +53,12 @@ impl MetaProperties {
             directory_id: DirectoryId(directory_id),
         })
     }
+}
+
+/// The feature levels in the file's text.
+pub(crate) fn parse_features(text: &str) -> BTreeMap<String, i16> {
+    let pairs = text.lines().filter_map(|line| line.strip_prefix("feature.")?.split_once('='));
+    pairs.filter_map(|(name, level)| Some((name.trim().to_owned(), level.trim().parse().ok()?))).collect()
 }
 
 #[cfg(test)]

@@ -23,6 +23,21 @@ impl PartitionName {
     pub fn new(topic: impl Into<String>, partition: PartitionIndex) -> Self {
         Self { topic: topic.into(), partition }
     }
+
+    /// The name as it appears in `-delete`, `-future` and `-stray` directories. If those would exceed the 255 bytes of a
+    /// file name, the end of the topic is replaced by `~` and a checksum of the topic.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        const MAX_BYTES: usize = 255 - ".".len() - 32 - "-delete".len();
+        let excess = self.to_string().len().saturating_sub(MAX_BYTES);
+        if excess == 0 {
+            return self.clone();
+        }
+        let checksum = format!("~{:08x}", crc32c::crc32c(self.topic.as_bytes()));
+        let longest = self.topic.len() - excess - checksum.len();
+        let prefix = (0..=longest).rev().find_map(|end| self.topic.get(..end)).unwrap_or_default();
+        Self::new(format!("{prefix}{checksum}"), self.partition)
+    }
 }
 
 impl fmt::Display for PartitionName {

@@ -219,7 +219,7 @@ impl Contents {
         let mut transaction_indexes = BTreeSet::new();
         for entry in fs::read_dir(directory).at(directory)? {
             let path = entry.at(directory)?.path();
-            let Some((stem, suffix)) = path.file_name().and_then(|name| name.to_str()?.split_once('.')) else {
+            let Some((stem, suffix)) = crate::log_dir::split_log_file(&path) else {
                 continue;
             };
             if suffix.ends_with(DELETED_SUFFIX) || suffix.ends_with("tmp") {

@@ -11,11 +11,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use vltava_host::{fs, random};
+use vltava_host::fs;
 use vltava_protocol::batch::batches;
-use vltava_types::{DirectoryId, LeaderEpoch, Offset, Uuid};
+use vltava_types::{DirectoryId, LeaderEpoch, Offset};
 
 use crate::error::AtPath;
+use crate::log_dir::{free_name, parse_unique_name, unique_name};
 use crate::segment::Segment;
 use crate::truncation::{is_noted_as_damaged, note_damage};
 use crate::{Log, LogDir, LogOptions, LogReader, PartitionName, ReadLimits, StorageError};
@@ -98,8 +99,7 @@ impl FutureLog {
 impl LogDir {
     /// Begins a copy of a log of another directory.
     pub fn create_future(&self, partition: &PartitionName, source: &Log) -> Result<FutureLog, StorageError> {
-        let uuid = u128::from_be_bytes(Uuid::from_random(random::bytes()).0);
-        let directory = self.path().join(format!("{partition}.{uuid:032x}{FUTURE_SUFFIX}"));
+        let directory = self.path().join(unique_name(&partition.to_string(), FUTURE_SUFFIX));
         let options = LogOptions { log_start_offset: source.log_start_offset(), ..LogOptions::default() };
         let log = Log::create(&directory, source.topic_id(), source.config().clone(), options)?;
         let truncations_seen = source.truncation_count();
@@ -134,7 +134,8 @@ impl LogDir {
             recovery_points: Some(self.recovery_points_of(partition)),
             ..LogOptions::default()
         };
-        self.prepare(future, partition, source, source_directory, &options)
+        free_name(&to)
+            .and_then(|()| self.prepare(future, partition, source, source_directory, &options))
             // The caller deletes the source, and is to lack no descriptors for that.
             .and_then(|()| Segment::keep_all_open(&source.segments))
             .and_then(|()| fs::rename(&from, &to).at(&from))
@@ -231,8 +232,7 @@ pub(crate) fn replaces(directory: &Path) -> Option<DirectoryId> {
 
 /// The partition that a future log was to become.
 pub(crate) fn future_of(directory: &Path) -> Option<PartitionName> {
-    let name = directory.file_name()?.to_str()?.strip_suffix(FUTURE_SUFFIX)?;
-    name.rsplit_once('.')?.0.parse().ok()
+    parse_unique_name(directory.file_name()?.to_str()?, FUTURE_SUFFIX)
 }
 
 /// A log found at start-up, as far as it matters when there is another one of the same partition.

@@ -283,6 +283,10 @@ fn add_partitions(
         );
         return Err(error(ErrorCode::InvalidPartitions, message));
     }
+    if format!("{}-{}", request.name, request.count - 1).len() > 255 {
+        let message = "With this many partitions, the topic's directory names would exceed 255 bytes.";
+        return Err(error(ErrorCode::InvalidPartitions, message));
+    }
     let added = usize::try_from(request.count - current).expect("the count is larger");
     let assignments = match &request.assignments {
         Some(assignments) if assignments.len() != added => {

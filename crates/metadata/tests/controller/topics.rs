@@ -419,3 +419,13 @@ fn a_topic_grows_over_racks() {
         "#]],
     );
 }
+
+#[test]
+fn partitions_whose_directory_names_would_be_too_long_are_refused() {
+    let mut world = World::new(ControllerConfig::default());
+    let name = "a".repeat(249);
+    world.told("up 1");
+    world.told(&format!("create {name} 1x1"));
+    assert!(world.told(&format!("expand {name} 100001")).contains("would exceed 255 bytes"));
+    assert!(!world.told(&format!("expand {name} 100000")).contains("would exceed 255 bytes"));
+}

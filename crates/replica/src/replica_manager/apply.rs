@@ -225,7 +225,13 @@ impl ReplicaManager {
     fn give_up_unclaimed(&self, image: &ClusterImage) {
         let unclaimed = self.found.lock().as_mut().map(std::mem::take).unwrap_or_default();
         for ((partition, topic_id), LoadedLog { log, log_dir, .. }) in unclaimed {
-            if let Some(disk) = self.disk(&log_dir).cloned() {
+            // Topics are never renamed and never shrink, so the broker did not create this directory.
+            let is_copy = |topic: &Arc<TopicImage>| {
+                topic.name != partition.topic || topic.partition(partition.partition).is_none()
+            };
+            if image.topic(topic_id).is_some_and(is_copy) {
+                tracing::warn!(path = %log.directory().display(), "a copy of another partition's directory, left alone");
+            } else if let Some(disk) = self.disk(&log_dir).cloned() {
                 let is_stray = image.topic(topic_id).is_none();
                 self.unwanted.lock().push(Unwanted { partition, log, disk, is_stray });
             }

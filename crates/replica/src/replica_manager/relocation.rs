@@ -104,7 +104,7 @@ impl ReplicaManager {
     pub(super) fn resume_relocations(self: &Arc<Self>) {
         for disk in &self.disks {
             for name in disk.log_dir.take_interrupted_moves() {
-                let hosted = self.partitions().into_iter().find(|partition| *partition.name() == name);
+                let hosted = self.partitions().into_iter().find(|partition| partition.name().shortened() == name);
                 let resumed = hosted.map(|partition| self.alter_log_dir(partition.id(), disk.log_dir.path()));
                 if !matches!(resumed, Some(Ok(()))) {
                     tracing::info!(partition = %name, "a move that a restart interrupted is given up");

@@ -52,7 +52,12 @@ impl Log {
         };
         let indexed = self.index_transactions_of(cleaned);
         // Readers go on with the sources, of which there may be many. From the renaming on there is no way back.
-        let rename = |()| rename_all(&self.directory, base_offset, CLEANED_SUFFIX, Some(SWAP_SUFFIX));
+        let rename = |()| {
+            // The sources may have taken the last descriptors, and the new segment needs some.
+            let spare: Result<Vec<_>, _> = SUFFIXES.iter().map(|_| fs::Directory::open(&self.directory)).collect();
+            let _spare = spare.at(&self.directory)?;
+            rename_all(&self.directory, base_offset, CLEANED_SUFFIX, Some(SWAP_SUFFIX))
+        };
         if let Err(error) = indexed.and_then(|()| Segment::keep_all_open(&cleaned.sources)).and_then(rename) {
             if error.is_full() {
                 // The log comes last, so that nothing is decided: what there is counts for nothing.
@@ -129,7 +134,7 @@ pub(crate) fn finish_interrupted_swaps(directory: &Path) -> Result<usize, Storag
     let mut leftovers = Vec::new();
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();
-        let Some((stem, suffix)) = path.file_name().and_then(|name| name.to_str()?.split_once('.')) else { continue };
+        let Some((stem, suffix)) = crate::log_dir::split_log_file(&path) else { continue };
         let Ok(base_offset) = stem.parse().map(Offset) else { continue };
         match suffix.rsplit_once('.') {
             None if suffix == LOG_SUFFIX => segments.push(base_offset),

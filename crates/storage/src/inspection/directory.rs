@@ -8,11 +8,10 @@ use vltava_types::Offset;
 use super::{Depth, Inspection, Known, partition};
 use crate::error::AtPath;
 use crate::log_dir::{
-    CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, DELETE_SUFFIX, FAILED_FILE, HIGH_WATERMARK_CHECKPOINT,
-    LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, STRAY_SUFFIX, parse_clean_shutdown_marker, read_meta_properties,
+    CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, Entry, FAILED_FILE, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
+    RECOVERY_POINT_CHECKPOINT, parse_clean_shutdown_marker, read_meta_properties,
 };
-use crate::relocation::future_of;
-use crate::{METADATA_TOPIC_DIRECTORY, OffsetCheckpoint, PartitionName, StorageError};
+use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
 /// The checkpoint files of a log directory, and how it was left.
 pub(super) struct Checkpoints {
@@ -117,22 +116,14 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
     let mut found = vec![];
     for entry in fs::read_dir(log_dir).at(log_dir)? {
         let path = entry.at(log_dir)?.path();
-        if !fs::metadata(&path).at(&path)?.is_dir() {
-            continue;
-        }
-        let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-        if name.contains('.') && name.ends_with(DELETE_SUFFIX) {
-            inspection.note(&path, "deleted; the next start removes it");
-        } else if name.contains('.') && name.ends_with(STRAY_SUFFIX) {
-            inspection.note(&path, "set aside because it could not be opened; nobody uses it");
-        } else if future_of(&path).is_some() {
-            inspection.note(&path, "on its way from another directory; the next start begins anew");
-        } else if name == METADATA_TOPIC_DIRECTORY {
-            // The quorum's own, which keeps no checkpoints.
-        } else if let Ok(name) = name.parse() {
-            found.push((name, path));
-        } else {
-            inspection.note(&path, "not a partition's directory; left alone");
+        match Entry::at(&path)? {
+            Entry::Log(name) => found.push((name, path)),
+            Entry::Deleted => inspection.note(&path, "deleted; the next start removes it"),
+            Entry::Unfinished => inspection.note(&path, "an empty log without a topic id; the next start removes it"),
+            Entry::Stray => inspection.note(&path, "set aside because it could not be opened; nobody uses it"),
+            Entry::Future(_) => inspection.note(&path, "on its way from another directory; the next start begins anew"),
+            Entry::Empty | Entry::Foreign => inspection.note(&path, "not a partition's directory; left alone"),
+            Entry::MetadataLog | Entry::NoDirectory => {}
         }
     }
     found.sort();

@@ -72,7 +72,7 @@ fn list(directory: &Path, inspection: &mut Inspection) -> Result<(Vec<Offset>, B
     let mut snapshots = BTreeSet::new();
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();
-        let Some((stem, suffix)) = path.file_name().and_then(|name| name.to_str()?.split_once('.')) else { continue };
+        let Some((stem, suffix)) = crate::log_dir::split_log_file(&path) else { continue };
         if [DELETED_SUFFIX, "tmp", CLEANED_SUFFIX].iter().any(|left| suffix.ends_with(left)) {
             inspection.note(&path, "left from a deletion, a write or a compaction; the next start removes it");
         } else if suffix.ends_with(SWAP_SUFFIX) {

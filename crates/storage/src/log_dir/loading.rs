@@ -7,12 +7,11 @@ use parking_lot::Mutex;
 use vltava_host::{fs, task};
 use vltava_types::{LeaderEpoch, Offset};
 
-use super::{DELETE_SUFFIX, FAILED_FILE, LogDir};
-use crate::error::{AtPath, unless_corrupt};
+use super::{Entry, FAILED_FILE, LogDir};
+use crate::error::AtPath;
 use crate::log::LogOptions;
 use crate::relocation::{self, Rival};
-use crate::segment::LOG_SUFFIX;
-use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError, partition_metadata};
+use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError};
 
 /// A log that was found at start-up.
 pub struct LoadedLog {
@@ -188,29 +187,36 @@ impl LogDir {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.path).at(&self.path)? {
             let path = entry.at(&self.path)?.path();
-            if !fs::metadata(&path).at(&path)?.is_dir() {
-                continue;
-            }
-            let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-            if name.ends_with(DELETE_SUFFIX) && name.contains('.') {
-                fs::remove_dir_all(&path).at(&path)?;
-            } else if let Some(partition) = relocation::future_of(&path) {
-                fs::remove_dir_all(&path).at(&path)?;
-                self.interrupted_moves.lock().push(partition);
-            } else if name == crate::METADATA_TOPIC_DIRECTORY {
-                // The Raft log's, which the quorum opens by itself.
-            } else if let Ok(partition) = name.parse() {
-                if is_unfinished(&path)? {
-                    fs::remove_dir_all(&path).at(&path)?;
-                } else {
-                    found.push((partition, path));
+            match self.classify(&path)? {
+                Entry::Log(partition) => found.push((partition, path)),
+                Entry::Deleted => remove(&path, "a deleted log")?,
+                Entry::Unfinished => remove(&path, "an empty log whose creation was interrupted")?,
+                Entry::Future(partition) => {
+                    remove(&path, "the incomplete copy of a log")?;
+                    self.interrupted_moves.lock().push(partition);
                 }
-            } else {
-                tracing::warn!(path = %path.display(), "not a partition's directory, left alone");
+                Entry::Empty | Entry::Stray | Entry::Foreign => {
+                    tracing::warn!(path = %path.display(), "not a partition's directory, left alone");
+                }
+                Entry::MetadataLog | Entry::NoDirectory => {}
             }
         }
         found.sort();
         Ok(found)
+    }
+
+    /// A directory that this user may not read is someone else's, unless a checkpoint names it.
+    fn classify(&self, path: &Path) -> Result<Entry, StorageError> {
+        let partition = path.file_name().and_then(|name| name.to_str()?.parse().ok());
+        let is_known = partition.is_some_and(|partition| self.recovery_points.get(&partition).is_some());
+        match Entry::at(path) {
+            Err(StorageError::Io { source, .. })
+                if !is_known && source.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
+                Ok(Entry::Foreign)
+            }
+            entry => entry,
+        }
     }
 
     fn load_one(
@@ -257,17 +263,7 @@ impl LogDir {
     }
 }
 
-/// Whether the creation of a log was interrupted: it has no identity yet, and no records.
-pub(super) fn is_unfinished(directory: &Path) -> Result<bool, StorageError> {
-    if unless_corrupt(partition_metadata::read(directory))?.is_some() {
-        return Ok(false);
-    }
-    for entry in fs::read_dir(directory).at(directory)? {
-        let path = entry.at(directory)?.path();
-        let is_log = path.extension().is_some_and(|extension| extension == LOG_SUFFIX);
-        if is_log && fs::metadata(&path).at(&path)?.len() > 0 {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+fn remove(directory: &Path, what: &str) -> Result<(), StorageError> {
+    tracing::info!(path = %directory.display(), "removing {what}");
+    fs::remove_dir_all(directory).at(directory)
 }

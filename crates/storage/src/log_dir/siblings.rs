@@ -15,7 +15,7 @@ use crate::StorageError;
 use crate::error::AtPath;
 
 /// Directory ids, one a line.
-const SIBLINGS_FILE: &str = "vltava-log-directories";
+pub(super) const SIBLINGS_FILE: &str = "vltava-log-directories";
 
 impl LogDir {
     /// The directories that held the broker's logs, as far as this one knows. Empty if it is new.

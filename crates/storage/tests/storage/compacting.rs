@@ -21,7 +21,7 @@ use crate::batch::{copy_directory, create, create_checkpointed, list, read_all, 
 const DAY: i64 = 24 * 60 * 60 * 1000;
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-fn config() -> LogConfig {
+pub fn config() -> LogConfig {
     LogConfig {
         segment_bytes: 400,
         index_interval_bytes: 100,
@@ -38,7 +38,7 @@ fn options(keys: usize) -> CleanerOptions {
 }
 
 /// Appends a batch of `key=value` and `key=` (a tombstone) words.
-fn append(log: &mut Log, words: &str) {
+pub fn append(log: &mut Log, words: &str) {
     append_with(log, words, |builder| builder);
 }
 
@@ -64,14 +64,14 @@ fn append_marker(log: &mut Log, producer_id: i64, kind: ControlKind) {
 }
 
 /// Has the next batch begin a segment, so that everything before it can be cleaned.
-fn roll(log: &mut Log) {
+pub fn roll(log: &mut Log) {
     let config = LogConfig::clone(log.config());
     log.set_config(Arc::new(LogConfig { segment_bytes: 1, ..config.clone() }));
     append(log, "~=end");
     log.set_config(Arc::new(config));
 }
 
-fn begin(log: &Log, cleaned_up_to: Option<Offset>, keys: usize, now: TimestampMs) -> CleaningPass {
+pub fn begin(log: &Log, cleaned_up_to: Option<Offset>, keys: usize, now: TimestampMs) -> CleaningPass {
     let end = log.log_end_offset();
     let facts = log.cleaning_facts(end, cleaned_up_to).expect("readable");
     log.begin_cleaning(cleanable_range(&facts, cleaned_up_to, now), end, options(keys), now)
@@ -94,7 +94,7 @@ fn compact(log: &mut Log, cleaned_up_to: Option<Offset>, now: TimestampMs) -> Of
 }
 
 /// The first segment that wants to be put in place.
-fn first_replacement(pass: &mut CleaningPass) -> CleanedSegment {
+pub fn first_replacement(pass: &mut CleaningPass) -> CleanedSegment {
     loop {
         match pass.step().expect("cleaned") {
             CleaningStep::Worked { .. } => {}

@@ -224,7 +224,7 @@ async fn a_start_that_ends_early_casts_no_doubt_on_directories_that_were_loaded(
     create(&logs.online()[1], &second);
     drop(logs);
     // Opening a log removes such files, and fails here.
-    let obstacle = paths[1].join("t-1/a.tmp");
+    let obstacle = paths[1].join("t-1/partition.metadata.tmp");
     fs::create_dir(&obstacle).expect("created");
     let (logs, _) = LogManager::open(&paths);
     for (log_dir, is_loaded) in logs.online().iter().zip([true, false]) {

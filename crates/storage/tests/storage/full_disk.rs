@@ -15,6 +15,7 @@ use vltava_storage::{Log, LogConfig, LogDir, LogOptions, OffsetCheckpoint, Parti
 use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 use crate::batch::{append, config, create, everything, idempotent, list, read_all};
+use crate::compacting;
 
 /// A mounted tmpfs, unmounted when dropped.
 struct SmallDisk {
@@ -319,6 +320,28 @@ fn too_many_open_files_are_no_failure_of_the_disk() {
     allow(enough);
     log_dir.remove_deleted(TimestampMs(0), 0).expect("removed");
     assert!(!list(directory.path()).iter().any(|name| name.ends_with("-delete")));
+}
+
+#[test]
+fn a_segment_swap_at_the_open_file_limit_is_not_a_disk_failure() {
+    if !is_alone("a_segment_swap_at_the_open_file_limit_is_not_a_disk_failure") {
+        return;
+    }
+    let enough = getrlimit(Resource::Nofile).current;
+    let is_swapped = |spare| {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut log = create(&directory.path().join("table-0"), compacting::config());
+        compacting::append(&mut log, "a=1 a=2");
+        compacting::roll(&mut log);
+        log.flush().expect("flushed");
+        let cleaned = compacting::first_replacement(&mut compacting::begin(&log, None, 10, TimestampMs(1 << 40)));
+        allow_more(spare);
+        let outcome = log.replace_segments(&cleaned, TimestampMs(1 << 40));
+        allow(enough);
+        outcome.inspect_err(|error| assert!(error.is_full(), "{spare} descriptors: {error}")).is_ok()
+    };
+    assert!(!is_swapped(1));
+    assert!((2..10).any(is_swapped));
 }
 
 /// Whichever file it is that cannot be opened, while others take all that are left, again and again.

@@ -9,6 +9,7 @@ mod full_disk;
 mod inspecting;
 mod log_dirs;
 mod model;
+mod naming;
 mod recovering;
 mod regions;
 mod relocating;

@@ -141,7 +141,7 @@ async fn a_copy_that_could_not_be_used_never_replaces_the_log_that_went_on() {
     copy_directory(&copy, &kept);
     fs::write(kept.join("vltava-replaces"), a.directory_id().to_string()).expect("written");
     // Opening a log removes such files, and fails here.
-    fs::create_dir(copy.join("a.tmp")).expect("created");
+    fs::create_dir(copy.join("partition.metadata.tmp")).expect("created");
     b.take_over(future, &name(), &source, a.directory_id(), Offset(3)).expect_err("it cannot be opened");
     append(&mut source, 3, 1);
     source.flush().expect("flushed");

@@ -1,0 +1,115 @@
+//! Classifies the entries of a log directory. Operators keep their own files there, so a name alone proves nothing.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use vltava_host::{fs, random};
+use vltava_types::Uuid;
+
+use super::{DELETE_SUFFIX, STRAY_SUFFIX};
+use crate::error::{AtPath, unless_corrupt};
+use crate::relocation::future_of;
+use crate::segment::LOG_SUFFIX;
+use crate::{METADATA_TOPIC_DIRECTORY, PartitionName, StorageError, partition_metadata};
+
+/// What an entry of a log directory is.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Entry {
+    /// A partition's log, which may be damaged.
+    Log(PartitionName),
+    /// A log whose creation was interrupted: only our files, no topic id and no records.
+    Unfinished,
+    /// An empty directory named like a partition. It may be ours, or a mount point.
+    Empty,
+    /// Renamed for deletion.
+    Deleted,
+    /// Renamed to be kept for the operator.
+    Stray,
+    /// The target of a move between log directories. The name is [`PartitionName::shortened`].
+    Future(PartitionName),
+    MetadataLog,
+    /// A directory that the broker did not create.
+    Foreign,
+    /// A file, a dangling link, or nothing.
+    NoDirectory,
+}
+
+impl Entry {
+    pub fn at(path: &Path) -> Result<Self, StorageError> {
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        // `backup-2026-01-02` parses too, but the broker writes no leading zeros.
+        let partition = name.parse().ok().filter(|partition: &PartitionName| partition.to_string() == name);
+        match fs::metadata(path) {
+            Ok(found) if found.is_dir() => {}
+            Err(error) if partition.is_some() && error.kind() != ErrorKind::NotFound => return Err(error).at(path),
+            _ => return Ok(Self::NoDirectory),
+        }
+        Ok(if name == METADATA_TOPIC_DIRECTORY {
+            Self::MetadataLog
+        } else if let Some(partition) = partition {
+            Self::by_contents(path, partition)?
+        } else if parse_unique_name(name, DELETE_SUFFIX).is_some() {
+            Self::Deleted
+        } else if parse_unique_name(name, STRAY_SUFFIX).is_some() {
+            Self::Stray
+        } else {
+            future_of(path).map_or(Self::Foreign, Self::Future)
+        })
+    }
+
+    fn by_contents(directory: &Path, partition: PartitionName) -> Result<Self, StorageError> {
+        if unless_corrupt(partition_metadata::read(directory))?.is_some() {
+            return Ok(Self::Log(partition));
+        }
+        let mut entry = Self::Empty;
+        for file in fs::read_dir(directory).at(directory)? {
+            let file = file.at(directory)?;
+            let (path, metadata) = (file.path(), file.metadata().at(directory)?);
+            if metadata.is_dir() || !file.file_name().to_str().is_some_and(is_log_file) {
+                entry = Self::Foreign;
+            } else if metadata.len() > 0 && path.extension().is_some_and(|extension| extension == LOG_SUFFIX) {
+                return Ok(Self::Log(partition));
+            } else if entry == Self::Empty {
+                entry = Self::Unfinished;
+            }
+        }
+        Ok(entry)
+    }
+}
+
+/// Whether the broker creates files of this name in a partition's directory, temporary ones included.
+#[must_use]
+pub fn is_log_file(name: &str) -> bool {
+    const TEMPORARY: [&str; 4] = [".tmp", ".deleted", ".cleaned", ".swap"];
+    const PER_SEGMENT: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
+    const PER_LOG: [&str; 6] = [
+        "partition.metadata",
+        "leader-epoch-checkpoint",
+        "vltava-begins-anew",
+        "vltava-replaces",
+        "vltava-stays",
+        "vltava-txnindex-checksums",
+    ];
+    let name = TEMPORARY.iter().fold(name, |name, suffix| name.strip_suffix(suffix).unwrap_or(name));
+    let is_offset = |stem: &str| stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit());
+    PER_LOG.contains(&name)
+        || name.split_once('.').is_some_and(|(stem, kind)| is_offset(stem) && PER_SEGMENT.contains(&kind))
+}
+
+/// The name of one of the broker's files in a partition's directory, split at its first dot.
+pub(crate) fn split_log_file(path: &Path) -> Option<(&str, &str)> {
+    path.file_name()?.to_str().filter(|name| is_log_file(name))?.split_once('.')
+}
+
+/// `<topic>-<partition>.<32 hexadecimal digits><suffix>`, as in Kafka. A long topic name is shortened to fit.
+pub(crate) fn unique_name(name: &str, suffix: &str) -> String {
+    let name = name.parse().map_or_else(|_| name.to_owned(), |name: PartitionName| name.shortened().to_string());
+    format!("{name}.{:032x}{suffix}", u128::from_be_bytes(Uuid::from_random(random::bytes()).0))
+}
+
+/// The partition in a name made by [`unique_name`].
+pub(crate) fn parse_unique_name(name: &str, suffix: &str) -> Option<PartitionName> {
+    let (partition, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
+    let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    partition.parse().ok().filter(|_| is_id)
+}
