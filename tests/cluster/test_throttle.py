@@ -55,6 +55,7 @@ def test_a_throttled_move_takes_its_time_and_a_lifted_throttle_counts_at_once(cl
     assert taken < 2
     time.sleep(max(0.0, started + 6 - time.monotonic()))
     assert not is_moved(), "12 MB at 1 MB/s take longer than six seconds"
+    assert [broker.get("/readyz")[0] for broker in cluster.brokers] == [200] * 3
     lifted = time.monotonic()
     execute(cluster, tmp_path, targets, 100 * MEGABYTE, "--additional")
     wait_for("the move", is_moved)

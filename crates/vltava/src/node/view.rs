@@ -78,9 +78,10 @@ fn broker_readiness(state: BrokerState, image: &ClusterImage, node_id: BrokerId)
         BrokerState::ShuttingDown | BrokerState::Stopped => return Err(Unready::ShuttingDown),
         BrokerState::Running => {}
     }
+    // A replica that a reassignment is adding may take hours to catch up, and the partition does not depend on it yet.
     let mut behind = image
-        .partitions()
-        .filter(|(_, partition)| partition.replicas.contains(&node_id) && !partition.isr.contains(&node_id));
+        .partitions_hosted_by(node_id)
+        .filter(|(_, partition)| !partition.isr.contains(&node_id) && !partition.adding_replicas.contains(&node_id));
     let Some((first, _)) = behind.next() else { return Ok(()) };
     let topic = image.topic_name(first.topic_id).unwrap_or_default();
     Err(Unready::CatchingUp { count: 1 + behind.count(), example: format!("{topic}-{}", first.partition) })
