@@ -4,7 +4,8 @@
 //! Numbers are big-endian; texts and lists carry a 32-bit length. Every record, request and response is a frame of its
 //! own: type (16 bits), version (8 bits), length of the body (32 bits), body. A newer release may append fields to a
 //! body under a higher version, and an older one skips them. What may not be skipped gets a new type, and an unknown
-//! type is an error. Types and tags are never reused.
+//! type is an error. Types and tags are never reused. A new record type or version needs a feature level
+//! ([`crate::features`]), because nodes apply only records that they can read in full.
 //!
 //! Decoding bounds every length by the bytes that are there before it allocates, and never panics.
 
@@ -18,6 +19,7 @@ use crate::controller::{
     CreatedTopicDetail, ElectionType, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock, Reassignment, RegisterBroker,
     TopicSelector,
 };
+use crate::features::SupportedFeatures;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use wire::{Reader, Wire, wire_enum, wire_frames, wire_struct};
 
@@ -53,6 +55,13 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<MetadataRecord>, DecodeError> 
     decode(bytes)
 }
 
+/// Like [`decode_records`], but refuses a record of a newer version: a snapshot would lose the skipped fields.
+pub fn decode_records_strictly(bytes: &[u8]) -> Result<Vec<MetadataRecord>, DecodeError> {
+    let mut input = Reader::new(bytes);
+    input.is_strict = true;
+    read_all(input)
+}
+
 /// A request as opaque bytes.
 #[must_use]
 pub fn encode_request(request: &ControllerRequest) -> Vec<u8> {
@@ -82,7 +91,10 @@ fn encode<T: Wire>(value: &T) -> Vec<u8> {
 }
 
 fn decode<T: Wire>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut input = Reader::new(bytes);
+    read_all(Reader::new(bytes))
+}
+
+fn read_all<T: Wire>(mut input: Reader<'_>) -> Result<T, DecodeError> {
     let value = T::read(&mut input)?;
     input.finish()?;
     Ok(value)
@@ -101,8 +113,10 @@ wire_frames! {
         9 version 2 => PartitionChange { 0: change },
         10 => Config { resource, name, value },
         11 => ProducerIds { broker_id, broker_epoch, next },
-        12 => FeatureLevel { name, level },
+        12 => FeatureLevel { name, level } if SupportedFeatures::first_release().check(name, *level).is_ok(),
         13 => NoOp {},
+        // The first release would apply any level of type 12 and keep running. It stops at this type.
+        14 => FeatureLevel { name, level },
     }
 }
 
@@ -306,6 +320,15 @@ mod tests {
         assert_eq!(decode_records(&newer), Ok(vec![MetadataRecord::NoOp]));
         let same = [0, 0, 0, 1, 0, 13, 1, 0, 0, 0, 3, 9, 9, 9];
         assert_eq!(decode_records(&same), Err(DecodeError::TrailingBytes(3)));
+    }
+
+    #[test]
+    fn only_levels_of_the_first_release_have_a_type_that_it_reads() {
+        let kind = |name: &str| encode_records(&[MetadataRecord::FeatureLevel { name: name.to_owned(), level: 1 }])[5];
+        assert_eq!(
+            ["eligible.leader.replicas.version", "group.version", "transaction.version"].map(kind),
+            [12, 14, 14]
+        );
     }
 
     /// What a release has written that knew nothing of the last known eligible replicas.

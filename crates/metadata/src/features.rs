@@ -3,7 +3,14 @@
 //! A new metadata record, peer message or disk format is used only after its level is finalized. Until then every node
 //! can be rolled back to the previous release. Level 0 means that a feature is disabled.
 
+mod update;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
 use crate::image::ClusterImage;
+
+pub use update::{FeatureUpdate, NodeFeatures, UpdateFeatures};
 
 /// A feature, and the levels of it that this release supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,5 +40,47 @@ impl Feature {
     #[must_use]
     pub fn level(&self, image: &ClusterImage) -> i16 {
         image.features.get(self.name).copied().unwrap_or(0)
+    }
+}
+
+/// The levels that one node supports, by feature. A feature that is not listed is supported at level 0 only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SupportedFeatures(pub BTreeMap<String, RangeInclusive<i16>>);
+
+/// A level outside the range that a node supports.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name} level {level} is outside the supported range {}-{}", supported.start(), supported.end())]
+pub struct UnsupportedLevel {
+    pub name: String,
+    pub level: i16,
+    pub supported: RangeInclusive<i16>,
+}
+
+impl SupportedFeatures {
+    /// What this release supports.
+    #[must_use]
+    pub fn current() -> Self {
+        Self(ALL.iter().map(|feature| (feature.name.to_owned(), feature.min_level..=feature.max_level)).collect())
+    }
+
+    /// What the first release supports. It reports no ranges and checks no levels.
+    #[must_use]
+    pub fn first_release() -> Self {
+        Self(BTreeMap::from([(ELIGIBLE_LEADER_REPLICAS_VERSION.name.to_owned(), 1..=1)]))
+    }
+
+    /// Fails if the level is outside the feature's range.
+    pub fn check(&self, name: &str, level: i16) -> Result<(), UnsupportedLevel> {
+        let supported = self.0.get(name).cloned().unwrap_or(0..=0);
+        if supported.contains(&level) {
+            Ok(())
+        } else {
+            Err(UnsupportedLevel { name: name.to_owned(), level, supported })
+        }
+    }
+
+    /// Fails on the first unsupported level.
+    pub fn check_all(&self, levels: &BTreeMap<String, i16>) -> Result<(), UnsupportedLevel> {
+        levels.iter().try_for_each(|(name, level)| self.check(name, *level))
     }
 }

@@ -9,6 +9,7 @@
 
 pub mod client;
 pub mod controller;
+pub mod features;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod positions;

@@ -238,7 +238,7 @@ fn answer<T>(result: Result<T, CallError>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(refuse)
 }
 
-fn refuse(error: CallError) -> Status {
+pub(crate) fn refuse(error: CallError) -> Status {
     match error {
         CallError::Refused(reason) => Status::failed_precondition(reason),
         CallError::Unreachable(reason) => Status::unavailable(reason),

@@ -22,6 +22,7 @@ use vltava_metadata::controller::{Controller, ControllerRequest, ControllerRespo
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
+use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
 use crate::probe::is_gone;
 use crate::standing::Standing;
@@ -47,13 +48,15 @@ pub(crate) struct Request {
     pub reply: oneshot::Sender<Option<ControllerResponse>>,
 }
 
-/// What the controller should know without being asked anything.
+/// Work for the controller other than a [`Request`].
 #[derive(Debug)]
 pub(crate) enum Event {
     /// The session of a node was reset: its process may have died.
     SessionReset(BrokerId),
     /// The process that registered under this epoch is gone.
     BrokerDown(BrokerId, BrokerEpoch),
+    /// The nodes have reported their supported ranges for an update.
+    UpdateFeatures(PendingUpdate),
 }
 
 /// When a leader of the quorum last reached this node, or a voter that has answered this node's candidacy. Every majority
@@ -177,8 +180,9 @@ impl ActiveController {
             Ok(image) => image,
             Err(ended) => return ended,
         };
-        let formation = self.controller.form_cluster(&image, &self.identity.cluster_id());
+        let mut formation = self.controller.form_cluster(&image, &self.identity.cluster_id());
         if !formation.is_empty() {
+            features::retain_supported(&self.identity, &mut formation).await;
             image = match self.propose(term, formation).await {
                 Ok(image) => image,
                 Err(ended) => return ended,
@@ -219,10 +223,7 @@ impl ActiveController {
             are_requests_next = !matches!(turn, Some(Turn::Requests));
             let outcome = match turn {
                 None => return Ended::Stopped,
-                Some(Turn::Event(event)) => {
-                    let records = self.on_event(&image, &event);
-                    self.propose_if_any(term, records).await
-                }
+                Some(Turn::Event(event)) => self.on_event(term, &image, event).await,
                 Some(Turn::Tick) => {
                     let now_ms = self.now_ms();
                     self.hear(&mut batch, now_ms);
@@ -300,17 +301,26 @@ impl ActiveController {
         outcome
     }
 
-    fn on_event(&mut self, image: &ClusterImage, event: &Event) -> Vec<MetadataRecord> {
+    async fn on_event(&mut self, term: u64, image: &ClusterImage, event: Event) -> Result<(), Ended> {
         match event {
-            Event::SessionReset(broker_id) => {
-                self.probe(image, *broker_id);
-                vec![]
-            }
+            Event::SessionReset(broker_id) => self.probe(image, broker_id),
             Event::BrokerDown(broker_id, broker_epoch) => {
                 tracing::warn!(%broker_id, %broker_epoch, "the broker's process is dead");
-                self.controller.on_broker_down(image, *broker_id, *broker_epoch)
+                let records = self.controller.on_broker_down(image, broker_id, broker_epoch);
+                self.propose_if_any(term, records).await?;
+            }
+            Event::UpdateFeatures(PendingUpdate { request, nodes, reply }) => {
+                let outcome = match request.decide(image, &nodes) {
+                    Ok(records) if !records.is_empty() => self.propose(term, records).await.map(|_| Ok(()))?,
+                    // Without an entry, only the lease proves that the image is current.
+                    outcome if self.has_lease(term).await => outcome.map(drop),
+                    _ => return Ok(()),
+                };
+                // The caller may have timed out.
+                let _ = reply.send(outcome);
             }
         }
+        Ok(())
     }
 
     /// Finds out whether a broker's process is alive. The epoch is taken before the probe: a process that has started

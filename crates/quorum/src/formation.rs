@@ -193,7 +193,7 @@ fn clients(identity: &Identity) -> Vec<RaftClient> {
     voters.chain(identity.bootstrap_servers.iter().map(RaftClient::new)).collect()
 }
 
-async fn describe(others: &[RaftClient]) -> Vec<DescribeResponse> {
+pub(crate) async fn describe(others: &[RaftClient]) -> Vec<DescribeResponse> {
     let answers = join_all(others.iter().map(|other| other.describe(DESCRIBE_DEADLINE))).await;
     answers.into_iter().flatten().collect()
 }

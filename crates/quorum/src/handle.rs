@@ -13,7 +13,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use vltava_host::task::{self, vital};
-use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse};
+use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse};
+use vltava_metadata::features::UpdateFeatures;
 use vltava_metadata::{ClusterImage, Endpoint, codec};
 use vltava_peer::controller::{ControllerCall, ControllerReply};
 use vltava_peer::server::{PlaneServer, Routes};
@@ -21,6 +22,7 @@ use vltava_peer::{Plane, controller, raft, server};
 use vltava_types::{BrokerId, DirectoryId, IncarnationId};
 
 use crate::active_controller::{ActiveController, LeaderContact, MAX_QUEUED_REQUESTS, Request};
+use crate::features::FeatureService;
 use crate::formation;
 use crate::identity::Identity;
 use crate::log_store::LogStore;
@@ -31,6 +33,7 @@ use crate::pre_vote::Backing;
 use crate::retained::{self, MAX_RETAINED_BYTES};
 use crate::service::Service;
 use crate::session::{self, MAX_QUEUED_HEARTBEATS, SessionCall};
+use crate::standalone::{self, SeparateCluster};
 use crate::standing::{self, Standing};
 use crate::state_machine::StateMachine;
 use crate::status::{self, QuorumStatus};
@@ -103,6 +106,7 @@ struct Inner {
     leader: watch::Receiver<Option<BrokerId>>,
     requests: mpsc::Sender<Request>,
     session: mpsc::Sender<SessionCall>,
+    features: Arc<FeatureService>,
     runtime: Mutex<Option<task::Isolated>>,
     stop: watch::Sender<bool>,
 }
@@ -133,12 +137,22 @@ impl Handle {
     ///
     /// Control-plane connections must be offered to [`Handle::control_plane`] from now on.
     pub async fn start(config: QuorumConfig, controller: Controller) -> Result<Self, StartError> {
+        Self::launch(config, controller, false).await
+    }
+
+    /// Like [`Handle::start`], for a node that holds partition logs. Even if its metadata log is empty, it never takes
+    /// part in forming a new cluster, which would not know these logs.
+    pub async fn rejoin(config: QuorumConfig, controller: Controller) -> Result<Self, StartError> {
+        Self::launch(config, controller, true).await
+    }
+
+    async fn launch(config: QuorumConfig, controller: Controller, has_data: bool) -> Result<Self, StartError> {
         let (started, start) = oneshot::channel();
         let (stop, stopped) = watch::channel(false);
-        let member = run(config, controller, started, stopped);
+        let member = run(config, controller, has_data, started, stopped);
         let runtime = task::spawn_isolated("quorum", THREADS, member)?;
         let parts = start.await.map_err(|_| StartError::Consensus("the quorum's runtime ended".to_owned()))??;
-        let Parts { identity, raft, control_plane, images, standing, leader, requests, session } = parts;
+        let Parts { identity, raft, control_plane, images, standing, leader, requests, session, features } = parts;
         let inner = Inner {
             identity,
             raft,
@@ -148,6 +162,7 @@ impl Handle {
             leader,
             requests,
             session,
+            features,
             runtime: Mutex::new(Some(runtime)),
             stop,
         };
@@ -200,6 +215,34 @@ impl Handle {
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// Asks the active controller to change finalized feature levels. Retries like [`Handle::call`].
+    pub async fn update_features(
+        &self,
+        request: UpdateFeatures,
+        deadline: Instant,
+    ) -> Result<Result<(), ControllerError>, Unavailable> {
+        let attempts = async {
+            loop {
+                let leader = self.inner.raft.metrics().borrow_watched().current_leader;
+                if let Some(leader) = leader
+                    && let Some(outcome) =
+                        self.inner.features.send_update(leader, request.clone(), ATTEMPT_DEADLINE).await
+                {
+                    return outcome;
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+        };
+        timeout_at(deadline, attempts).await.map_err(|_| Unavailable)
+    }
+
+    /// Waits until this node's log is known to belong to the configured quorum. The node must not serve before that.
+    pub async fn confirm_voters(&self) -> Result<(), SeparateCluster> {
+        // An error means that Raft has stopped, which `failed` reports.
+        let _ = self.inner.standing.clone().wait_for(Standing::has_membership).await;
+        standalone::confirm_voters(&self.inner.identity).await
     }
 
     /// What this node knows of the quorum.
@@ -376,18 +419,20 @@ struct Parts {
     leader: watch::Receiver<Option<BrokerId>>,
     requests: mpsc::Sender<Request>,
     session: mpsc::Sender<SessionCall>,
+    features: Arc<FeatureService>,
 }
 
 /// The member's life, on its own runtime.
 async fn run(
     config: QuorumConfig,
     controller: Controller,
+    has_data: bool,
     started: oneshot::Sender<Result<Parts, StartError>>,
     mut stopped: watch::Receiver<bool>,
 ) {
     // Aborts all tasks when dropped.
     let mut tasks = JoinSet::new();
-    let result = start(config, controller, &mut tasks).await;
+    let result = start(config, controller, has_data, &mut tasks).await;
     let raft = result.as_ref().ok().map(|parts| parts.raft.clone());
     let (Some(raft), Ok(())) = (raft, started.send(result)) else { return };
     // The tasks end with Raft. Should one have ended before it, Raft ends too, and [`Handle::failed`] tells.
@@ -404,9 +449,15 @@ async fn run(
     }
 }
 
-async fn start(config: QuorumConfig, controller: Controller, tasks: &mut JoinSet<()>) -> Result<Parts, StartError> {
+async fn start(
+    config: QuorumConfig,
+    controller: Controller,
+    has_data: bool,
+    tasks: &mut JoinSet<()>,
+) -> Result<Parts, StartError> {
     let node_id = node_id(config.node_id)?;
-    let log_store = LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await?;
+    let log_store =
+        LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await?.with_partition_data(has_data);
     let identity = Arc::new(identity(&config, node_id, &log_store)?);
     let (image_sender, images) = watch::channel(Arc::new(ClusterImage::default()));
     let state_machine =
@@ -428,6 +479,8 @@ async fn start(config: QuorumConfig, controller: Controller, tasks: &mut JoinSet
     let (session, session_queue) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
     let (standing_sender, standing) = watch::channel(Standing::of(&raft.metrics().borrow_watched()));
     let (leader_sender, leader) = watch::channel(None);
+    let features =
+        Arc::new(FeatureService { identity: identity.clone(), images: images.clone(), events: events.clone() });
     let service = Arc::new(Service {
         identity: identity.clone(),
         log_store: log_store.clone(),
@@ -437,8 +490,10 @@ async fn start(config: QuorumConfig, controller: Controller, tasks: &mut JoinSet
         events: events.clone(),
         leader_contact: Arc::clone(&leader_contact),
         backing,
+        features: Arc::clone(&features),
     });
     let routes = controller::add_routes(raft::add_routes(Routes::new(), service.clone()), service);
+    let routes = vltava_peer::features::add_routes(routes, Arc::clone(&features));
     let control_plane = Arc::new(server::serve(Plane::Control, routes));
     let active_controller = ActiveController {
         identity: identity.clone(),
@@ -462,7 +517,7 @@ async fn start(config: QuorumConfig, controller: Controller, tasks: &mut JoinSet
     tasks.spawn(vital("elections", hold_elections(identity.clone(), raft.clone(), standing.clone())));
     tasks.spawn(vital("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
     tasks.spawn(vital("formation", forming));
-    Ok(Parts { identity, raft, control_plane, images, standing, leader, requests, session })
+    Ok(Parts { identity, raft, control_plane, images, standing, leader, requests, session, features })
 }
 
 fn identity(config: &QuorumConfig, node_id: u64, log_store: &LogStore) -> Result<Identity, StartError> {

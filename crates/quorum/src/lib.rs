@@ -17,6 +17,7 @@
 
 mod active_controller;
 mod encoding;
+mod features;
 mod formation;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -36,6 +37,7 @@ mod runtime;
 mod service;
 mod session;
 mod snapshot;
+mod standalone;
 mod standing;
 mod state_file;
 mod state_machine;
@@ -47,5 +49,6 @@ mod voters;
 mod wire;
 
 pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
+pub use standalone::SeparateCluster;
 pub use status::{QuorumStatus, ReplicaStatus};
 pub use voters::Voters;

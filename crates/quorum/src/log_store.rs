@@ -58,6 +58,7 @@ pub(crate) struct LogStore {
     shared: Arc<Mutex<Shared>>,
     writes: mpsc::Sender<Write>,
     reserve: Arc<Reserve>,
+    has_partition_data: bool,
 }
 
 /// What is in memory: ahead of the disk by what is queued.
@@ -103,7 +104,12 @@ impl LogStore {
         let shared = Arc::new(Mutex::new(Shared::new(entries, disk.state.clone())));
         let (writes, queue) = mpsc::channel(MAX_QUEUED_WRITES);
         task::spawn(task::vital("metadata log", write_in_order(disk, queue)));
-        Ok(Self { shared, writes, reserve })
+        Ok(Self { shared, writes, reserve, has_partition_data: false })
+    }
+
+    /// A node with partition logs has been in a cluster, so it is not pristine even if this log is empty.
+    pub fn with_partition_data(self, has_partition_data: bool) -> Self {
+        Self { has_partition_data, ..self }
     }
 
     /// The room kept for this log and its snapshots.
@@ -119,7 +125,10 @@ impl LogStore {
     /// Whether nothing was ever written or voted for in this directory.
     pub fn is_pristine(&self) -> bool {
         let shared = self.shared.lock();
-        shared.entries.is_empty() && shared.state.vote.is_none() && shared.state.purged.is_none()
+        !self.has_partition_data
+            && shared.entries.is_empty()
+            && shared.state.vote.is_none()
+            && shared.state.purged.is_none()
     }
 
     /// If the entries in memory take more than `max` bytes: the last one of those that have to go so that `kept` bytes
@@ -584,6 +593,11 @@ fn remove_unused(directory: &Path) -> io::Result<()> {
         let file = file?;
         if file.path().extension().is_some_and(|extension| extension == "log") && file.metadata()?.len() > 0 {
             return Err(invalid_data("the metadata log has entries, but its quorum-state file is missing"));
+        }
+        let name = file.file_name().to_string_lossy().into_owned();
+        if !vltava_storage::is_log_file(&name) && name.strip_suffix(".tmp") != Some(STATE_FILE) {
+            let message = format!("{} holds {name}, but no quorum-state file", directory.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
     }
     fs::remove_dir_all(directory)

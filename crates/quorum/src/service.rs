@@ -21,6 +21,7 @@ use vltava_types::BrokerId;
 
 use crate::active_controller::{Event, LeaderContact, Request};
 use crate::encoding::decode_snapshot_meta;
+use crate::features::FeatureService;
 use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index};
 use crate::log_store::LogStore;
 use crate::membership::Join;
@@ -38,6 +39,7 @@ pub(crate) struct Service {
     pub events: mpsc::Sender<Event>,
     pub leader_contact: Arc<LeaderContact>,
     pub backing: Arc<Mutex<Backing>>,
+    pub features: Arc<FeatureService>,
 }
 
 impl RaftHandler for Service {
@@ -125,6 +127,7 @@ impl RaftHandler for Service {
         wire::check_node_id(envelope.sender_id)?;
         let port = u16::try_from(request.port).map_err(|_| wire::malformed("a port beyond 65535"))?;
         let endpoint = Endpoint { host: request.host, port, security_protocol: request.security_protocol };
+        self.features.check_joining(envelope.sender_id, &endpoint).await?;
         let (reply, answer) = oneshot::channel();
         let join = Join { node_id: envelope.sender_id, member: Member { directory_id, endpoint }, reply };
         let busy = || CallError::Unreachable("too many nodes are joining".to_owned());

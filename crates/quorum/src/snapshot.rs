@@ -102,7 +102,9 @@ fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == EXTENSION) {
+        let stem = path.file_stem().and_then(|stem| stem.to_str()?.split_once('-'));
+        let is_ours = stem.is_some_and(|(offset, term)| offset.len() == 20 && term.parse::<u64>().is_ok());
+        if is_ours && path.extension().is_some_and(|extension| extension == EXTENSION) {
             paths.push(path);
         }
     }

@@ -12,7 +12,8 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 use vltava_host::task;
-use vltava_metadata::{ClusterImage, codec};
+use vltava_metadata::features::SupportedFeatures;
+use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_types::MetadataOffset;
 
 use crate::log_store::LOG_DIRECTORY;
@@ -52,7 +53,7 @@ impl StateMachine {
     }
 
     fn restore(&mut self, meta: &SnapshotMeta, snapshot: &[u8]) -> io::Result<()> {
-        let records = codec::decode_records(snapshot).map_err(invalid_data)?;
+        let records = decode_supported(snapshot)?;
         let mut image = ClusterImage::default();
         image.replay_all(&records);
         stamp(&mut image, meta.last_log_id.as_ref());
@@ -88,7 +89,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let (entry, responder) = entry?;
             let applied = match &entry.payload {
                 Payload::Normal(set) if set.term == term_of(&entry.log_id) => {
-                    let records = codec::decode_records(&set.records).map_err(invalid_data)?;
+                    let records = decode_supported(&set.records)?;
                     self.image.replay_all(&records);
                     Applied::Replayed
                 }
@@ -123,7 +124,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
         // Decoded first: what cannot be read must not replace what can.
-        codec::decode_records(&snapshot).map_err(invalid_data)?;
+        decode_supported(&snapshot)?;
         let (snapshots, meta_to_write, records) = (Arc::clone(&self.snapshots), meta.clone(), snapshot.clone());
         self.reserve.wait_for_room(move || snapshots.write(&meta_to_write, &records)).await?;
         self.restore(meta, &snapshot)
@@ -162,8 +163,20 @@ fn stamp(image: &mut ClusterImage, log_id: Option<&LogId>) {
     }
 }
 
-fn invalid_data(error: codec::DecodeError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
+/// Decodes records, unless this release would lose a part of them or does not support a level that they finalize.
+fn decode_supported(bytes: &[u8]) -> io::Result<Vec<MetadataRecord>> {
+    let records = codec::decode_records_strictly(bytes).map_err(unsupported)?;
+    for record in &records {
+        if let MetadataRecord::FeatureLevel { name, level } = record {
+            SupportedFeatures::current().check(name, *level).map_err(unsupported)?;
+        }
+    }
+    Ok(records)
+}
+
+fn unsupported(reason: impl std::fmt::Display) -> io::Error {
+    let message = format!("this release cannot apply the cluster's metadata ({reason}); upgrade this node");
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -171,6 +184,18 @@ mod tests {
     use super::*;
     use crate::log_store::LogStore;
     use crate::types::log_id;
+
+    #[test]
+    fn metadata_of_a_newer_release_is_refused() {
+        let level =
+            |name: &str, level| codec::encode_records(&[MetadataRecord::FeatureLevel { name: name.to_owned(), level }]);
+        assert!(decode_supported(&level("transaction.version", 2)).is_ok());
+        let unknown_type = vec![0, 0, 0, 1, 1, 0, 1, 0, 0, 0, 0];
+        let trailing_field = vec![0, 0, 0, 1, 0, 13, 2, 0, 0, 0, 1, 9];
+        for bytes in [level("transaction.version", 99), level("future.version", 1), unknown_type, trailing_field] {
+            assert!(decode_supported(&bytes).unwrap_err().to_string().contains("upgrade this node"));
+        }
+    }
 
     /// The builder may have waited for room.
     #[tokio::test]

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
+use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
+use vltava_metadata::features::UpdateFeatures;
 use vltava_metadata::{ClusterImage, Endpoint};
-use vltava_types::{BrokerId, DirectoryId, MetadataOffset, TimestampMs};
+use vltava_types::{BrokerId, DirectoryId, ErrorCode, MetadataOffset, TimestampMs};
 
 /// The metadata quorum as a broker sees it.
 pub trait Controller: Send + Sync + 'static {
@@ -22,6 +23,16 @@ pub trait Controller: Send + Sync + 'static {
         request: ControllerRequest,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ControllerResponse, ControllerUnavailable>>;
+
+    /// Asks the active controller to change finalized feature levels. Retries like [`Controller::call`].
+    fn update_features(
+        &self,
+        _request: UpdateFeatures,
+        _deadline: Instant,
+    ) -> BoxFuture<'_, Result<Result<(), ControllerError>, ControllerUnavailable>> {
+        let message = "This controller does not support feature updates.".to_owned();
+        Box::pin(std::future::ready(Ok(Err(ControllerError { code: ErrorCode::FeatureUpdateFailed, message }))))
+    }
 
     /// The active controller as this node knows it. A node that is alone never has another.
     fn leader(&self) -> watch::Receiver<Option<BrokerId>> {

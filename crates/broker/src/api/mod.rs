@@ -51,6 +51,7 @@ pub(crate) mod routing;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
+mod update_features;
 mod write_txn_markers;
 
 use std::net::SocketAddr;
@@ -204,6 +205,7 @@ handlers! {
     SyncGroupRequest => sync_group,
     TxnOffsetCommitRequest => txn_offset_commit,
     UnregisterBrokerRequest => unregister_broker,
+    UpdateFeaturesRequest => update_features,
     WriteTxnMarkersRequest => write_txn_markers,
 }
 

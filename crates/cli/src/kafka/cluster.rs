@@ -64,7 +64,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         }
     };
     let id = parsed.number::<i32>("--id", &GRAMMAR)?;
-    let mut admin = connect(&parsed, console).await?;
+    let mut admin = connect(&GRAMMAR, &parsed, console).await?;
     let failed = |error| Failure::Message(last_words(&error));
     match (parsed.command, id) {
         ("cluster-id", _) => {
@@ -89,8 +89,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     Ok(0)
 }
 
-async fn connect(parsed: &Parsed, console: &mut Console<'_>) -> Result<Admin, Failure> {
-    GRAMMAR.require(parsed, &["--bootstrap-server", "--bootstrap-controller"])?;
+pub(super) async fn connect(grammar: &Grammar, parsed: &Parsed, console: &mut Console<'_>) -> Result<Admin, Failure> {
+    grammar.require(parsed, &["--bootstrap-server", "--bootstrap-controller"])?;
     if parsed.has("--bootstrap-controller") {
         let message = "--bootstrap-controller is not supported: any broker answers for its controller";
         return Err(Failure::Message(message.to_owned()));

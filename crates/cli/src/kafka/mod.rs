@@ -14,6 +14,7 @@ mod consumer_groups;
 pub(crate) mod consumer_perf_test;
 mod delete_records;
 mod exceptions;
+mod features;
 mod formatters;
 mod get_offsets;
 mod json;
@@ -150,7 +151,7 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::Acls => Err(not_built(tool, "access control lists")),
         Tool::Transactions => Err(not_built(tool, "transactions")),
         Tool::DelegationTokens => Err(not_built(tool, "delegation tokens")),
-        Tool::Features => Err(not_built(tool, "feature levels")),
+        Tool::Features => features::run(arguments, console).await,
         Tool::ShareGroups => Err(not_built(tool, "share groups")),
         Tool::StreamsGroups => Err(not_built(tool, "streams groups")),
     };

@@ -96,7 +96,6 @@ impl Grammar {
                     None => return Err(self.refuse(&format!("argument {}: expected one argument", argument.shown()))),
                 },
             };
-            given.retain(|(name, _)| *name != argument.name);
             given.push((argument.name, value));
         }
         match command {
@@ -152,7 +151,12 @@ impl Parsed {
 
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
-        self.given.iter().find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
+        self.values(name).last()
+    }
+
+    /// Every value of a repeated option, in order.
+    pub fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.given.iter().filter(move |(given, _)| *given == name).map(|(_, value)| value.as_str())
     }
 
     /// The value as a number, if the option was given.

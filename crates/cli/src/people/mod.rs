@@ -4,6 +4,7 @@ mod brokers;
 mod configs;
 mod consume;
 mod drain;
+mod features;
 mod groups;
 mod partitions;
 mod perf;
@@ -48,6 +49,8 @@ pub enum Command {
     Reassign(partitions::ReassignCommand),
     /// Elect leaders of partitions.
     Elect(partitions::ElectArguments),
+    /// Show feature levels, or finalize an upgrade.
+    Features(features::Arguments),
     /// Show the metadata quorum.
     Quorum(brokers::QuorumArguments),
     /// List the brokers of a cluster, or empty some that are to go.
@@ -94,6 +97,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Configs(command) => configs::run(command, console).await,
         Command::Reassign(command) => partitions::reassign(command, console).await,
         Command::Elect(arguments) => partitions::elect(arguments, console).await,
+        Command::Features(arguments) => features::run(arguments, console).await,
         Command::Quorum(arguments) => brokers::quorum(arguments, console).await,
         Command::Brokers(arguments) => brokers::brokers(arguments, console).await,
         Command::LogDirs(arguments) => partitions::log_dirs(arguments, console).await,

@@ -4,12 +4,14 @@
 //! one file for each subject.
 
 mod cluster;
+mod features;
 mod groups;
 mod offsets;
 mod topics;
 mod transactions;
 
 pub use cluster::{ConfigChange, ConfigResourceType, ElectionType};
+pub use features::{FeatureLevels, Features, UpgradeType};
 pub use groups::{BrokerAddress, Committed};
 pub use offsets::{
     ByPartition, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,

@@ -25,16 +25,18 @@ pub(super) struct Reader<'a> {
     bytes: &'a [u8],
     /// Of the frame that the bytes are the body of. What is not in a frame has no versions.
     version: u8,
+    /// Whether a frame of a newer version is an error. Otherwise its extra fields are skipped.
+    pub(super) is_strict: bool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, version: u8::MAX }
+        Self { bytes, version: u8::MAX, is_strict: false }
     }
 
     /// The body of a frame.
     pub(super) fn of_version(bytes: &'a [u8], version: u8) -> Self {
-        Self { bytes, version }
+        Self { bytes, version, is_strict: false }
     }
 
     pub(super) fn version(&self) -> u8 {
@@ -360,15 +362,17 @@ macro_rules! wire_enum {
     };
 }
 
-/// An enum of frames: each variant has a type and a version, which is 1 unless another one is given.
+/// An enum of frames: each variant has a type and a version, which is 1 unless another one is given. A guard
+/// chooses between two types of one variant.
 macro_rules! wire_frames {
     ($name:ident {
-        $($kind:literal $(version $version:literal)? => $variant:ident { $($field:tt $(: $binding:ident)?),* }),* $(,)?
+        $($kind:literal $(version $version:literal)? => $variant:ident { $($field:tt $(: $binding:ident)?),* }
+            $(if $guard:expr)?),* $(,)?
     }) => {
         impl Wire for $name {
             fn write(&self, out: &mut Vec<u8>) {
                 match self {
-                    $(Self::$variant { $($field $(: $binding)?),* } => wire::write_frame($kind, wire::version!($($version)?), out, |_out| {
+                    $(Self::$variant { $($field $(: $binding)?),* } $(if $guard)? => wire::write_frame($kind, wire::version!($($version)?), out, |_out| {
                         $(wire::binding!($field $($binding)?).write(_out);)*
                     }),)*
                 }
@@ -389,6 +393,8 @@ macro_rules! wire_frames {
                 };
                 if version <= latest {
                     body.finish()?;
+                } else if input.is_strict {
+                    return Err(DecodeError::UnknownVersion(version));
                 }
                 Ok(value)
             }

@@ -7,7 +7,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_broker::controller::{Controller, ControllerUnavailable, QuorumStatus, ReplicaStatus, Voters};
 use vltava_metadata::ClusterImage;
-use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
+use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
+use vltava_metadata::features::UpdateFeatures;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
@@ -32,6 +33,14 @@ impl Controller for QuorumController {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ControllerResponse, ControllerUnavailable>> {
         Box::pin(async move { self.quorum.call(request, deadline).await.map_err(|_unavailable| ControllerUnavailable) })
+    }
+
+    fn update_features(
+        &self,
+        request: UpdateFeatures,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Result<(), ControllerError>, ControllerUnavailable>> {
+        Box::pin(async move { self.quorum.update_features(request, deadline).await.map_err(|_| ControllerUnavailable) })
     }
 
     fn leader(&self) -> watch::Receiver<Option<BrokerId>> {
