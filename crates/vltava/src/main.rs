@@ -11,6 +11,7 @@ mod ready;
 mod serve;
 mod settings;
 mod signals;
+mod zookeeper_copies;
 
 use std::io::Write as _;
 use std::net::IpAddr;

@@ -1,14 +1,16 @@
 //! One node's parts, wired together.
 //!
-//! The order of starting: directories are locked first, so that a second process on the same data stops before it does
+//! The order of starting: directories are checked and locked first, so that a second process on the same data stops before it does
 //! anything; then the quorum's member and the listeners, which is all that other nodes need to form or find the
 //! cluster; then, once the cluster has an identity, the replicas; and clients are let in last. Stopping goes the other
 //! way.
 
 mod directories;
+mod feature_levels;
 mod late_broker;
 mod late_replicas;
 pub mod metrics;
+mod preflight;
 mod quorum_controller;
 mod view;
 
@@ -47,7 +49,8 @@ pub struct Node {
     listeners: Listeners,
     broker: Option<RunningBroker>,
     /// Held for its lock, where the metadata has a directory of its own.
-    _metadata_directory: Option<LogDir>,
+    _metadata_directory: Option<Arc<LogDir>>,
+    feature_levels: JoinHandle<()>,
 }
 
 /// What accepts connections.
@@ -74,13 +77,19 @@ impl Node {
 
     /// The same; `progress` counts the logs that are opened.
     pub async fn start_observed(config: BrokerConfig, progress: LoadProgress) -> anyhow::Result<Self> {
-        let config = Arc::new(config);
+        let (layout, config) = task::blocking(move || (preflight::check(&config), config)).await;
+        let preflight::Layout { metadata_log_dir, has_partitions } = layout?;
+        let config = Arc::new(BrokerConfig { metadata_log_dir, ..config });
         let incarnation_id = IncarnationId::from_random(random::bytes());
         let directories = Directories::open(Arc::clone(&config), progress).await?;
         let decisions = controller::Controller::new(controller_config(&config, incarnation_id));
-        let quorum = Handle::start(quorum_config(&config, incarnation_id), decisions)
-            .await
-            .context("the metadata quorum cannot start")?;
+        let member = quorum_config(&config, incarnation_id);
+        let quorum = if has_partitions {
+            Handle::rejoin(member, decisions).await
+        } else {
+            Handle::start(member, decisions).await
+        };
+        let quorum = quorum.context("the metadata quorum cannot start")?;
         let replicas = Arc::new(LateReplicas::default());
         let routes = replica::add_routes(Routes::new(), Arc::clone(&replicas));
         let routes = positions::add_routes(routes, Arc::clone(&replicas));
@@ -89,9 +98,22 @@ impl Node {
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane));
         let listeners = Listeners::bind(&config, acceptor).await?;
-        let directories = claim_directories(&config, &quorum, directories).await?;
+        let directories = tokio::select! {
+            biased;
+            reason = quorum.failed() => anyhow::bail!("the metadata quorum's member failed: {reason}"),
+            claimed = claim_directories(&config, &quorum, directories) => claimed?,
+        };
+        let all = directories.all().iter().map(Arc::downgrade).collect();
+        let feature_levels = task::spawn(feature_levels::follow(Arc::clone(&config), quorum.images(), all));
         let Directories { logs, metadata } = directories;
-        let mut node = Self { node_id: config.node_id, quorum, listeners, broker: None, _metadata_directory: metadata };
+        let mut node = Self {
+            node_id: config.node_id,
+            quorum,
+            listeners,
+            broker: None,
+            feature_levels,
+            _metadata_directory: metadata,
+        };
         if config.roles.broker {
             let controller: Arc<dyn Controller> = Arc::new(QuorumController::new(node.quorum.clone()));
             let manager = ReplicaManager::open(Arc::clone(&config), Arc::clone(&controller), logs)
@@ -155,6 +177,7 @@ impl Node {
         {
             tracing::warn!("the logs were not closed in order: the next start recovers them");
         }
+        self.feature_levels.abort();
         self.quorum.shutdown().await;
         if let Some(peers) = self.listeners.peers {
             peers.abort();
@@ -198,6 +221,7 @@ async fn claim_directories(
         .context("the metadata quorum ended")?
         .cluster_id
         .clone();
+    quorum.confirm_voters().await?;
     tracing::info!(cluster_id, "this node is part of a cluster");
     directories.claim(Arc::clone(config), cluster_id).await
 }

@@ -36,6 +36,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
 
 async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
+    crate::zookeeper_copies::check(&config).await?;
     let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));

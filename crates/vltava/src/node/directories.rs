@@ -12,7 +12,7 @@ use vltava_types::DirectoryId;
 pub struct Directories {
     pub logs: LogManager,
     /// Held for its lock, where the metadata has a directory of its own.
-    pub metadata: Option<LogDir>,
+    pub metadata: Option<Arc<LogDir>>,
 }
 
 impl Directories {
@@ -23,7 +23,7 @@ impl Directories {
             let paths = if config.roles.broker { config.log_dirs.as_slice() } else { &[] };
             let (logs, failed) = LogManager::open_observed(paths, &progress);
             for (path, error) in &failed {
-                if *path == config.metadata_log_dir || failed.len() == paths.len() {
+                if error.is_full() || *path == config.metadata_log_dir || failed.len() == paths.len() {
                     bail!("the directory {} cannot be used: {error}", path.display());
                 }
                 tracing::error!(path = %path.display(), %error, "going on without a log directory that failed");
@@ -32,17 +32,26 @@ impl Directories {
                 None
             } else {
                 let path = &config.metadata_log_dir;
-                Some(LogDir::open(path).with_context(|| format!("the directory {} cannot be used", path.display()))?)
+                Some(
+                    LogDir::open(path)
+                        .map(Arc::new)
+                        .with_context(|| format!("the directory {} cannot be used", path.display()))?,
+                )
             };
             Ok(Self { logs, metadata })
         })
         .await
     }
 
+    /// The working log directories and the metadata directory.
+    pub fn all(&self) -> Vec<Arc<LogDir>> {
+        self.logs.online().into_iter().chain(self.metadata.clone()).collect()
+    }
+
     /// Marks new log directories with node and cluster, and refuses those of others.
     pub async fn claim(self, config: Arc<BrokerConfig>, cluster_id: String) -> anyhow::Result<Self> {
         task::blocking(move || {
-            for log_dir in self.logs.online() {
+            for log_dir in self.all() {
                 let path = log_dir.path().display();
                 let Some(found) = log_dir.meta_properties() else {
                     log_dir.write_meta_properties(&MetaProperties {

@@ -1,0 +1,92 @@
+//! Read-only checks of a node's directories. A node that fails them has changed nothing on disk.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use vltava_broker::config::BrokerConfig;
+use vltava_metadata::features::SupportedFeatures;
+use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
+
+/// What the directories hold.
+pub struct Layout {
+    /// Where the metadata log is, or is to be created.
+    pub metadata_log_dir: PathBuf,
+    pub has_partitions: bool,
+}
+
+/// Refuses directories of Apache Kafka or of a newer release, and finds the metadata log.
+pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
+    let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
+    let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
+    for path in paths {
+        match Survey::of(path) {
+            Ok(survey) => {
+                check_format(path, &survey)?;
+                with_metadata.extend(survey.has_metadata_log.then_some(path.as_path()));
+                with_partitions = with_partitions.or(survey.has_partitions.then_some(path));
+            }
+            Err(error) => unreadable = Some(error),
+        }
+    }
+    if with_metadata.is_empty() {
+        if let Some(error) = unreadable.filter(|_| is_only_voter(config)) {
+            bail!("a directory that may hold the metadata log cannot be used: {error}");
+        }
+        if let Some(path) = with_partitions {
+            let problem = format!(
+                "{} holds partitions, but no directory holds the metadata log ({METADATA_TOPIC_DIRECTORY})",
+                path.display()
+            );
+            ensure!(
+                !is_only_voter(config),
+                "{problem}; set metadata.log.dir to the directory that does, or use empty directories for a new cluster"
+            );
+            tracing::warn!("{problem}; this node waits to copy it from the quorum and will not form a new cluster");
+        }
+    }
+    let metadata_log_dir = choose_metadata_log(config, &with_metadata)?.to_owned();
+    Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some() })
+}
+
+fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
+    let path = path.display();
+    ensure!(
+        !survey.is_apache_kafka,
+        "{path} belongs to Apache Kafka, whose metadata Vltava cannot read; nothing was changed. Use an empty \
+         directory, which needs no formatting, and copy topics with a client such as MirrorMaker"
+    );
+    SupportedFeatures::current()
+        .check_all(&survey.required_features)
+        .with_context(|| format!("{path} needs a newer release of Vltava; nothing was changed"))
+}
+
+/// `found` are the directories that hold a metadata log.
+fn choose_metadata_log<'a>(config: &'a BrokerConfig, found: &[&'a Path]) -> anyhow::Result<&'a Path> {
+    let configured = config.metadata_log_dir.as_path();
+    let is_explicit = config.properties.get("metadata.log.dir").is_some_and(|path| !path.is_empty());
+    match *found {
+        [] => Ok(configured),
+        [only] if only == configured => Ok(configured),
+        [only] if is_explicit => bail!(
+            "metadata.log.dir is {}, but the metadata log is in {}; change the setting, or move \
+             {METADATA_TOPIC_DIRECTORY} while the node is stopped",
+            configured.display(),
+            only.display()
+        ),
+        [only] => {
+            tracing::info!(log_dir = %only.display(), "found the metadata log outside the first of log.dirs");
+            Ok(only)
+        }
+        // A quorum brings a stale log up to date. A single voter would serve it as it is.
+        _ if found.contains(&configured) && (is_explicit || !is_only_voter(config)) => {
+            tracing::warn!(?found, "several directories hold a metadata log; using {}", configured.display());
+            Ok(configured)
+        }
+        _ => bail!("several directories hold a metadata log: {found:?}; set metadata.log.dir to the one to use"),
+    }
+}
+
+fn is_only_voter(config: &BrokerConfig) -> bool {
+    config.quorum.voters.keys().eq([&config.node_id])
+}

@@ -1,0 +1,79 @@
+"""Data of the first release opens whole, and feature levels change only when every node supports them."""
+
+import json
+import tarfile
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, TopicPartition
+from harness.history import read_all
+from harness.processes import wait_for
+from harness.startup import command
+from upgrade import fixture
+
+ARCHIVE = Path(fixture.__file__).with_name("d515edb.tar.gz")
+
+
+@pytest.fixture(params=["stopped", "killed", "longest-topic-deleted"])
+def upgraded(request, tmp_path):
+    with tarfile.open(ARCHIVE) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
+    cluster = fixture.single_broker(tmp_path / request.param)
+    yield cluster.start()
+    cluster.destroy()
+
+
+def levels(broker):
+    finalized = {row["feature"]: row["finalized"] for row in json.loads(command(broker, "features", "-o", "json"))}
+    return finalized["group.version"], finalized["transaction.version"]
+
+
+def recorded(node):
+    return (node.data / "meta.properties").read_text().splitlines()
+
+
+def assert_whole(cluster):
+    broker = cluster.leader("events")
+    last = fixture.EVENTS - 1
+    assert fixture.send_event(broker, last) == ("NONE", last), "a retry must be recognized"
+    assert read_all(cluster.bootstrap, "events", 1) == {(0, n): b"event %d" % n for n in range(fixture.EVENTS)}
+    survivors = range((fixture.ROUNDS - 2) * fixture.KEYS, fixture.ROUNDS * fixture.KEYS)
+    assert read_all(cluster.bootstrap, "table", 1) == {(0, n): b"value %d" % n for n in survivors}
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": fixture.GROUP})
+    assert consumer.committed([TopicPartition("events", 0)], 30)[0].offset == fixture.COMMITTED_OFFSET
+    consumer.close()
+    assert "12345" in command(broker, "configs", "describe", "topic", "events")
+    assert "54321" in command(broker, "configs", "describe", "broker", "1")
+    assert not cluster.topic(fixture.LONGEST_TOPIC)
+
+
+def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
+    (broker,) = upgraded.brokers
+    assert_whole(upgraded)
+    assert f"`vltava features upgrade --bootstrap-server {broker.address}`" in broker.log_text()
+    command(broker, "features", "upgrade", "--dry-run")
+    assert levels(broker) == (0, 0)
+    assert "version=1" in recorded(broker), "the first release must still accept the directory"
+
+    command(broker, "features", "upgrade")
+    wait_for("the recorded levels", lambda: {"version=2", "feature.transaction.version=2"} <= set(recorded(broker)))
+    broker.kill()
+    assert_whole(upgraded.start())
+    assert levels(broker) == (1, 2)
+    assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
+
+
+def test_levels_change_only_while_every_node_reports_support(make_cluster):
+    cluster = make_cluster(2, separate_controller=True)
+    first, second = cluster.brokers
+    assert levels(first) == (1, 2)
+    wait_for("the recorded levels", lambda: all("version=2" in recorded(node) for node in cluster.nodes))
+    assert "cannot be disabled" in command(first, "features", "downgrade", "group.version=0", code=1)
+    command(first, "features", "downgrade", "transaction.version=1")
+    second.stop()
+    assert "Node 2 did not report" in command(first, "features", "upgrade", code=1)
+    assert levels(first) == (1, 1)
+    cluster.start()
+    command(first, "features", "upgrade")
+    wait_for("the new level", lambda: levels(second) == (1, 2))

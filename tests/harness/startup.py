@@ -1,0 +1,34 @@
+"""Helpers for tests of what a node does with its directories and settings when it starts."""
+
+import hashlib
+import subprocess
+from pathlib import Path
+
+from .processes import Broker, binary
+
+
+def refusal(node: Broker) -> str:
+    """Starts a node that must exit with an error, and returns what it logged."""
+    before = len(node.log_text())
+    node.start()
+    assert node.process is not None
+    code = node.process.wait(60)
+    node.process = None
+    logged = node.log_text()[before:]
+    assert code == 1, logged
+    return logged
+
+
+def fingerprint(directory: Path) -> dict[Path, str]:
+    """Every entry below a directory, with a digest of each file."""
+    return {
+        path: hashlib.sha256(path.read_bytes()).hexdigest() if path.is_file() else "" for path in directory.rglob("*")
+    }
+
+
+def command(broker: Broker, *words: str, code: int = 0) -> str:
+    """Runs a `vltava` command against one broker. Returns its output, or its error if `code` is not 0."""
+    line = [str(binary()), *words, "--bootstrap-server", broker.address, "--timeout", "60"]
+    done = subprocess.run(line, capture_output=True, text=True, timeout=90, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stderr if code else done.stdout
