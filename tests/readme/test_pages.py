@@ -1,0 +1,101 @@
+"""Types the commands of the README and of the introductory pages in order. Every command must succeed."""
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from harness.processes import wait_for
+
+ROOT = Path(__file__).resolve().parents[2]
+
+#: Other stages of CI run these, or the container suite does.
+RUN_ELSEWHERE = ("cargo test --workspace", "docker ")
+
+
+@pytest.fixture
+def type_page(machine, pytestconfig):
+    """Runs every `sh` block, and stops the server where the text says "Press Ctrl-C". Returns the output."""
+
+    def type_block(block: str) -> str:
+        # Installers need their registries, so they run outside the namespace.
+        if block.startswith("cargo install") and pytestconfig.getoption("built"):
+            machine.install_built_binary()
+        elif block.startswith("cargo install"):
+            environment = {**os.environ, "CARGO_INSTALL_ROOT": str(machine.install_root)}
+            subprocess.run(["bash", "-ec", block], cwd=ROOT, env=environment, check=True)
+        elif "pip install" in block:
+            subprocess.run(["bash", "-ec", block], cwd=machine.directory, check=True)
+        elif block.startswith(("vltava cluster", "vltava serve")):
+            machine.start(block)
+        elif not block.startswith(RUN_ELSEWHERE):
+            return machine.run(block)
+        return ""
+
+    def type_all(page: str) -> str:
+        output = ""
+        for block in re.findall(r"^```sh\n(.*?)^```|Press Ctrl-C", (ROOT / page).read_text(), re.M | re.S):
+            if block:
+                output += type_block(block)
+            else:
+                machine.interrupt()
+        return output
+
+    return type_all
+
+
+def test_the_readme_ends_with_a_client_that_survives_its_leader(machine, type_page):
+    output = type_page("README.md")
+    assert "Nothing acknowledged was lost." in output
+    assert re.findall(r"broker (\d) \S+: live", output) == ["1", "2", "3"]
+    assert re.findall(r"^(\d+) order (\d+)$", output, re.M) == [(str(n), str(n)) for n in range(10)]
+    assert re.findall(r"Leader: (\d)", output) in (["1", "2"], ["1", "3"])
+    assert "1 of 3 brokers failed" in machine.run("cd /; vltava health", code=1)
+    wait_for("the removal of the pid file", lambda: not (machine.directory / "vltava-cluster/broker-1/pid").exists())
+
+
+def test_the_quick_start(machine, type_page):
+    machine.install_built_binary()
+    output = type_page("docs/quickstart.md")
+    assert "first\nsecond\nthird\n" in output
+    assert "first\nsecond\nthird\nfourth\n" in output
+    assert "nothing is damaged" in output
+
+
+def test_the_command_line_reference(machine, type_page):
+    machine.install_built_binary()
+    assert "ahoj" in type_page("docs/cli.md")
+
+
+def test_health_finds_a_cluster_on_other_ports(machine):
+    machine.install_built_binary()
+    assert "no node answers at http://localhost:9644/livez" in machine.run("vltava health", code=1)
+    machine.start("vltava cluster --brokers 1 --base-port 7000")
+    for command in ("vltava health", "cd /; vltava health --data-dir ~/vltava-cluster"):
+        assert machine.run(command) == "broker 1 (127.0.0.1:7002): live\n"
+    machine.run("vltava health --address localhost:9644", code=1)
+
+
+def test_tools_do_not_wait_for_a_broker_that_is_not_running(machine):
+    machine.install_built_binary()
+    tools = [
+        "topics list",
+        "kafka-topics --list",
+        "kafka-consumer-groups --list",
+        "kafka-leader-election --election-type preferred --all-topic-partitions",
+        "kafka-console-producer --topic t",
+        "kafka-console-consumer --topic t",
+        "kafka-producer-perf-test --topic t --num-records 1 --throughput 1 --record-size 1",
+        "kafka-consumer-perf-test --topic t --num-records 1",
+    ]
+    processes = [machine.spawn(f"timeout 25 vltava {tool} --broker-list localhost:9092 2>&1", stdout=subprocess.PIPE)
+                 for tool in tools]
+    for tool, process in zip(tools, processes, strict=True):
+        assert b"is one running? try `vltava serve`" in process.communicate()[0], tool
+
+
+def test_links_resolve():
+    for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md")):
+        for target in re.findall(r"\]\((?!https?:)([^)#]+)", page.read_text()):
+            assert (page.parent / target).exists(), f"{page.name}: {target}"
