@@ -58,6 +58,14 @@ def test_json(run, topic, encoding, newline):
         assert b"at line 4 " in refused.stdout + refused.stderr
 
 
+def test_a_bad_row_resets_nothing(run, topic, compare):
+    file = compare.file("offsets.csv", f"{topic},0,0\n{topic},1,1.2E+06\n")
+    line = f"kafka-consumer-groups --reset-offsets --group {topic} --execute --from-file {file}"
+    compare(line, hide=r"(?s)due to .*")
+    assert b'line 2: offset "1.2E+06"' in run(line).stdout
+    assert topic.encode() not in run("kafka-consumer-groups --list").stdout
+
+
 def test_console_input(run, topic):
     producer = f"kafka-console-producer --topic {topic}"
     assert b"line 1 is UTF-16" in run(producer, "x\n".encode("utf-16"), code=1).stderr

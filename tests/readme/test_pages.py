@@ -61,6 +61,7 @@ def test_the_quick_start(machine, type_page):
     assert "first\nsecond\nthird\n" in output
     assert "first\nsecond\nthird\nfourth\n" in output
     assert "nothing is damaged" in output
+    assert "found no log" in machine.run("vltava log verify vltava-cluster/logs/broker-1.log", code=1)
 
 
 def test_the_command_line_reference(machine, type_page):

@@ -45,4 +45,5 @@ def test_the_failover_demo_fits_the_terminal(machine, columns, rows):
     assert screen.count("vltava demo failover") == 1, "an earlier frame was left on the screen"
     if columns == 80:
         assert re.search(r"killed broker \d .* with SIGKILL", screen)
+        assert re.search(r"acknowledged [1-9]\d*  consumed [1-9]", screen)
         assert max(len(line.rstrip()) for line in unwrapped.splitlines()) <= columns

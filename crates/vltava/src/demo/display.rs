@@ -115,7 +115,7 @@ fn picture(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Time
     }
     let (produced, acknowledged, consumed) = load.counts();
     lines.push(String::new());
-    lines.push(format!("  produced {produced:>9}   acknowledged {acknowledged:>9}   consumed {consumed:>9}"));
+    lines.push(format!("  produced {produced}  acknowledged {acknowledged}  consumed {consumed}"));
     let seconds = (size.columns.saturating_sub(CURVE_LABEL_WIDTH) / 10).clamp(1, MAX_CURVE_SECONDS);
     lines.push(format!("  acknowledged, last {seconds} s  {}", curve(&load.recent(timeline.now_ms(), seconds * 10))));
     lines.push(String::new());

@@ -10,9 +10,13 @@ const MAX_DEPTH: usize = 3;
 
 const LOG_DIR_FILES: [&str; 3] = [".lock", "meta.properties", "recovery-point-offset-checkpoint"];
 
-/// `path` itself if it is a file, otherwise the outermost log directories and partitions at or below it, sorted.
+/// `path` itself if it is a segment, otherwise the outermost log directories and partitions at or below it, sorted.
 pub fn find_logs(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    if fs::metadata(path)?.is_file() { Ok(vec![path.to_owned()]) } else { search(path, MAX_DEPTH) }
+    if fs::metadata(path)?.is_dir() {
+        return search(path, MAX_DEPTH);
+    }
+    let is_log = path.file_name().is_some_and(|name| is_segment(&name.to_string_lossy()));
+    Ok(if is_log { vec![path.to_owned()] } else { vec![] })
 }
 
 fn search(directory: &Path, depth: usize) -> anyhow::Result<Vec<PathBuf>> {
