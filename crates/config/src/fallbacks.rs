@@ -3,7 +3,7 @@
 use crate::reader::Reader;
 
 /// Below these minimums the default applies.
-const MINIMUMS: [(&str, i64); 12] = [
+const MINIMUMS: [(&str, i64); 13] = [
     ("broker.heartbeat.interval.ms", 1),
     ("broker.session.timeout.ms", 50),
     ("controller.quorum.election.timeout.ms", 10),
@@ -14,6 +14,7 @@ const MINIMUMS: [(&str, i64); 12] = [
     ("offsets.topic.segment.bytes", MIN_SEGMENT_BYTES),
     ("replica.fetch.response.max.bytes", 1),
     ("replica.high.watermark.checkpoint.interval.ms", 1),
+    ("replica.lag.time.max.ms", 1),
     ("request.timeout.ms", 1),
     ("transaction.state.log.segment.bytes", MIN_SEGMENT_BYTES),
 ];

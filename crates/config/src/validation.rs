@@ -16,6 +16,8 @@ pub(super) fn check(reader: &mut Reader) {
             Some(config) if config.is_honoured && config.name == name => {
                 if let Err(error) = config.parse(value) {
                     reader.problem(error.to_string());
+                } else if value.starts_with(['"', '\'']) {
+                    reader.warning(format!("{name} starts with a quotation mark, which is part of its value"));
                 }
             }
             Some(config) if requests_security(config, value) => reader.problem(format!(

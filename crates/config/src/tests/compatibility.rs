@@ -126,3 +126,8 @@ fn a_loopback_listener_with_a_public_address_is_reported() {
     let warnings = read("advertised.listeners=PLAINTEXT://broker:9092").unwrap().warnings;
     assert!(warnings[0].contains("set listeners=PLAINTEXT://:9092"), "{warnings:?}");
 }
+
+#[test]
+fn quotation_marks_around_a_value_are_reported() {
+    assert!(read("log.dirs=\"/data\"").unwrap().warnings[0].contains("quotation mark"));
+}

@@ -43,7 +43,7 @@ impl ConfigDef {
 const GENERAL: &[ConfigDef] = &[
     unset_list("advertised.listeners", High)
         .honoured()
-        .says("The listeners as clients are told of them; listeners where it is not set."),
+        .says("The addresses given to clients. Defaults to listeners."),
     int("alter.log.dirs.replication.quota.window.num", "11", Low),
     int("alter.log.dirs.replication.quota.window.size.seconds", "1", Low),
     boolean("auto.create.topics.enable", "true", High)
@@ -55,15 +55,15 @@ const GENERAL: &[ConfigDef] = &[
     int("background.threads", "10", High).at_least(1).cluster_wide(),
     int("broker.heartbeat.interval.ms", "500", Medium)
         .honoured()
-        .says("How often a broker tells the controller that it lives."),
+        .says("How often a broker sends a heartbeat to the controller."),
     int("broker.id", "-1", High).honoured().says("The older name of node.id."),
     boolean("broker.id.generation.enable", "true", Medium),
     unset_string("broker.rack", Medium)
         .honoured()
-        .says("Where the broker stands; replicas of a partition are spread over racks."),
-    int("broker.session.timeout.ms", "2000", Medium).honoured().says("A broker silent for so long is fenced."),
+        .says("The broker's rack; replicas of a partition are spread over racks."),
+    int("broker.session.timeout.ms", "2000", Medium).honoured().says("A broker silent for this long is fenced. Use the same value on all nodes."),
     unset_class("client.quota.callback.class", Low),
-    unset_string("cluster.id", High).honoured().says("The identity that a fresh cluster takes."),
+    unset_string("cluster.id", High).honoured().says("The id of a new cluster."),
     int("compression.gzip.level", "-1", Medium).valid(Valid::BetweenOr(1, 9, -1)).cluster_wide().honoured(),
     int("compression.lz4.level", "9", Medium).between(1, 17).cluster_wide(),
     string("compression.type", "producer", High)
@@ -74,7 +74,7 @@ const GENERAL: &[ConfigDef] = &[
     int("compression.zstd.level", "3", Medium).between(-131_072, 22).cluster_wide().honoured(),
     list("config.providers", "", Low).honoured().says("The providers that resolve references in static settings."),
     int("connection.failed.authentication.delay.ms", "100", Low),
-    long("connections.max.idle.ms", "600000", Medium).honoured().says("An idle connection is closed after so long."),
+    long("connections.max.idle.ms", "600000", Medium).honoured().says("An idle connection is closed after this long."),
     boolean("controlled.shutdown.enable", "true", Medium)
         .honoured()
         .says("Whether leadership moves away before the broker stops."),
@@ -88,7 +88,7 @@ const GENERAL: &[ConfigDef] = &[
     int("controller.quorum.election.timeout.ms", "500", High)
         .at_least(0)
         .honoured()
-        .says("Without a leader for so long, a voter stands for election."),
+        .says("Without a leader for this long, a voter stands for election."),
     int("controller.quorum.fetch.max.bytes", "1048576", Low),
     int("controller.quorum.fetch.snapshot.max.bytes", "1048576", Low),
     int("controller.quorum.fetch.timeout.ms", "2000", High),
@@ -101,23 +101,23 @@ const GENERAL: &[ConfigDef] = &[
     list("cordoned.log.dirs", "", Medium).per_broker(),
     int("default.replication.factor", "1", Medium)
         .honoured()
-        .says("Replicas of a topic created without saying how many."),
+        .says("The default replication factor of new topics."),
     int("delete.records.purgatory.purge.interval.requests", "1", Medium),
     boolean("delete.topic.enable", "true", High).honoured().says("Whether topics can be deleted."),
     unset_list("early.start.listeners", High),
-    int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().says("The most that one fetch returns."),
+    int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().says("The maximum size of a fetch response."),
     int("fetch.purgatory.purge.interval.requests", "1000", Medium),
     boolean("follower.fetch.last.tiered.offset.enable", "false", Medium),
     long("follower.replication.throttled.rate", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("What each leader sends at most, in bytes per second, to this broker's throttled replicas until they are in sync."),
+        .says("The bytes per second that each leader may send to this broker's throttled, out-of-sync replicas."),
     int("group.initial.rebalance.delay.ms", "3000", Medium)
         .honoured()
         .says("How long a new group waits for more members."),
     int("group.max.session.timeout.ms", "1800000", Medium).honoured().says("The longest session a member may ask for."),
-    int("group.max.size", "2147483647", Medium).at_least(1).honoured().says("The most members of a group."),
+    int("group.max.size", "2147483647", Medium).at_least(1).honoured().says("The maximum number of members of a group."),
     int("group.min.session.timeout.ms", "6000", Medium).honoured().says("The shortest session a member may ask for."),
     int("group.share.assignment.interval.ms", "1000", Medium),
     list("group.share.assignors", "simple", Medium),
@@ -171,12 +171,12 @@ const GENERAL: &[ConfigDef] = &[
         .says("How often the controller looks for leaders that are not preferred."),
     int("leader.imbalance.per.broker.percentage", "10", High)
         .honoured()
-        .says("How many leaders of a broker may not be preferred before they are moved."),
+        .says("The percentage of a broker's preferred partitions that others may lead before a rebalance."),
     long("leader.replication.throttled.rate", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("What this broker sends at most, in bytes per second, to replicas that are not in sync, where it leads throttled ones."),
+        .says("The bytes per second that this broker's throttled leaders may send to out-of-sync replicas."),
     string(
         "listener.security.protocol.map",
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
@@ -203,7 +203,7 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How long tombstones stay at least in a compacted topic: longer until every replica has them."),
+        .says("The minimum lifetime of a tombstone. It also stays until every replica has it."),
     boolean("log.cleaner.enable", "true", Medium).honoured().says("Whether logs are compacted at all."),
     double("log.cleaner.io.buffer.load.factor", "0.9", Medium)
         .cluster_wide()
@@ -217,12 +217,12 @@ const GENERAL: &[ConfigDef] = &[
     double("log.cleaner.io.max.bytes.per.second", "1.7976931348623157E308", Medium)
         .cluster_wide()
         .honoured()
-        .says("The most that all cleaner threads read and write in a second."),
+        .says("The I/O limit of all cleaner threads together."),
     long("log.cleaner.max.compaction.lag.ms", "9223372036854775807", Medium)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("A record is compacted at the latest after so long."),
+        .says("A record is compacted at the latest after this long."),
     double("log.cleaner.min.cleanable.ratio", "0.5", Medium)
         .valid(Valid::Fraction(0.0, 1.0))
         .cluster_wide()
@@ -232,7 +232,7 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("A record stays uncompacted at least so long."),
+        .says("A record stays uncompacted at least this long."),
     int("log.cleaner.threads", "1", Medium)
         .at_least(0)
         .cluster_wide()
@@ -243,27 +243,27 @@ const GENERAL: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("What happens to old segments: delete, compact or both."),
-    list("log.dir", "vltava-data", High).honoured().says("The log directory; log.dirs counts first."),
+    list("log.dir", "vltava-data", High).honoured().says("The log directory; log.dirs takes precedence."),
     long("log.dir.failure.timeout.ms", "30000", Low),
     unset_list("log.dirs", High).honoured().says("The directories that hold the logs."),
     long("log.flush.interval.messages", "9223372036854775807", High)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("A log is flushed to disk after so many records."),
-    unset_long("log.flush.interval.ms", High).at_least(0).cluster_wide().honoured().says("A log is flushed to disk after so long."),
+        .says("A log is flushed to disk after this many records."),
+    unset_long("log.flush.interval.ms", High).at_least(0).cluster_wide().honoured().says("A log is flushed to disk after this long."),
     int("log.flush.offset.checkpoint.interval.ms", "60000", High)
         .at_least(0).honoured()
         .says("How often recovery points are written, from which recovery after a crash begins."),
-    long("log.flush.scheduler.interval.ms", "9223372036854775807", High).at_least(0).cluster_wide().honoured(),
+    long("log.flush.scheduler.interval.ms", "9223372036854775807", High).cluster_wide().honoured(),
     int("log.flush.start.offset.checkpoint.interval.ms", "60000", High)
         .at_least(0).honoured()
-        .says("How often the first offsets of logs are written down."),
+        .says("How often log start offsets are checkpointed."),
     int("log.index.interval.bytes", "4096", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("An index entry is added after so many bytes of the log."),
+        .says("An index entry is added after this many bytes of the log."),
     int("log.index.size.max.bytes", "10485760", Medium)
         .at_least(4)
         .cluster_wide()
@@ -291,28 +291,28 @@ const GENERAL: &[ConfigDef] = &[
     long("log.retention.bytes", "-1", High)
         .cluster_wide()
         .honoured()
-        .says("The size above which a partition's oldest segments are deleted; -1 for no bound."),
+        .says("The size above which a partition's oldest segments are deleted; -1 for no limit."),
     long("log.retention.check.interval.ms", "300000", Medium)
         .at_least(1)
         .honoured()
-        .says("How often old segments are looked for."),
+        .says("How often retention runs."),
     int("log.retention.hours", "168", High)
         .cluster_wide()
         .honoured()
-        .says("The age above which segments are deleted, after log.retention.minutes."),
+        .says("The age above which segments are deleted, unless log.retention.minutes is set."),
     unset_int("log.retention.minutes", High)
         .cluster_wide()
         .honoured()
-        .says("The age above which segments are deleted, after log.retention.ms."),
+        .says("The age above which segments are deleted, unless log.retention.ms is set."),
     unset_long("log.retention.ms", High)
         .cluster_wide()
         .honoured()
-        .says("The age above which segments are deleted; -1 for no bound."),
+        .says("The age above which segments are deleted; -1 for no limit."),
     int("log.roll.hours", "168", High)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("The age at which a segment is rolled, after log.roll.ms."),
+        .says("The age at which a segment is rolled, unless log.roll.ms is set."),
     int("log.roll.jitter.hours", "0", High).at_least(0).cluster_wide().honoured(),
     unset_long("log.roll.jitter.ms", High).at_least(0).cluster_wide().honoured(),
     unset_long("log.roll.ms", High).at_least(1).cluster_wide().honoured().says("The age at which a segment is rolled."),
@@ -331,18 +331,18 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The most connections of a broker."),
+        .says("The maximum number of connections of a broker."),
     int("max.connections.per.ip", "2147483647", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The most connections from one address."),
+        .says("The maximum number of connections from one address."),
     string("max.connections.per.ip.overrides", "", Medium)
         .cluster_wide()
         .honoured()
         .says("Limits that replace max.connections.per.ip for single IP addresses, as address:count,..."),
     int("max.incremental.fetch.session.cache.slots", "1000", Medium).at_least(0).honoured()
-        .says("The most incremental fetch sessions (KIP-227) that the broker keeps."),
+        .says("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     int("max.request.partition.size.limit", "2000", Medium),
     int("message.max.bytes", "1048588", High)
         .at_least(0)
@@ -351,7 +351,7 @@ const GENERAL: &[ConfigDef] = &[
         .says("The largest record batch, as compressed."),
     unset_string("metadata.log.dir", High)
         .honoured()
-        .says("Where the metadata log lies; the first log directory by default."),
+        .says("The directory of the metadata log; the first log directory by default."),
     long("metadata.log.max.record.bytes.between.snapshots", "20971520", High),
     long("metadata.log.max.snapshot.interval.ms", "3600000", High),
     int("metadata.log.segment.bytes", "1073741824", High),
@@ -371,13 +371,13 @@ const GENERAL: &[ConfigDef] = &[
     int("node.id", "1", High)
         .at_least(0)
         .honoured()
-        .says("The number of this node, which no other node of the cluster has."),
+        .says("This node's id, unique in the cluster."),
     int("num.io.threads", "8", High).at_least(1).cluster_wide(),
     int("num.network.threads", "3", High).at_least(1).cluster_wide(),
     int("num.partitions", "1", Medium)
         .at_least(1)
         .honoured()
-        .says("Partitions of a topic created without saying how many."),
+        .says("The default partition count of new topics."),
     int("num.recovery.threads.per.data.dir", "2", High)
         .at_least(1)
         .cluster_wide()
@@ -387,13 +387,13 @@ const GENERAL: &[ConfigDef] = &[
     int("num.replica.fetchers", "1", High).at_least(1).cluster_wide(),
     int("offset.metadata.max.bytes", "4096", High)
         .honoured()
-        .says("The most metadata of one committed offset."),
+        .says("The maximum metadata size of one committed offset."),
     int("offsets.commit.timeout.ms", "5000", High).at_least(1).honoured()
         .says("How long a write to the offsets topic may wait for its replicas."),
     int("offsets.load.buffer.size", "5242880", High).at_least(1).honoured()
         .says("How much a group coordinator reads at a time while it loads a partition of the offsets topic."),
     long("offsets.retention.check.interval.ms", "600000", High).at_least(1).honoured()
-        .says("How often expired offsets are looked for."),
+        .says("How often expired offsets are removed."),
     int("offsets.retention.minutes", "10080", High)
         .at_least(1)
         .honoured()
@@ -465,14 +465,13 @@ const GENERAL: &[ConfigDef] = &[
     int("replica.fetch.max.bytes", "1048576", Medium).at_least(0),
     int("replica.fetch.min.bytes", "1", High),
     int("replica.fetch.response.max.bytes", "10485760", Medium).at_least(0).honoured()
-        .says("The most bytes under way on one replica stream."),
+        .says("The maximum bytes in flight on one replica stream."),
     int("replica.fetch.wait.max.ms", "500", High),
     long("replica.high.watermark.checkpoint.interval.ms", "5000", High).honoured()
-        .says("How often high watermarks are written down."),
+        .says("How often high watermarks are checkpointed."),
     long("replica.lag.time.max.ms", "30000", High)
-        .at_least(0)
         .honoured()
-        .says("A follower that was not caught up for so long leaves the ISR."),
+        .says("A follower that was not caught up for this long leaves the ISR."),
     unset_string("replica.selector.class", Medium)
         .honoured()
         .says("Which replica consumers read from: Kafka's RackAwareReplicaSelector, or else the leader."),
@@ -517,7 +516,7 @@ const GENERAL: &[ConfigDef] = &[
     int("vltava.connection.max.requests.in.flight", "64", Medium)
         .at_least(1)
         .honoured()
-        .says("The most requests in work on one connection before it is read no further."),
+        .says("The broker stops reading a connection that has this many requests in flight."),
     long("vltava.controlled.shutdown.timeout.ms", "10000", Medium)
         .at_least(0)
         .honoured()
@@ -533,15 +532,15 @@ const GENERAL: &[ConfigDef] = &[
         .says("Whether a replica acknowledges a batch once it is on disk, or once it is in the page cache."),
     string("vltava.http.listener", "localhost:9644", Medium)
         .honoured()
-        .says("Where /livez, /readyz and /metrics are served, as host:port. Empty for nowhere."),
+        .says("Where /livez, /readyz and /metrics are served, as host:port. Empty disables them."),
     long("vltava.metadata.reserve.bytes", "16777216", Medium)
         .at_least(0)
         .honoured()
-        .says("Room that is kept on the metadata log's disk, so that metadata goes on when the disk is full."),
+        .says("Disk space reserved so that the metadata log stays writable on a full disk."),
     long("vltava.metadata.snapshot.interval.entries", "5000", Low)
         .at_least(1)
         .honoured()
-        .says("After so many entries of the metadata log a snapshot takes their place."),
+        .says("After this many entries of the metadata log a snapshot takes their place."),
     long("vltava.scrub.bytes.per.second", "4194304", Low)
         .at_least(1)
         .honoured()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ConfigValue, Values};
+use super::{ConfigValue, Values, broker_config};
 
 /// A combination of values that is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,9 @@ pub struct Conflict {
 
 /// In order of precedence.
 const RETENTION: &[&str] = &["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
+
+/// In order of precedence.
+const FLUSH: &[&str] = &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"];
 
 const PER_IP: &[&str; 2] = &["max.connections.per.ip", "max.connections.per.ip.overrides"];
 
@@ -39,10 +42,14 @@ pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> 
         Some(ConfigValue::Number(number)) => Some(number),
         _ => None,
     };
+    let in_force = |names: &[&'static str]| names.iter().find_map(|name| Some((*name, number(name)?)));
     let mut conflicts = Vec::new();
     let mut refuse = |names: &'static [&'static str], message| conflicts.push(Conflict { names, message });
-    if let Some((name, 0)) = RETENTION.iter().find_map(|name| Some((name, number(name)?))) {
+    if let Some((name, 0)) = in_force(RETENTION) {
         refuse(RETENTION, format!("{name}=0 would delete every record; it must be at least 1, or -1 for unlimited"));
+    }
+    if let Some((name, ..0)) = in_force(FLUSH) {
+        refuse(FLUSH, format!("{name} must not be negative"));
     }
     let [limit, overrides] = PER_IP;
     if number(limit) == Some(0) && values.text(overrides).is_none() {
@@ -57,5 +64,8 @@ pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> 
     if number(heartbeat) >= number(session) {
         refuse(HEARTBEAT_AND_SESSION, format!("{heartbeat} must be less than {session}"));
     }
+    // Settings without effect cannot conflict.
+    let is_honoured = |name: &&str| broker_config(name).is_some_and(|config| config.is_honoured);
+    conflicts.retain(|conflict| conflict.names.iter().all(is_honoured));
     conflicts
 }

@@ -43,7 +43,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(0)
         .synonyms(from![same_unit("log.cleaner.delete.retention.ms")])
         .honoured()
-        .says("How long tombstones stay at least in a compacted topic: longer until every replica has them."),
+        .says("The minimum lifetime of a tombstone. It also stays until every replica has it."),
     long("file.delete.delay.ms", "60000", Medium)
         .at_least(0)
         .synonyms(from![same_unit("log.segment.delete.delay.ms")])
@@ -53,12 +53,12 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(1)
         .synonyms(from![same_unit("log.flush.interval.messages")])
         .honoured()
-        .says("The log is flushed to disk after so many records."),
+        .says("The log is flushed to disk after this many records."),
     long("flush.ms", "9223372036854775807", Medium)
         .at_least(0)
         .synonyms(from![same_unit("log.flush.interval.ms"), same_unit("log.flush.scheduler.interval.ms")])
         .honoured()
-        .says("The log is flushed to disk after so long."),
+        .says("The log is flushed to disk after this long."),
     list("follower.replication.throttled.replicas", "", Medium).valid(Valid::ThrottledReplicas).honoured().says(
         "Replicas (partition:broker,... or *) that are sent, until they are in sync, no more than the broker's \
                follower.replication.throttled.rate.",
@@ -67,7 +67,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(0)
         .synonyms(from![same_unit("log.index.interval.bytes")])
         .honoured()
-        .says("An index entry is added after so many bytes of the log."),
+        .says("An index entry is added after this many bytes of the log."),
     list("leader.replication.throttled.replicas", "", Medium).valid(Valid::ThrottledReplicas).honoured().says(
         "Leaders (partition:broker,... or *) that send to replicas that are not in sync no more than the broker's \
                leader.replication.throttled.rate.",
@@ -84,7 +84,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(1)
         .synonyms(from![same_unit("log.cleaner.max.compaction.lag.ms")])
         .honoured()
-        .says("A record is compacted at the latest after so long."),
+        .says("A record is compacted at the latest after this long."),
     int("max.message.bytes", "1048588", Medium)
         .at_least(0)
         .synonyms(from![same_unit("message.max.bytes")])
@@ -114,7 +114,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(0)
         .synonyms(from![same_unit("log.cleaner.min.compaction.lag.ms")])
         .honoured()
-        .says("A record stays uncompacted at least so long."),
+        .says("A record stays uncompacted at least this long."),
     int("min.insync.replicas", "1", Medium)
         .at_least(1)
         .synonyms(from![same_unit("min.insync.replicas")])
@@ -129,7 +129,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("retention.bytes", "-1", Medium)
         .synonyms(from![same_unit("log.retention.bytes")])
         .honoured()
-        .says("The size above which a partition's oldest segments are deleted; -1 for no bound."),
+        .says("The size above which a partition's oldest segments are deleted; -1 for no limit."),
     long("retention.ms", "604800000", Medium)
         .at_least(-1)
         .synonyms(from![
@@ -138,7 +138,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
             in_hours("log.retention.hours")
         ])
         .honoured()
-        .says("The age above which segments are deleted; -1 for no bound."),
+        .says("The age above which segments are deleted; -1 for no limit."),
     int("segment.bytes", "1073741824", Medium)
         .at_least(1 << 20)
         .synonyms(from![same_unit("log.segment.bytes")])
@@ -169,6 +169,6 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .says("Whether a replica acknowledges a batch once it is on disk, or once it is in the page cache."),
     int("vltava.target.replication.factor", "-1", Low).at_least(-1).honoured().says(
-        "The controller adds replicas until there are so many, as brokers come, and then removes this; -1 for off.",
+        "The controller adds replicas until there are this many, as brokers come, and then removes this; -1 for off.",
     ),
 ];
