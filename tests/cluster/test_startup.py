@@ -170,6 +170,7 @@ def test_nodes_that_ran_alone_refuse_to_merge_and_the_advice_works(unstarted):
         wait_for("the first node to wait", lambda: "serves once a majority" in first.log_text())
         assert first.get("/readyz")[0] == 503
         assert "start the other nodes with empty log.dirs" in refusal(broker)
+        assert "joins the quorum" not in first.log_text()
         first.kill()
         first.log_file.unlink()
         broker.wipe()

@@ -29,6 +29,7 @@ use vltava_types::{DirectoryId, Uuid};
 use crate::active_controller::LeaderContact;
 use crate::identity::{Identity, directory_from_wire};
 use crate::log_store::LogStore;
+use crate::standalone::is_only_voter;
 use crate::types::{Member, Raft, RaftMetrics};
 
 /// How often other voters are asked.
@@ -69,6 +70,8 @@ pub(crate) async fn run(
             Step::Form(directories) => {
                 form(&identity, &raft, &log_store, configured_cluster_id.as_deref(), directories).await
             }
+            // Any other leader belongs to a separate cluster, whose log would overwrite this node's.
+            Step::Join(_) if is_only_voter(&identity, &raft).await => {}
             Step::Join(leader) => join(&identity, leader).await,
             Step::Wait(reason) => {
                 if attempts.is_multiple_of(50) {

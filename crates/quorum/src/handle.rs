@@ -240,9 +240,7 @@ impl Handle {
 
     /// Waits until this node's log is known to belong to the configured quorum. The node must not serve before that.
     pub async fn confirm_voters(&self) -> Result<(), SeparateCluster> {
-        // An error means that Raft has stopped, which `failed` reports.
-        let _ = self.inner.standing.clone().wait_for(Standing::has_membership).await;
-        standalone::confirm_voters(&self.inner.identity).await
+        standalone::confirm_voters(&self.inner.identity, &self.inner.raft).await
     }
 
     /// What this node knows of the quorum.

@@ -3,7 +3,7 @@
 //! Raft follows the membership in its log, not the configuration. Empty nodes can join such a node, which is how one
 //! broker grows into a cluster. Two nodes that each ran alone have unrelated logs, and would stay two clusters.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -12,7 +12,8 @@ use vltava_types::BrokerId;
 
 use crate::formation::describe;
 use crate::handle::broker_id;
-use crate::identity::Identity;
+use crate::identity::{Identity, is_recorded_voter};
+use crate::types::Raft;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -33,44 +34,51 @@ pub enum SeparateCluster {
     )]
     OtherVoter(BrokerId),
     #[error(
-        "this node has run alone and holds a separate cluster, but its settings now name a quorum of other nodes; \
+        "this node has run alone and holds a separate cluster, but its settings name a quorum of other nodes; \
          clusters cannot be merged. To join that quorum, start this node with empty log.dirs and metadata.log.dir. To \
-         keep its data, restore its previous controller.quorum settings"
+         keep its data, give it the controller role and list only this node in controller.quorum.voters"
     )]
     NotAVoter,
 }
 
-/// If this node is the only voter in its log, waits until a majority of the configured voters has joined it.
-pub(crate) async fn confirm_voters(identity: &Identity) -> Result<(), SeparateCluster> {
+/// If this node is the only voter in its log, waits until a majority of the configured voters follows it.
+pub(crate) async fn confirm_voters(identity: &Identity, raft: &Raft) -> Result<(), SeparateCluster> {
+    if !is_only_voter(identity, raft).await {
+        return Ok(());
+    }
+    if !identity.voters.contains_key(&identity.node_id) {
+        return Err(SeparateCluster::NotAVoter);
+    }
+    let others = identity.voters.iter().filter(|(id, _)| **id != identity.node_id);
+    let others: Vec<_> = others.map(|(_, endpoint)| RaftClient::new(endpoint)).collect();
     let mut polls = 0u32;
     loop {
-        let membership = identity.membership().expect("raft has started");
-        if !membership.voter_ids().eq([identity.node_id]) || !identity.may_stand_for_election() {
+        let with_leader = describe(&others).await.into_iter().filter(|other| other.leader_id.is_some());
+        let (followers, separate): (Vec<_>, Vec<_>) =
+            with_leader.partition(|other| other.leader_id == Some(identity.node_id));
+        // Once a follower has been promoted, another leader may be this cluster's own.
+        if (followers.len() + 1) * 2 > identity.voters.len() || !is_only_voter(identity, raft).await {
             return Ok(());
         }
-        if !identity.voters.contains_key(&identity.node_id) {
-            return Err(SeparateCluster::NotAVoter);
-        }
-        let missing: BTreeSet<u64> =
-            identity.voters.keys().copied().filter(|id| membership.get_node(id).is_none()).collect();
-        if missing.len() * 2 < identity.voters.len() {
-            return Ok(());
-        }
-        let clients: Vec<_> = missing.iter().map(|id| RaftClient::new(&identity.voters[id])).collect();
-        for other in describe(&clients).await {
-            if missing.contains(&other.node_id) && other.leader_id.is_some_and(|leader| leader != identity.node_id) {
-                sleep(LINGER).await;
-                return Err(SeparateCluster::OtherVoter(broker_id(other.node_id)));
-            }
+        if let Some(other) = separate.iter().find(|other| identity.voters.contains_key(&other.node_id)) {
+            sleep(LINGER).await;
+            return Err(SeparateCluster::OtherVoter(broker_id(other.node_id)));
         }
         if polls.is_multiple_of(POLLS_PER_WARNING) {
             tracing::warn!(
-                ?missing,
                 "this node has run alone and serves once a majority of controller.quorum.voters has joined it; \
-                 start the missing voters with empty directories"
+                 start the other voters with empty directories"
             );
         }
         polls += 1;
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether this node's log records it as the only voter. Asks Raft itself, whose metrics are empty just after a start.
+pub(crate) async fn is_only_voter(identity: &Identity, raft: &Raft) -> bool {
+    let membership = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await;
+    membership.is_ok_and(|membership| {
+        membership.voter_ids().count() == 1 && is_recorded_voter(&membership, identity.node_id, identity.directory_id)
+    })
 }

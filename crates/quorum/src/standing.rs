@@ -25,10 +25,6 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    pub const fn has_membership(&self) -> bool {
-        self.membership.is_some()
-    }
-
     pub fn of(metrics: &RaftMetrics) -> Self {
         Self {
             state: metrics.state,
