@@ -1,11 +1,12 @@
 # The image of a broker: one binary, the libraries it needs, and links by Kafka's names. No shell, no package manager.
 #   docker build -t vltava -f deploy/Dockerfile .
-# The variant with bash and BusyBox, for CMD-SHELL health checks and scripts:
+# The variant with bash, BusyBox and netcat, for CMD-SHELL health checks and scripts:
 #   docker build -t vltava:shell --target shell -f deploy/Dockerfile .
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
 FROM rust:1.95-slim AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox netcat-openbsd \
+    && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
 RUN cargo build --release --package vltava && strip target/release/vltava

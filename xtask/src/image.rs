@@ -21,9 +21,8 @@ pub fn build() -> anyhow::Result<()> {
     let binary = directory.join("vltava");
     std::fs::copy(build_release()?, &binary)?;
     run(Command::new("strip").arg(&binary))?;
-    run(Command::new(root().join("deploy/image/build")).arg(&binary).arg(&directory)).context(
-        "a docker engine and busybox are needed (on Debian: apt-get install docker.io busybox, then dockerd)",
-    )?;
+    run(Command::new(root().join("deploy/image/build")).arg(&binary).arg(&directory))
+        .context("cannot build the images; deploy/image/with-docker provides an engine and the other tools")?;
     let bytes = size(&directory.join("image"))?;
     println!("vltava:latest has {:.1} MB", bytes as f64 / 1e6);
     ensure!(bytes < MAX_BYTES, "the image has {bytes} bytes, and should have less than {MAX_BYTES}");
