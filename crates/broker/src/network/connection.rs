@@ -8,6 +8,7 @@
 //! does not read by [`MAX_UNWRITTEN_BYTES`] and one more answer; requests in work by
 //! `vltava.connection.max.requests.in.flight`.
 
+mod discovery;
 mod reader;
 mod writer;
 
@@ -27,6 +28,7 @@ use vltava_protocol::frame::{self, Header, Incoming};
 
 use crate::Broker;
 use crate::api::{self, Answer, ConnectionInfo, Patience, Refusal, RequestContext, api_versions};
+use crate::network::connection::discovery::Discovery;
 pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{AnswerQueue, answer_queue};
@@ -54,6 +56,7 @@ pub(crate) async fn serve(
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
         Ok(Err(Ended::Idle)) => debug!(%peer, listener, "closing a connection that was idle for too long"),
+        Ok(Err(ended @ Ended::CutOff)) => debug!(%peer, listener, "closing connection: {ended}"),
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
         Err(panic) => error!(%peer, listener, "closing connection: a request handler panicked: {}", panic_text(&panic)),
     }
@@ -68,6 +71,8 @@ enum Ended {
     Refused { refusal: Refusal, client_id: String },
     #[error("no request came for too long")]
     Idle,
+    #[error("this broker is cut off from the quorum, so the client should ask another")]
+    CutOff,
 }
 
 /// Reads and answers requests. Answers that are due are still written before this returns.
@@ -111,6 +116,7 @@ async fn answer_requests<R: AsyncRead + Unpin>(
 ) -> Result<(), Ended> {
     let idle = broker.config.network.connections_max_idle;
     let patience = Patience::default();
+    let mut discovery = Discovery::new(broker);
     loop {
         answers.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         let frame = tokio::select! {
@@ -122,6 +128,9 @@ async fn answer_requests<R: AsyncRead + Unpin>(
 
         let Frame { bytes, room } = frame;
         let answer = match frame::read_header(bytes) {
+            Ok(Incoming::Request { header, .. }) if !discovery.admit(broker, header.api).await => {
+                return Err(Ended::CutOff);
+            }
             Ok(Incoming::Request { header, body }) => begin(broker, info, &patience, &header, body)
                 .await
                 .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?,

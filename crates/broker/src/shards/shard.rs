@@ -466,8 +466,12 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     }
 
     /// Stops waiting for what has waited too long. Its records are in the log and may still commit: the client does
-    /// not know, and asks again.
+    /// not know, and asks again. Nothing waits while another broker may be the coordinator.
     fn expire_waits(&mut self) {
+        if !self.log.is_serving() {
+            let now = Instant::now();
+            self.timeouts.iter_mut().for_each(|(deadline, _)| *deadline = now);
+        }
         while let Some((deadline, id)) = self.timeouts.front().copied() {
             if deadline > Instant::now() {
                 break;

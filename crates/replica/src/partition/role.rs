@@ -183,6 +183,10 @@ impl Partition {
     /// More may be known of the other brokers: who waits for them looks again.
     pub(crate) fn on_cut_off(&self) {
         self.acknowledged.notify_waiters();
+        // A hung disk may hold the lock. The next round of probes tries again.
+        if let Some(state) = self.state.try_lock() {
+            self.wake_waiters(&state);
+        }
     }
 
     pub(super) fn change_role(&self, state: &mut MutexGuard<'_, State>, role: Role) {

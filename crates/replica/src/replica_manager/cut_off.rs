@@ -19,6 +19,9 @@ const INTERVAL: Duration = Duration::from_millis(300);
 /// How long a machine may take to say that nobody listens. Whoever takes longer has said nothing.
 const PATIENCE: Duration = Duration::from_millis(300);
 
+/// How long after the end of the session the first probes have answered or timed out.
+const FIRST_PROBES: Duration = PATIENCE.saturating_add(Duration::from_millis(100));
+
 /// Nodes that are looked for at the same time.
 const MAX_PROBES: usize = 16;
 
@@ -48,6 +51,28 @@ impl ReplicaManager {
     #[must_use]
     pub fn may_be_replaced(&self) -> bool {
         self.surroundings.is_fenced.load(Ordering::Acquire) || self.surroundings.may_be_replaced()
+    }
+
+    /// How long ago the session expired, if another node has been unreachable since. `None` if all of them answer
+    /// probes, as during a slow controller election.
+    #[must_use]
+    pub fn cut_off_for(&self) -> Option<Duration> {
+        let lease_end_ms = self.surroundings.lease_end_ms.load(Ordering::Acquire);
+        let is_unreachable = |sighting: &Sighting| sighting.sign == Sign::Unknown && lease_end_ms <= sighting.at_ms;
+        let cut_off = self.surroundings.cut_off()?;
+        self.session_expired_for().filter(|_| cut_off.sightings.values().any(is_unreachable))
+    }
+
+    /// If the session has only just expired, waits until [`ReplicaManager::cut_off_for`] can tell why.
+    pub async fn wait_for_first_probes(&self) {
+        if let Some(remaining) = self.session_expired_for().and_then(|elapsed| FIRST_PROBES.checked_sub(elapsed)) {
+            tokio::time::sleep(remaining).await;
+        }
+    }
+
+    fn session_expired_for(&self) -> Option<Duration> {
+        let lease_end_ms = self.surroundings.lease_end_ms.load(Ordering::Acquire);
+        u64::try_from(self.surroundings.now_ms().saturating_sub(lease_end_ms)).ok().map(Duration::from_millis)
     }
 
     /// Voters first. Only if they cannot make a quorum it matters whether the other in-sync replicas are alive.
