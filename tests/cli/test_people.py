@@ -112,7 +112,7 @@ def test_links_work_by_their_names(tmp_path, bootstrap):
 
 
 def test_what_is_not_built_is_refused():
-    for tool in ("kafka-acls", "kafka-transactions", "kafka-delegation-tokens"):
+    for tool in ("kafka-acls", "kafka-delegation-tokens"):
         assert "not built yet" in vltava(tool, "--list", code=1).stderr
 
 

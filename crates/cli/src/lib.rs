@@ -18,4 +18,5 @@ mod performance;
 mod progress;
 pub mod properties;
 mod text_file;
+mod writer;
 pub mod zookeeper;

@@ -6,7 +6,9 @@ use std::time::Duration;
 use regex::Regex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
-use vltava_client::{ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, SettingError, Start, TopicPartition};
+use vltava_client::{
+    ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, SettingError, Start, TopicPartition,
+};
 use vltava_host::random;
 use vltava_types::Offset;
 
@@ -72,12 +74,12 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     deprecated(&options, console, "consumer.config", "command-config")?;
     let source = source(&options)?;
     let formatter = formatter(&options)?;
-    let config = config(&options, &source, console)?;
+    let (config, protocol) = config(&options, &source, console)?;
     let limit: Option<u64> = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|limit| u64::try_from(limit).ok());
     let wait = timeout.map_or(connect::DEFAULT_TIMEOUT, Duration::from_millis);
     connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
-    let mut consumer = Consumer::new(config);
+    let mut consumer = Consumer::with_protocol(config, protocol);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match source {
         Source::Topic(topic) => consumer.subscribe([topic]).map_err(failed)?,
@@ -255,7 +257,11 @@ fn formatter(options: &Options) -> Result<Formatter, Failure> {
     Formatter::named(class, &properties).map_err(Failure::Message)
 }
 
-fn config(options: &Options, source: &Source, console: &mut Console<'_>) -> Result<ConsumerConfig, Failure> {
+fn config(
+    options: &Options,
+    source: &Source,
+    console: &mut Console<'_>,
+) -> Result<(ConsumerConfig, GroupProtocol), Failure> {
     let mut settings =
         read(options, &["consumer.config", "command-config"], &["consumer-property", "command-property"])?;
     if let Some(servers) = options.value("bootstrap-server")? {
@@ -294,9 +300,10 @@ fn config(options: &Options, source: &Source, console: &mut Console<'_>) -> Resu
         settings.set("auto.offset.reset", "earliest");
     }
     let message = |error: SettingError| Failure::Message(error.to_string());
+    let protocol = GroupProtocol::from_settings(&mut settings).map_err(message)?;
     let config = ConsumerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
-    Ok(config)
+    Ok((config, protocol))
 }
 
 #[cfg(test)]
@@ -311,7 +318,7 @@ mod tests {
         let mut console = Console::into_buffers(&mut out, &mut err);
         let text = Options::parse(OPTIONS, &words).and_then(|options| {
             let source = source(&options)?;
-            let config = config(&options, &source, &mut console)?;
+            let (config, _) = config(&options, &source, &mut console)?;
             let group = config.group_id.map(|group| group.trim_end_matches(char::is_numeric).to_owned());
             Ok(format!("{source:?} {group:?} {:?} commits={}", config.auto_offset_reset, config.enable_auto_commit))
         });

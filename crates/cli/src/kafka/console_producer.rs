@@ -84,6 +84,10 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     let reader = reader(&options)?;
     let mut settings = settings(&options)?;
+    if settings.get("transactional.id").is_some() {
+        let problem = "this tool does not write transactions; use `vltava produce --transactional-id`";
+        return Err(Failure::Message(problem.to_owned()));
+    }
     let message = |error: vltava_client::SettingError| Failure::Message(error.to_string());
     let config = ProducerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;

@@ -31,6 +31,7 @@ mod storage;
 mod subcommands;
 pub(crate) mod time;
 mod topics;
+pub(crate) mod transactions;
 
 pub(crate) use configs::source_name;
 pub(crate) use consumer_groups::group_offsets;
@@ -149,7 +150,7 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::ServerStart => server::start(arguments, console),
         Tool::ServerStop => server::stop(arguments, console),
         Tool::Acls => Err(not_built(tool, "access control lists")),
-        Tool::Transactions => Err(not_built(tool, "transactions")),
+        Tool::Transactions => transactions::run(arguments, console).await,
         Tool::DelegationTokens => Err(not_built(tool, "delegation tokens")),
         Tool::Features => features::run(arguments, console).await,
         Tool::ShareGroups => Err(not_built(tool, "share groups")),

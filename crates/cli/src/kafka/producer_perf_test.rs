@@ -6,17 +6,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, SettingError, Settings};
+use vltava_client::{
+    ProduceError, ProducerConfig, ProducerRecord, SettingError, Settings, TransactionConfig, TransactionError,
+};
+use vltava_host::random;
 
 use super::Failure;
 use super::client_settings::{pairs, warn_of_unused};
 use super::line_reader::separator_pattern;
 use crate::console::Console;
 use crate::performance::{ProducerFigures, throttle_ms};
+use crate::writer::{WriteError, Writer};
 use crate::{connect, text_file};
 
 /// A payload file is held in memory.
 const MAX_PAYLOAD_FILE_BYTES: u64 = 2 << 30;
+
+const DEFAULT_TRANSACTION_MS: u64 = 3_000;
 
 const USAGE: &str = "usage: kafka-producer-perf-test
        [-h] [--bootstrap-server BOOTSTRAP-SERVER] --topic TOPIC
@@ -25,6 +31,8 @@ const USAGE: &str = "usage: kafka-producer-perf-test
        [--producer-props PROP-NAME=PROP-VALUE [PROP-NAME=PROP-VALUE ...]]
        [--command-property PROP-NAME=PROP-VALUE [PROP-NAME=PROP-VALUE ...]]
        [--producer.config CONFIG-FILE] [--command-config CONFIG-FILE]
+       [--transactional-id TRANSACTIONAL-ID]
+       [--transaction-duration-ms TRANSACTION-DURATION]
        [--warmup-records WARMUP-RECORDS] [--reporting-interval INTERVAL-MS]
        (--record-size RECORD-SIZE | --payload-file PAYLOAD-FILE |
        --payload-monotonic)";
@@ -38,6 +46,8 @@ struct Arguments {
     /// Negative for as fast as possible.
     throughput: f64,
     interval_ms: u64,
+    /// How long each transaction stays open, if transactions are used.
+    transaction_ms: Option<u64>,
     payload: Payload,
     settings: Settings,
 }
@@ -65,19 +75,26 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         return Ok(0);
     }
     let mut arguments = parse(arguments)?;
-    let config = ProducerConfig::from_settings(&mut arguments.settings)
-        .map_err(|error: SettingError| Failure::Message(error.to_string()))?;
+    let invalid = |error: SettingError| Failure::Message(error.to_string());
+    let config = ProducerConfig::from_settings(&mut arguments.settings).map_err(invalid)?;
+    let transaction = TransactionConfig::from_settings(&mut arguments.settings).map_err(invalid)?;
     warn_of_unused(&arguments.settings, console)?;
     if let Payload::OneOf(file, payloads) = &arguments.payload {
         console.line(format_args!("Reading payloads from: {}", std::path::absolute(file)?.display()))?;
         console.line(format_args!("Number of messages read: {}", payloads.len()))?;
     }
     connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
-    measure(&arguments, Producer::new(config), console).await?;
-    Ok(0)
+    let mut producer = Writer::start(config, transaction).await.map_err(failed)?;
+    let outcome = measure(&arguments, &mut producer, console).await;
+    producer.close().await;
+    outcome.map(|()| 0)
 }
 
-async fn measure(arguments: &Arguments, producer: Producer, console: &mut Console<'_>) -> Result<(), Failure> {
+fn failed(error: TransactionError) -> Failure {
+    Failure::Message(error.to_string())
+}
+
+async fn measure(arguments: &Arguments, producer: &mut Writer, console: &mut Console<'_>) -> Result<(), Failure> {
     let Arguments { topic, records, warmup_records, throughput, interval_ms, payload, .. } = arguments;
     // The metadata is no part of what is measured.
     producer.partition_count(topic).await.map_err(|error| Failure::Message(error.to_string()))?;
@@ -111,6 +128,7 @@ async fn measure(arguments: &Arguments, producer: Producer, console: &mut Consol
         }
         Ok(())
     };
+    let mut committed_ms = 0;
     while sent < *records {
         while let Ok(report) = arrived.try_recv() {
             count(report, console)?;
@@ -130,8 +148,14 @@ async fn measure(arguments: &Arguments, producer: Producer, console: &mut Consol
             // Bounded by the producer's buffer: the loop that fills it also counts.
             let _ = reports.send((bytes, latency_ms, outcome.map(|_| ())));
         });
-        if let Err(error) = sending.await {
-            count((bytes, 0, Err(error)), console)?;
+        match sending.await {
+            Ok(()) => {}
+            Err(WriteError::Record(error)) => count((bytes, 0, Err(error)), console)?,
+            Err(WriteError::Transaction(error)) => return Err(failed(error)),
+        }
+        if arguments.transaction_ms.is_some_and(|duration_ms| now_ms() - committed_ms >= duration_ms) {
+            producer.commit().await.map_err(failed)?;
+            committed_ms = now_ms();
         }
         sent += 1;
         if sent.is_multiple_of(RECORDS_A_TURN) {
@@ -142,13 +166,13 @@ async fn measure(arguments: &Arguments, producer: Producer, console: &mut Consol
             wait => tokio::time::sleep(Duration::from_millis(wait)).await,
         }
     }
-    let flushed = producer.flush();
+    let flushed = producer.commit();
     tokio::pin!(flushed);
     loop {
         tokio::select! {
             biased;
             Some(report) = arrived.recv() => count(report, console)?,
-            () = &mut flushed => break,
+            outcome = &mut flushed => break outcome.map_err(failed)?,
         }
     }
     while let Ok(report) = arrived.try_recv() {
@@ -181,9 +205,6 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
             }
             "--payload-monotonic" => given.push((name, String::new())),
             "--print-metrics" => return Err(refuse("--print-metrics is not supported".to_owned())),
-            "--transactional-id" | "--transaction-duration-ms" => {
-                return Err(refuse(format!("{name} is not supported: there are no transactions yet")));
-            }
             "--bootstrap-server"
             | "--topic"
             | "--num-records"
@@ -193,6 +214,8 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
             | "--payload-delimiter"
             | "--producer.config"
             | "--command-config"
+            | "--transactional-id"
+            | "--transaction-duration-ms"
             | "--warmup-records"
             | "--reporting-interval" => {
                 let value = match attached {
@@ -227,6 +250,16 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
     settings.set_default("client.id", "perf-producer-client");
     if settings.get("bootstrap.servers").is_none() {
         return Err(refuse("At least one of --bootstrap-server, --command-property, --producer-props or --command-config must be specified.".to_owned()));
+    }
+    let transaction_ms =
+        value("--transaction-duration-ms").map(|text| number("--transaction-duration-ms", text)).transpose()?;
+    match (value("--transactional-id"), transaction_ms) {
+        (_, Some(0)) => return Err(refuse("--transaction-duration-ms should be greater than zero.".to_owned())),
+        (Some(id), _) => settings.set("transactional.id", id),
+        (None, Some(_)) => {
+            settings.set_default("transactional.id", format!("performance-producer-{:x}", random::u64()))
+        }
+        (None, None) => {}
     }
     let records = number("--num-records", required("--num-records")?)?;
     let throughput = required("--throughput")?;
@@ -266,6 +299,7 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
         warmup_records,
         throughput,
         interval_ms: value("--reporting-interval").map_or(Ok(5_000), |text| number("--reporting-interval", text))?,
+        transaction_ms: settings.get("transactional.id").map(|_| transaction_ms.unwrap_or(DEFAULT_TRANSACTION_MS)),
         payload,
         settings,
     })
@@ -323,7 +357,7 @@ mod tests {
             problem("--topic t --throughput 1 --bootstrap-server a:1").ends_with("argument --num-records is required")
         );
         assert!(problem(&format!("{base} --record-size 5 --what")).ends_with("unrecognized arguments: '--what'"));
-        assert!(problem(&format!("{base} --record-size 5 --transactional-id x")).contains("not supported"));
+        assert!(problem(&format!("{base} --record-size 5 --transaction-duration-ms 0")).contains("greater than zero"));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-use vltava_client::{Consumer, ConsumerConfig, ConsumerRecord, Start, TopicPartition};
+use vltava_client::{Consumer, ConsumerRecord, Start, TopicPartition};
 use vltava_types::Offset;
 
 use super::report::Format;
@@ -37,6 +37,9 @@ pub struct Consume {
     /// Read as a member of this group, which keeps its place. Goes on until Ctrl-C.
     #[arg(short, long, conflicts_with_all = ["partition", "follow"])]
     group: Option<String>,
+    /// Skip aborted transactions, and do not read past an open one.
+    #[arg(long)]
+    read_committed: bool,
     /// Set one setting of the consumer by Kafka's name. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
@@ -62,13 +65,15 @@ pub async fn run(arguments: Consume, console: &mut Console<'_>) -> Outcome {
         settings.set_default("auto.offset.reset", if arguments.from == Start::Latest { "latest" } else { "earliest" });
     }
     settings.set_default("allow.auto.create.topics", "false");
-    let config = ConsumerConfig::from_settings(&mut settings)?;
+    if arguments.read_committed {
+        settings.set("isolation.level", "read_committed");
+    }
+    let mut consumer = Consumer::from_settings(&mut settings)?;
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the consumer");
     }
     // Says in plain words if there is no cluster.
     drop(arguments.common.admin().await?);
-    let mut consumer = Consumer::new(config);
     let count = consumer.partition_count(&arguments.topic).await?;
     let count = count.with_context(|| format!("topic {} does not exist", arguments.topic))?;
     let ends = match arguments.group {

@@ -11,6 +11,7 @@ mod perf;
 mod produce;
 pub mod report;
 mod topics;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,6 +42,9 @@ pub enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Groups(groups::Command),
+    /// List, describe and abort transactions.
+    #[command(subcommand)]
+    Transactions(transactions::Command),
     /// Describe, set and unset configs of topics, brokers and groups.
     #[command(subcommand)]
     Configs(configs::Command),
@@ -94,6 +98,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Consume(arguments) => consume::run(arguments, console).await,
         Command::Perf(command) => perf::run(command, console).await,
         Command::Groups(command) => groups::run(command, console).await,
+        Command::Transactions(command) => transactions::run(command, console).await,
         Command::Configs(command) => configs::run(command, console).await,
         Command::Reassign(command) => partitions::reassign(command, console).await,
         Command::Elect(arguments) => partitions::elect(arguments, console).await,

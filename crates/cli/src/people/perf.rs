@@ -26,6 +26,9 @@ pub struct PerfProduce {
     /// Records a second; as fast as possible if not given.
     #[arg(long)]
     rate: Option<u64>,
+    /// Write in transactions, and commit each after this many milliseconds.
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
+    transaction_ms: Option<u64>,
     /// Set one setting of the producer by Kafka's name, such as acks=1. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
@@ -49,12 +52,13 @@ pub struct PerfConsume {
 pub async fn run(command: Perf, console: &mut Console<'_>) -> Outcome {
     let (mut words, common, settings) = match &command {
         Perf::Produce(arguments) => {
-            let words = vec![
+            let mut words = vec![
                 format!("--topic={}", arguments.topic),
                 format!("--num-records={}", arguments.records),
                 format!("--record-size={}", arguments.size),
                 format!("--throughput={}", arguments.rate.map_or("-1".to_owned(), |rate| rate.to_string())),
             ];
+            words.extend(arguments.transaction_ms.map(|ms| format!("--transaction-duration-ms={ms}")));
             (words, &arguments.common, &arguments.settings)
         }
         Perf::Consume(arguments) => {

@@ -1,13 +1,12 @@
 //! `vltava produce`: writes values from the command line, or lines of standard input.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
-use vltava_client::{Producer, ProducerConfig, ProducerRecord, RecordMetadata};
+use vltava_client::{ProducerConfig, ProducerRecord, RecordMetadata, TransactionConfig};
 use vltava_protocol::batch::RecordHeader;
 
 use super::report::Report;
@@ -15,6 +14,7 @@ use super::{Common, Outcome};
 use crate::console::Console;
 use crate::input;
 use crate::text_file::UTF8_BOM;
+use crate::writer::Writer;
 
 #[derive(Debug, Args)]
 pub struct Produce {
@@ -34,6 +34,9 @@ pub struct Produce {
     /// The partition; chosen by the key if not given.
     #[arg(short, long)]
     partition: Option<i32>,
+    /// Write all records in one transaction, which commits at the end of the input.
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
     /// Set one setting of the producer by Kafka's name, such as acks=1. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
@@ -52,12 +55,17 @@ struct Written {
 pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let headers = arguments.headers.iter().map(|pair| header(pair)).collect::<anyhow::Result<Vec<_>>>()?;
     let mut settings = arguments.common.client_settings(&arguments.settings)?;
-    let producer = Producer::new(ProducerConfig::from_settings(&mut settings)?);
+    if let Some(id) = &arguments.transactional_id {
+        settings.set("transactional.id", id);
+    }
+    let config = ProducerConfig::from_settings(&mut settings)?;
+    let transaction = TransactionConfig::from_settings(&mut settings)?;
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the producer");
     }
     // Says in plain words if there is no cluster.
     drop(arguments.common.admin().await?);
+    let mut producer = Writer::start(config, transaction).await?;
     let (outcomes, mut told) = mpsc::unbounded_channel();
     let mut written: BTreeMap<i32, Written> = BTreeMap::new();
     let mut lines = arguments.values.is_empty().then(|| input::lines(None));
@@ -87,11 +95,15 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
                 count(&mut written, outcome)?;
             }
         }
-        anyhow::Ok(())
+        anyhow::Ok(producer.commit().await?)
     };
     let sent = send_all.await;
+    if let (Writer::Transactional(_), Err(error)) = (&producer, &sent) {
+        producer.close().await;
+        bail!("the transaction failed: {error:#}");
+    }
     // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
-    producer.close(Duration::from_secs(150)).await;
+    producer.close().await;
     let acknowledged = std::iter::from_fn(|| told.try_recv().ok()).try_for_each(|outcome| count(&mut written, outcome));
     if let (Err(_), Err(error)) = (&sent, &acknowledged) {
         console.complain(format_args!("vltava: {error:#}"))?;
