@@ -56,6 +56,11 @@ enum Command {
 enum Demo {
     /// Kill brokers of a cluster of its own while records are written and read, and prove that none is lost.
     Failover(demo::FailoverArguments),
+    /// Book transfers between accounts while brokers and the processor are killed, and check every balance.
+    ExactlyOnce(demo::exactly_once::Arguments),
+    /// The child process of exactly-once.
+    #[command(hide = true)]
+    ExactlyOnceProcessor { bootstrap: String },
 }
 
 #[derive(clap::Args)]
@@ -133,6 +138,8 @@ fn main() -> ExitCode {
         }
         // It has the terminal to itself; the brokers log to files.
         Command::Demo(Demo::Failover(arguments)) => demo::run(&arguments),
+        Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),
+        Command::Demo(Demo::ExactlyOnceProcessor { bootstrap }) => demo::exactly_once::processor::run(&bootstrap),
         Command::Log(command) => match log_command::run(&command, &mut Console::of_process()) {
             Ok(code) => return ExitCode::from(code),
             Err(error) => Err(error),

@@ -58,11 +58,11 @@ pub async fn end_offsets(consumer: &mut Consumer) -> Result<BTreeMap<TopicPartit
     }
 }
 
-pub async fn create_topic(bootstrap: &str, patience: Duration) -> anyhow::Result<()> {
+pub async fn create_topic(bootstrap: &str, topic: &str, partitions: i32, patience: Duration) -> anyhow::Result<()> {
     let mut client = Client::new(bootstrap, Options::default());
     let deadline = Instant::now() + patience;
     loop {
-        match client.create_topic(TOPIC, 1, 3, &[("min.insync.replicas", "2")]).await {
+        match client.create_topic(topic, partitions, 3, &[("min.insync.replicas", "2")]).await {
             Ok(()) | Err(ClientError::Refused(ErrorCode::TopicAlreadyExists)) => return Ok(()),
             Err(error) if deadline < Instant::now() => return Err(error).context("cannot create the topic"),
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -206,7 +206,7 @@ impl Load {
             }
         };
         tokio::time::timeout(patience * 3, all_ended).await.ok()?;
-        Some(std::mem::take(&mut self.seen.lock().history))
+        Some(self.seen.lock().history.clone())
     }
 }
 

@@ -4,25 +4,24 @@
 //! and compared with what was acknowledged ([`verdict`]). The demo fails if anything was lost, doubled or moved.
 
 mod display;
+pub mod exactly_once;
 mod load;
+mod sandbox;
 mod timeline;
 mod verdict;
 
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerConfig};
-use vltava_host::{fs, random};
+use vltava_host::random;
 
-use crate::ClusterArguments;
-use crate::cluster::{self, Broker};
-use crate::signals::Signals;
+use crate::cluster::Broker;
 use display::Display;
 use load::{Load, Observed, Observer, TOPIC};
+use sandbox::SandboxArguments;
 use timeline::Timeline;
 
 /// Which broker is killed.
@@ -47,15 +46,8 @@ pub struct FailoverArguments {
     /// Print lines instead of drawing, for logs.
     #[arg(long)]
     plain: bool,
-    /// Keep the brokers' data and logs, and say where they are.
-    #[arg(long)]
-    keep: bool,
-    /// Where data and logs go; a temporary directory if not given.
-    #[arg(long, value_name = "DIRECTORY")]
-    data_dir: Option<PathBuf>,
-    /// The first of nine ports in a row; free ones are chosen if not given.
-    #[arg(long)]
-    base_port: Option<u16>,
+    #[command(flatten)]
+    sandbox: SandboxArguments,
     /// How many records to write in a second.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
@@ -74,74 +66,24 @@ const CALM: Duration = Duration::from_secs(2);
 const AWAY: Duration = Duration::from_secs(1);
 
 pub fn run(arguments: &FailoverArguments) -> anyhow::Result<()> {
-    let is_temporary = arguments.data_dir.is_none();
-    let data_dir = arguments
-        .data_dir
-        .clone()
-        .unwrap_or_else(|| std::env::temp_dir().join(format!("vltava-demo-{:016x}", random::u64())));
-    ensure!(
-        fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_none()) || !data_dir.exists(),
-        "{} is not empty: the demo writes a cluster of its own there",
-        data_dir.display()
-    );
-    // One thread: the kernel ties "the parent died" to the thread that started the child.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = runtime.block_on(failover(arguments, &data_dir));
-    if arguments.keep || (outcome.is_err() && !is_temporary) {
-        println!("data and logs are kept in {}", data_dir.display());
-    } else if is_temporary {
-        let _ = fs::remove_dir_all(&data_dir);
-    }
-    outcome
-}
-
-async fn failover(arguments: &FailoverArguments, data_dir: &std::path::Path) -> anyhow::Result<()> {
-    let mut signals = Signals::new()?;
-    let cluster = ClusterArguments {
-        brokers: BROKERS,
-        data_dir: data_dir.to_owned(),
-        base_port: match arguments.base_port {
-            Some(port) => port,
-            None => free_ports(3 * BROKERS).context("there are no nine free ports in a row")?,
-        },
-        host: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        overrides: vec![],
-        start_timeout: PATIENCE.as_secs(),
-    };
-    let plans = cluster::plan(&cluster)?;
-    cluster::check_ports(&cluster).await?;
-    let mut display = Display::new(arguments.plain);
     let mut timeline = Timeline::new();
-    timeline.note(format!("starting {BROKERS} brokers in {}", data_dir.display()));
-    let mut brokers = Vec::new();
-    for plan in plans {
-        brokers.push(Broker::start(plan).await?);
-    }
-    let outcome = tokio::select! {
-        biased;
-        signal = signals.next() => Err(anyhow::anyhow!("interrupted by {signal}")),
-        outcome = story(arguments, &cluster, &mut brokers, &mut timeline, &mut display) => outcome,
-    };
-    display.end();
-    cluster::stop(&mut brokers, &mut signals).await;
-    outcome
+    sandbox::run(&arguments.sandbox, &[], async |brokers, bootstrap| {
+        story(arguments, bootstrap, brokers, &mut timeline, &mut Display::new(arguments.plain)).await
+    })
 }
 
 /// From the first record to the report.
 async fn story(
     arguments: &FailoverArguments,
-    cluster: &ClusterArguments,
+    bootstrap: &str,
     brokers: &mut [Broker],
     timeline: &mut Timeline,
     display: &mut Display,
 ) -> anyhow::Result<()> {
-    let bootstrap = cluster::bootstrap(cluster, brokers);
-    cluster::wait_until_ready(brokers, &bootstrap, Instant::now() + PATIENCE).await?;
     timeline.note("all brokers serve");
-    let bootstrap = bootstrap.join(",");
-    load::create_topic(&bootstrap, PATIENCE).await?;
-    let observer = Observer::start(&bootstrap);
-    let load = Load::start(&bootstrap, arguments.rate, timeline.started());
+    load::create_topic(bootstrap, TOPIC, 1, PATIENCE).await?;
+    let observer = Observer::start(bootstrap);
+    let load = Load::start(bootstrap, arguments.rate, timeline.started());
     let mut scene = Scene { brokers, timeline, display, load: &load, observer: &observer };
     scene.wait("all replicas in sync", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
     scene.rest(CALM).await;
@@ -156,7 +98,7 @@ async fn story(
     display.show(brokers, &observer.now(), &load, timeline);
     let mut history = history.context("the load did not end")?;
     history.log =
-        tokio::time::timeout(PATIENCE * 5, read_back(&bootstrap)).await.context("reading back takes too long")??;
+        tokio::time::timeout(PATIENCE * 5, read_back(bootstrap)).await.context("reading back takes too long")??;
     let verdict = verdict::judge(&history);
     display.end();
     print!("{}", report(&verdict, &pauses, &history));
@@ -284,12 +226,4 @@ fn report(verdict: &verdict::Verdict, pauses: &[u64], history: &verdict::History
         "\nTHE CLUSTER DID NOT KEEP ITS PROMISES.\n"
     });
     text
-}
-
-/// The first of so many free ports in a row, below those that the kernel gives to outgoing connections.
-fn free_ports(count: u16) -> Option<u16> {
-    let begin = 20_000 + (random::u64() % 10_000) as u16;
-    (begin..32_000)
-        .step_by(usize::from(count))
-        .find(|port| (*port..*port + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()))
 }
