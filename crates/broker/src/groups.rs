@@ -3,6 +3,7 @@
 //! [`GroupCoordinators`] takes each request to the shard that holds its group, and reports deleted topics to all shards.
 
 pub mod lag;
+pub(crate) mod settings;
 
 use std::sync::{Arc, Weak};
 
@@ -11,8 +12,7 @@ use tokio::sync::watch;
 use vltava_coordinator::Outcome;
 use vltava_coordinator::group::ServiceEvent::{self, Classic};
 use vltava_coordinator::group::{
-    Caller, CommittedOffsets, GroupConfig, GroupCoordinator, GroupEvent, GroupResponse, GroupService, ServiceResponse,
-    TopicExists,
+    Caller, CommittedOffsets, GroupEvent, GroupResponse, GroupService, ServiceResponse, TopicExists,
 };
 use vltava_host::{random, task};
 use vltava_metadata::ClusterImage;
@@ -22,13 +22,14 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
-    SyncGroupResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
+    consumer_group_describe_response,
 };
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerId, Uuid};
 
-use crate::config::{BrokerConfig, GroupSettings};
+use crate::config::BrokerConfig;
 use crate::replica_manager::ReplicaManager;
 use crate::shards::log::{Marker, Transaction};
 use crate::shards::set::ShardSet;
@@ -43,8 +44,11 @@ pub struct GroupCoordinators {
 /// Takes the answer of one kind out of a shard's; another kind would be our own mistake.
 macro_rules! expect_response {
     ($outcome:expr, $kind:ident) => {
+        expect_response!($outcome, ServiceResponse::Classic(GroupResponse::$kind(response)) => response)
+    };
+    ($outcome:expr, $pattern:pat => $response:ident) => {
         $outcome.map(|response| match response {
-            ServiceResponse::Classic(GroupResponse::$kind(response)) => response,
+            $pattern => $response,
             other => unreachable!("a request of one kind was answered with another: {other:?}"),
         })
     };
@@ -62,8 +66,9 @@ impl GroupCoordinators {
             commit_timeout: config.groups.offsets_commit_timeout,
             load_buffer_bytes: config.groups.offsets_load_buffer_bytes,
         };
-        let groups = group_config(&config.groups);
-        let new_service = move |_, _| GroupService(GroupCoordinator::new(groups.clone()));
+        let (classic, consumer) = (settings::group_config(&config.groups), settings::consumer_group_config(config));
+        let cluster = settings::cluster_source(config, images.clone());
+        let new_service = move |_, _| GroupService::new(classic.clone(), consumer.clone(), Arc::clone(&cluster));
         let started = {
             let images = images.clone();
             // Topics may have been deleted while the partition had no coordinator.
@@ -96,6 +101,33 @@ impl GroupCoordinators {
     pub async fn leave_group(&self, request: LeaveGroupRequest) -> Outcome<LeaveGroupResponse> {
         let shard = self.shards.shard_of(&request.group_id)?;
         expect_response!(shard.ask(move |token| Classic(GroupEvent::LeaveGroup { token, request })).await, LeaveGroup)
+    }
+
+    pub async fn consumer_group_heartbeat(
+        &self,
+        caller: Caller,
+        request: ConsumerGroupHeartbeatRequest,
+    ) -> Outcome<ConsumerGroupHeartbeatResponse> {
+        let new_member = Uuid::from_random(random::bytes());
+        let shard = self.shards.shard_of(&request.group_id)?;
+        let event = move |token| ServiceEvent::ConsumerGroupHeartbeat { token, caller, request, new_member };
+        // Extends sessions like a classic heartbeat. Any change needs a committed record, which a replaced leader cannot write.
+        let outcome = shard.ask_even_if_replaced(event).await;
+        expect_response!(outcome, ServiceResponse::ConsumerGroupHeartbeat(response) => response)
+    }
+
+    /// As [`GroupCoordinators::describe_groups`].
+    pub async fn describe_consumer_groups(
+        &self,
+        group_ids: Vec<String>,
+    ) -> Vec<(Vec<String>, Outcome<Vec<consumer_group_describe_response::DescribedGroup>>)> {
+        let event = |token, group_ids| ServiceEvent::ConsumerGroupDescribe { token, group_ids };
+        let outcomes = self.shards.ask_each(group_ids, event).await.into_iter();
+        outcomes
+            .map(|(ids, outcome)| {
+                (ids, expect_response!(outcome, ServiceResponse::ConsumerGroupDescribe(groups) => groups))
+            })
+            .collect()
     }
 
     /// Topics must exist and carry both name and id.
@@ -244,18 +276,4 @@ fn topic_exists(images: watch::Receiver<Arc<ClusterImage>>) -> TopicExists {
         let image = images.borrow();
         if topic_id.is_zero() { image.topic_id(name).is_some() } else { image.topic(topic_id).is_some() }
     })
-}
-
-fn group_config(settings: &GroupSettings) -> GroupConfig {
-    let millis = |duration: std::time::Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
-    GroupConfig {
-        min_session_timeout_ms: millis(settings.min_session_timeout),
-        max_session_timeout_ms: millis(settings.max_session_timeout),
-        initial_rebalance_delay_ms: millis(settings.initial_rebalance_delay),
-        max_size: settings.max_size,
-        offset_metadata_max_bytes: settings.offset_metadata_max_bytes,
-        offsets_retention_ms: i64::try_from(settings.offsets_retention.as_millis()).unwrap_or(i64::MAX),
-        offsets_retention_check_interval_ms: u64::try_from(settings.offsets_retention_check_interval.as_millis())
-            .unwrap_or(u64::MAX),
-    }
 }

@@ -1,4 +1,4 @@
-//! The group coordinator: the classic group protocol and committed offsets, over one partition of `__consumer_offsets`.
+//! The group coordinator: both group protocols and committed offsets, over one partition of `__consumer_offsets`.
 //!
 //! Two kinds of state stand side by side. [`Replicated`] is what the log says: each group's last stored generation and
 //! all committed offsets; replay alone changes it. The live groups (`classic`) are volatile: who has joined, who waits
@@ -6,17 +6,18 @@
 //! loaded, and a generation becomes stored when its leader's assignment does, before any member learns of it.
 //!
 //! One file per concern: `rebalance` holds JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers,
-//! `offsets` the offsets and their retention, `admin` describing, listing and deleting.
+//! `offsets` the offsets and their retention, `admin` describing, listing and deleting, `consumer` the groups of KIP-848.
 
 mod admin;
 mod classic;
+mod consumer;
 mod offsets;
 mod pending_offsets;
 mod rebalance;
 mod service;
 mod timers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -33,9 +34,14 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TopicId, Uuid};
 
 use crate::core::{Coordinator, LogRecord, Now, Reply, Token, client_error_of_failed_append};
+use crate::records::consumer_group::ConsumerGroupRecord;
 use crate::records::{GroupMetadataValue, GroupRecord, OffsetCommitValue, RecordError};
 use classic::ClassicGroup;
 pub use classic::GroupState;
+use consumer::ConsumerGroups;
+pub use consumer::{
+    Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, Topics,
+};
 use offsets::{CommitKind, PendingPolicy};
 use pending_offsets::{OffsetKey, PendingOffsets};
 pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
@@ -213,6 +219,9 @@ pub struct GroupCoordinator {
     pending_offsets: PendingOffsets,
     /// Every group with stored members or a rebalance under way. Groups known only by their offsets are not here.
     live: BTreeMap<String, ClassicGroup>,
+    consumers: ConsumerGroups,
+    /// Groups whose offsets were deleted. As in Kafka, they exist at least until the next retention check.
+    emptied: BTreeSet<String>,
     timers: Timers,
 }
 
@@ -224,6 +233,8 @@ impl GroupCoordinator {
             replicated: Replicated::default(),
             pending_offsets: PendingOffsets::default(),
             live: BTreeMap::new(),
+            emptied: BTreeSet::new(),
+            consumers: ConsumerGroups::default(),
             timers: Timers::default(),
         }
     }
@@ -240,6 +251,12 @@ impl GroupCoordinator {
             || self.replicated.groups.contains_key(group_id)
             || self.replicated.offsets.contains_key(group_id)
             || self.pending_offsets.has_group(group_id)
+            || self.consumers.contains(group_id)
+            || self.emptied.contains(group_id)
+    }
+
+    fn is_consumer_group(&self, group_id: &str) -> bool {
+        self.consumer_group(group_id).is_some()
     }
 }
 
@@ -259,16 +276,27 @@ impl Coordinator for GroupCoordinator {
                 self.replicated.put_offset(key, value);
             }
             Some(GroupRecord::GroupMetadata { group_id, value: Some(value) }) => {
+                if self.is_consumer_group(&group_id) {
+                    // A downgrade.
+                    self.live.insert(group_id.clone(), ClassicGroup::from_stored(&group_id, &value));
+                }
                 self.replicated.groups.insert(group_id, value);
             }
             Some(GroupRecord::GroupMetadata { group_id, value: None }) => {
-                // A tombstone is written for an empty group only; nobody waits in it.
-                if self.live.get(&group_id).is_some_and(|group| group.state == GroupState::Empty) {
+                // A tombstone is written for an empty or an upgraded group; nobody waits in either.
+                if self.consumers.contains(&group_id)
+                    || self.live.get(&group_id).is_some_and(|group| group.state == GroupState::Empty)
+                {
                     self.live.remove(&group_id);
                 }
                 self.replicated.groups.remove(&group_id);
+                self.emptied.remove(&group_id);
             }
-            None => {}
+            None => {
+                if let Some((group_id, record)) = ConsumerGroupRecord::decode(record)? {
+                    self.consumers.replay(group_id, record);
+                }
+            }
         }
         Ok(())
     }
@@ -298,6 +326,7 @@ impl Coordinator for GroupCoordinator {
             .map(|(group_id, stored)| (group_id.clone(), ClassicGroup::from_stored(group_id, stored)))
             .collect();
         self.schedule_retention(now);
+        self.restart_consumer_sessions(now);
         self.restart_sessions(now)
     }
 
@@ -305,6 +334,15 @@ impl Coordinator for GroupCoordinator {
         match event {
             GroupEvent::JoinGroup { token, caller, request, new_member } => {
                 self.join_group(token, &caller, &request, new_member, now)
+            }
+            GroupEvent::SyncGroup { token, request } if self.is_consumer_group(&request.group_id) => {
+                self.sync_consumer_group(token, &request, now)
+            }
+            GroupEvent::Heartbeat { token, request } if self.is_consumer_group(&request.group_id) => {
+                self.classic_heartbeat_in_consumer_group(token, &request, now)
+            }
+            GroupEvent::LeaveGroup { token, request } if self.is_consumer_group(&request.group_id) => {
+                self.leave_consumer_group(token, &request, now)
             }
             GroupEvent::SyncGroup { token, request } => self.sync_group(token, &request, now),
             GroupEvent::Heartbeat { token, request } => self.heartbeat(token, &request, now),
@@ -349,6 +387,11 @@ impl Coordinator for GroupCoordinator {
     fn expire(&mut self, now: Now) -> Option<Decision> {
         let timer = self.timers.pop_expired(now.monotonic_ms)?;
         Some(match timer {
+            Timer::Session { group_id, member_id } if self.is_consumer_group(&group_id) => {
+                self.expire_consumer(Timer::session(&group_id, &member_id), &group_id, &member_id, now)
+            }
+            Timer::Rebalance { group_id, member_id } => self.expire_consumer_rebalance(&group_id, &member_id, now),
+            Timer::Downgraded { group_id } => self.rebalance_if_downgraded(&group_id, now),
             Timer::Session { group_id, member_id } => self.expire_session(&group_id, &member_id, now),
             Timer::Join { group_id } => self.expire_join(&group_id, now),
             Timer::Sync { group_id } => self.expire_sync(&group_id, now),

@@ -5,6 +5,8 @@
 //! a downgrade possible (KIP-915): offsets in version 4 (1 if they carry an explicit expiry), groups in version 3.
 
 pub(crate) mod codec;
+pub(crate) mod consumer_group;
+mod flexible;
 
 use bytes::{BufMut, Bytes};
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, Uuid};

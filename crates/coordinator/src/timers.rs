@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::core::Now;
+
 /// Invariant: `queue` and `deadlines` hold the same pairs.
 pub(crate) struct Timers<T> {
     deadlines: BTreeMap<T, u64>,
@@ -19,6 +21,15 @@ impl<T: Clone + Ord> Timers<T> {
         self.cancel(&timer);
         self.queue.insert((deadline_ms, timer.clone()));
         self.deadlines.insert(timer, deadline_ms);
+    }
+
+    /// A negative delay counts as 0.
+    pub fn schedule_after(&mut self, timer: T, now: Now, delay_ms: i32) {
+        self.schedule(timer, now.monotonic_ms + u64::try_from(delay_ms).unwrap_or(0));
+    }
+
+    pub fn is_scheduled(&self, timer: &T) -> bool {
+        self.deadlines.contains_key(timer)
     }
 
     pub fn cancel(&mut self, timer: &T) {

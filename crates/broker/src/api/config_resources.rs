@@ -132,9 +132,14 @@ pub async fn alter(
         let place = if repeated.contains(&(alteration.type_code, alteration.name)) {
             Err(refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
-            alteration.resolve(&context.image).map(|resolved| {
-                resources.push(resolved);
-                resources.len() - 1
+            alteration.resolve(&context.image).and_then(|(resource, operations)| {
+                if let ConfigResource::Group(group_id) = &resource {
+                    configs(context)
+                        .check_group_bounds(group_id, &operations, replace_all)
+                        .map_err(|message| refuse(ErrorCode::InvalidConfig, message))?;
+                }
+                resources.push((resource, operations));
+                Ok(resources.len() - 1)
             })
         };
         places.push(place);

@@ -18,6 +18,8 @@ pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest)
     if context.version < 7 {
         // Not nullable yet.
         response.protocol_name.get_or_insert_default();
+    } else {
+        response.protocol_name.take_if(|name| name.is_empty());
     }
     response
 }

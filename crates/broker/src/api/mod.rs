@@ -13,6 +13,8 @@ pub(crate) mod api_versions;
 mod authorized_operations;
 mod catch_up;
 mod config_resources;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod create_partitions;
 mod create_topics;
 mod delete_groups;
@@ -171,6 +173,8 @@ handlers! {
     AlterPartitionReassignmentsRequest => alter_partition_reassignments,
     AlterReplicaLogDirsRequest => alter_replica_log_dirs,
     ApiVersionsRequest => api_versions,
+    ConsumerGroupDescribeRequest => consumer_group_describe,
+    ConsumerGroupHeartbeatRequest => consumer_group_heartbeat,
     CreatePartitionsRequest => create_partitions,
     CreateTopicsRequest => create_topics,
     DeleteGroupsRequest => delete_groups,

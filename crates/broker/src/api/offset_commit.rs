@@ -51,6 +51,9 @@ pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitRespo
         Ok(response) => response.topics,
         Err(error) => valid.iter().map(|topic| with_error(topic, &topic.partitions, error)).collect(),
     };
+    if topics.is_empty() {
+        return make!(OffsetCommitResponse { topics: decided });
+    }
     for mut topic in decided {
         let same =
             |other: &&mut OffsetCommitResponseTopic| other.name == topic.name && other.topic_id == topic.topic_id;

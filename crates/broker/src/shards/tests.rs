@@ -9,15 +9,15 @@ use tokio::sync::Notify;
 use tokio::time::Duration;
 use vltava_coordinator::group::{Caller, GroupConfig, GroupCoordinator, GroupEvent, GroupResponse};
 use vltava_coordinator::{Outcome, Token};
-use vltava_protocol::batch::{BatchHeader, stamp};
+use vltava_protocol::batch::{BatchBuilder, BatchHeader, ControlKind, stamp};
 use vltava_protocol::make;
 use vltava_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::{HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, StrBytes, SyncGroupRequest};
-use vltava_types::{ErrorCode, LeaderEpoch, Offset, Uuid};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, Uuid};
 
-use super::log::CoordinatorLog;
+use super::log::{CoordinatorLog, Marker, Transaction};
 use super::shard::{Shard, ShardOptions};
 
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
@@ -437,4 +437,49 @@ async fn many_clients_at_once_are_all_answered() {
     let answers = futures::future::join_all(commits).await;
     assert!(answers.iter().all(|answer| answer == "NONE"));
     assert_eq!(log.log_end_offset(), Offset(2_000));
+}
+
+async fn commit_in_transaction(shard: &Shard<GroupCoordinator>, offset: i64) {
+    let transaction = Transaction { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0) };
+    let outcome = shard.asker().ask_in_transaction(transaction, move |token| commit_event(token, offset)).await;
+    assert_eq!(told(outcome), "NONE");
+}
+
+async fn write_marker(shard: &Shard<GroupCoordinator>, log: &Arc<MemoryLog>, kind: ControlKind) -> Outcome<()> {
+    let producer_id = ProducerId(1);
+    let mut batch =
+        BatchBuilder::new().producer(producer_id, ProducerEpoch(0), Sequence::NONE).transactional().control();
+    batch.append_control(TimestampMs(0), kind, &[0; 6]);
+    let log = Arc::clone(log);
+    let append = Box::new(move |epoch| log.append(&batch.build(), epoch));
+    shard.asker().write_marker(Marker { producer_id, committed: kind == ControlKind::Commit, append }).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn committed_aborted_and_open_transactions_survive_a_reload() {
+    let log = MemoryLog::led();
+    let shard = loaded(&log).await;
+    for (offset, kind) in [(1, ControlKind::Commit), (2, ControlKind::Abort)] {
+        commit_in_transaction(&shard, offset).await;
+        assert_eq!(write_marker(&shard, &log, kind).await, Ok(()));
+        assert_eq!(fetch(&shard).await, "[1]");
+    }
+    commit_in_transaction(&shard, 3).await;
+    drop(shard);
+    let shard = loaded(&log).await;
+    assert_eq!(fetch(&shard).await, "[1]");
+    assert_eq!(write_marker(&shard, &log, ControlKind::Commit).await, Ok(()));
+    assert_eq!(fetch(&shard).await, "[3]");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marker_is_neither_acknowledged_nor_visible_before_it_is_committed() {
+    let log = MemoryLog::led();
+    let shard = loaded(&log).await;
+    commit_in_transaction(&shard, 1).await;
+    log.change(|state| state.is_replicated_at_once = false);
+    assert_eq!(write_marker(&shard, &log, ControlKind::Commit).await, Err(ErrorCode::RequestTimedOut));
+    assert_eq!(fetch(&shard).await, "COORDINATOR_NOT_AVAILABLE");
+    log.change(|state| state.is_replicated_at_once = true);
+    assert_eq!(fetch(&shard).await, "[1]");
 }

@@ -8,7 +8,7 @@ use vltava_protocol::messages::describe_groups_response::{DescribedGroup, Descri
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_types::ErrorCode;
 
-use super::classic::{ClassicGroup, GroupState};
+use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
 use super::rebalance::answer;
 use super::{Decision, GroupCompletion, GroupCoordinator, GroupResponse};
 use crate::core::Token;
@@ -17,8 +17,9 @@ use crate::records::GroupRecord;
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
 
-/// The only type of group there is so far (KIP-848 adds others).
+/// The types of groups.
 const CLASSIC: &str = "classic";
+const CONSUMER: &str = "consumer";
 
 impl GroupCoordinator {
     pub(super) fn describe_groups(&self, token: Token, version: i16, group_ids: &[String]) -> Decision {
@@ -27,16 +28,18 @@ impl GroupCoordinator {
     }
 
     fn describe_group(&self, version: i16, group_id: &str) -> DescribedGroup {
+        let is_consumer_group = self.is_consumer_group(group_id);
+        let reason = if is_consumer_group { "is not a classic group" } else { "not found" };
         match self.live.get(group_id) {
             Some(group) => describe_live(group),
-            None if self.exists(group_id) => {
+            None if self.exists(group_id) && !is_consumer_group => {
                 make!(DescribedGroup { group_id: group_id.into(), group_state: GroupState::Empty.name().into() })
             }
             None if version >= 6 => make!(DescribedGroup {
                 group_id: group_id.into(),
                 group_state: DEAD.into(),
                 error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(format!("Group {group_id} not found.").into()),
+                error_message: Some(format!("Group {group_id} {reason}.").into()),
             }),
             // Older clients take the state for the answer.
             None => make!(DescribedGroup { group_id: group_id.into(), group_state: DEAD.into() }),
@@ -45,26 +48,29 @@ impl GroupCoordinator {
 
     pub(super) fn list_groups(&self, token: Token, states_filter: &[String], types_filter: &[String]) -> Decision {
         let states: BTreeSet<String> = states_filter.iter().map(|state| state.trim().to_lowercase()).collect();
-        let is_type_wanted =
-            types_filter.is_empty() || types_filter.iter().any(|name| name.eq_ignore_ascii_case(CLASSIC));
         let known = self.live.keys().chain(self.replicated.groups.keys()).chain(self.replicated.offsets.keys());
         let known = known.chain(self.pending_offsets.iter().map(|((group_id, ..), _)| group_id));
-        let known: BTreeSet<&String> = if is_type_wanted { known.collect() } else { BTreeSet::new() };
-        let groups = known.into_iter().filter_map(|group_id| {
-            let group = self.live.get(group_id);
-            let state = group.map_or(GroupState::Empty, |group| group.state).name();
-            if !states.is_empty() && !states.contains(&state.to_lowercase()) {
-                return None;
-            }
-            let protocol_type = group.and_then(|group| group.protocol_type.as_deref()).unwrap_or_default();
-            Some(make!(ListedGroup {
-                group_id: group_id.as_str().into(),
-                protocol_type: protocol_type.into(),
-                group_state: state.into(),
-                group_type: CLASSIC.into(),
-            }))
+        let known: BTreeSet<&String> = known.chain(self.consumers.ids()).chain(&self.emptied).collect();
+        let groups = known.into_iter().map(|group_id| self.listed_group(group_id)).filter(|group| {
+            (states.is_empty() || states.contains(&group.group_state.to_lowercase()))
+                && (types_filter.is_empty()
+                    || types_filter.iter().any(|name| name.eq_ignore_ascii_case(&group.group_type)))
         });
         answer(token, GroupResponse::ListGroups(groups.collect()))
+    }
+
+    fn listed_group(&self, group_id: &str) -> ListedGroup {
+        let (group_type, state, protocol_type) = match (self.live.get(group_id), self.consumer_group(group_id)) {
+            (Some(group), _) => (CLASSIC, group.state.name(), group.protocol_type.as_deref().unwrap_or_default()),
+            (None, Some(group)) => (CONSUMER, group.state_name(), CONSUMER_PROTOCOL_TYPE),
+            (None, None) => (CLASSIC, GroupState::Empty.name(), ""),
+        };
+        make!(ListedGroup {
+            group_id: group_id.into(),
+            protocol_type: protocol_type.into(),
+            group_state: state.into(),
+            group_type: group_type.into(),
+        })
     }
 
     /// All groups of one request are deleted by one decision.
@@ -74,9 +80,11 @@ impl GroupCoordinator {
         for group_id in group_ids.into_iter().collect::<BTreeSet<_>>() {
             let error = match self.live.get(&group_id) {
                 Some(group) if group.state != GroupState::Empty => ErrorCode::NonEmptyGroup,
+                _ if self.consumer_group(&group_id).is_some_and(|group| !group.is_empty()) => ErrorCode::NonEmptyGroup,
                 _ if !self.exists(&group_id) => ErrorCode::GroupIdNotFound,
                 _ => {
                     records.extend(self.all_offset_tombstones(&group_id));
+                    records.extend(self.consumers.tombstones(&group_id));
                     records.push(GroupRecord::GroupMetadata { group_id: group_id.clone(), value: None }.encode());
                     ErrorCode::None
                 }

@@ -14,7 +14,7 @@ use vltava_protocol::messages::{
 };
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, mutation};
 
-use super::classic::{ClassicGroup, GroupState};
+use super::classic::GroupState;
 use super::rebalance::answer;
 use super::timers::Timer;
 use super::{
@@ -97,6 +97,9 @@ impl GroupCoordinator {
         if request.topics.iter().any(|topic| topic.name.len() > MAX_STRING_LENGTH) {
             return Err(ErrorCode::InvalidTopicException);
         }
+        if let Some(group) = self.consumer_group(group_id) {
+            return group.validate_commit(kind, request);
+        }
         let Some(group) = self.live.get(group_id) else {
             return match (generation, self.exists(group_id)) {
                 // A consumer that assigns partitions to itself, or an administrator.
@@ -131,6 +134,10 @@ impl GroupCoordinator {
         request: OffsetFetchRequestGroup,
         pending: PendingPolicy,
     ) -> Decision {
+        if let Some(Err(error)) = self.consumer_group(&request.group_id).map(|group| group.validate_fetch(&request)) {
+            let response = make!(OffsetFetchResponseGroup { group_id: request.group_id, error_code: error.code() });
+            return answer(token, GroupResponse::OffsetFetch(response));
+        }
         let offsets = self.replicated.offsets.get(request.group_id.as_str());
         let mut topics = match request.topics {
             Some(topics) => topics.into_iter().map(|topic| fetched_topic(topic, offsets)).collect(),
@@ -167,7 +174,8 @@ impl GroupCoordinator {
         let offsets = self.replicated.offsets.get(group_id);
         let mut records = Vec::new();
         let topics = request.topics.iter().map(|topic| {
-            let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
+            let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name))
+                || self.consumer_group(group_id).is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if is_subscribed { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
             let committed = offsets.and_then(|offsets| offsets.get(topic.name.as_str()));
             let partitions = topic.partitions.iter().map(|partition| {
@@ -184,6 +192,7 @@ impl GroupCoordinator {
             make!(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: partitions.collect() })
         });
         let response = GroupResponse::OffsetDelete(make!(OffsetDeleteResponse { topics: topics.collect() }));
+        self.emptied.insert(group_id.to_owned());
         let completion = Some(GroupCompletion::Answer(token, response));
         Decision { records, completion, key: Some(group_id.to_owned()), ..Decision::nothing() }
     }
@@ -233,12 +242,13 @@ impl GroupCoordinator {
         partitions.into_iter().map(|(topic, partition)| offset_record(group_id, topic, partition, None)).collect()
     }
 
-    pub(super) fn delete_offsets_of_missing_topics(&self, exists: &TopicExists) -> Decision {
+    pub(super) fn delete_offsets_of_missing_topics(&mut self, exists: &TopicExists) -> Decision {
         let mut records = Vec::new();
         for (group_id, topics) in &self.replicated.offsets {
             for (topic, partitions) in topics {
                 for (partition, value) in partitions {
                     if !exists(topic, value.topic_id) {
+                        self.emptied.insert(group_id.clone());
                         records.push(offset_record(group_id, topic, *partition, None));
                     }
                 }
@@ -256,8 +266,9 @@ impl GroupCoordinator {
 
     /// One round of `offsets.retention.minutes`.
     pub(super) fn expire_offsets(&mut self, now: Now) -> Decision {
+        self.emptied.clear();
         let mut records = Vec::new();
-        let stored_groups = self.replicated.groups.keys();
+        let stored_groups = self.replicated.groups.keys().chain(self.consumers.ids());
         let group_ids: BTreeSet<&String> = stored_groups.chain(self.replicated.offsets.keys()).collect();
         for group_id in group_ids {
             if records.len() >= MAX_EXPIRED_PER_ROUND {
@@ -282,7 +293,7 @@ impl GroupCoordinator {
         for (topic, partitions) in self.replicated.offsets.get(group_id).into_iter().flatten() {
             for (partition, value) in partitions {
                 // The tombstone would delete a pending offset too.
-                if self.is_expired(group, topic, value, now)
+                if self.is_expired(group_id, topic, value, now)
                     && !self.pending_offsets.contains(group_id, topic, *partition)
                 {
                     records.push(offset_record(group_id, topic, *partition, None));
@@ -292,7 +303,11 @@ impl GroupCoordinator {
             }
         }
         let is_empty = group.is_none_or(|group| group.state == GroupState::Empty && group.pending_join.is_empty());
-        if is_empty && !keeps_offsets && self.replicated.groups.contains_key(group_id) {
+        if keeps_offsets || !is_empty || self.consumer_group(group_id).is_some_and(|group| !group.is_empty()) {
+            return;
+        }
+        records.extend(self.consumers.tombstones(group_id));
+        if self.replicated.groups.contains_key(group_id) {
             records.push(GroupRecord::GroupMetadata { group_id: group_id.to_owned(), value: None }.encode());
         }
     }
@@ -300,15 +315,13 @@ impl GroupCoordinator {
     /// Kafka's rules (KIP-211): retention runs from when the group became empty; for consumers that do without groups,
     /// from the commit; and in a stable group from the commit, for topics that nobody there is subscribed to. Other than
     /// in Kafka, it never runs from before the commit: an administrator may have set the offset of a long-empty group.
-    fn is_expired(
-        &self,
-        group: Option<&ClassicGroup>,
-        topic: &str,
-        value: &OffsetCommitValue,
-        now: TimestampMs,
-    ) -> bool {
-        let base = match group {
-            Some(group) if group.protocol_type.is_some() => match group.state {
+    fn is_expired(&self, group_id: &str, topic: &str, value: &OffsetCommitValue, now: TimestampMs) -> bool {
+        let base = match (self.live.get(group_id), self.consumer_group(group_id)) {
+            (_, Some(group)) => match group.retention_start(topic, value.commit_timestamp) {
+                Some(start) => start,
+                None => return false,
+            },
+            (Some(group), _) if group.protocol_type.is_some() => match group.state {
                 GroupState::Empty => value.commit_timestamp.max(group.current_state_timestamp.unwrap_or_default()),
                 GroupState::Stable if group.subscribed_topics.is_some() && !group.is_subscribed_to(topic) => {
                     value.commit_timestamp

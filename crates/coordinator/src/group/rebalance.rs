@@ -65,6 +65,9 @@ impl GroupCoordinator {
         if let Err(error) = self.validate_join(request) {
             return answer(token, join_error(member_id, error));
         }
+        if self.consumer_group(&request.group_id).is_some_and(|group| !group.is_empty()) {
+            return self.join_consumer_group(token, caller, request, new_member, now);
+        }
         let is_unknown_member = member_id.is_empty();
         if !self.live.contains_key(request.group_id.as_str()) {
             if !is_unknown_member {
@@ -73,7 +76,7 @@ impl GroupCoordinator {
             let group = ClassicGroup::new(&request.group_id, now.wall_clock);
             self.live.insert(request.group_id.as_str().to_owned(), group);
         }
-        self.step(&request.group_id, now, |step| {
+        let mut decision = self.step(&request.group_id, now, |step| {
             if !step.accepts(member_id) {
                 step.remove_member(member_id);
                 step.reply(token, join_error("", ErrorCode::GroupMaxSizeReached));
@@ -84,7 +87,12 @@ impl GroupCoordinator {
             } else {
                 step.join_existing_member(token, caller, request);
             }
-        })
+        });
+        if self.live.contains_key(request.group_id.as_str()) {
+            // The classic group replaces an empty consumer group.
+            decision.records.extend(self.consumers.tombstones(&request.group_id));
+        }
+        decision
     }
 
     fn validate_join(&self, request: &JoinGroupRequest) -> Result<(), ErrorCode> {
@@ -145,7 +153,7 @@ impl GroupCoordinator {
     pub(super) fn extend_session(&mut self, group_id: &str, member_id: &str, now: Now) {
         let member = self.live.get(group_id).and_then(|group| group.members.get(member_id));
         if let Some(timeout_ms) = member.map(|member| member.session_timeout_ms) {
-            schedule_session(&mut self.timers, group_id, member_id, timeout_ms, now);
+            self.timers.schedule_after(Timer::session(group_id, member_id), now, timeout_ms);
         }
     }
 
@@ -161,14 +169,7 @@ impl GroupCoordinator {
             }
             step.after_leave(&results);
         });
-        let members = request.members.iter().zip(results).map(|(leaving, result)| {
-            make!(MemberResponse {
-                member_id: leaving.member_id.clone(),
-                group_instance_id: leaving.group_instance_id.clone(),
-                error_code: result.err().unwrap_or(ErrorCode::None).code(),
-            })
-        });
-        let response = GroupResponse::LeaveGroup(make!(LeaveGroupResponse { members: members.collect() }));
+        let response = leave_response(request, results);
         if decision.records.is_empty() {
             decision.replies.push(Reply { token, outcome: Ok(response) });
         } else {
@@ -193,8 +194,19 @@ impl GroupCoordinator {
                 }
             });
             assert!(decision.records.is_empty() && decision.replies.is_empty(), "nobody has asked for anything yet");
+            self.rebalance_if_downgraded(&group_id, now);
         }
         Decision::nothing()
+    }
+
+    /// A downgrade stores a generation without a leader, whose assignment may be incomplete.
+    pub(super) fn rebalance_if_downgraded(&mut self, group_id: &str, now: Now) -> Decision {
+        let is_downgraded = self.replicated.groups.get(group_id).is_some_and(|stored| stored.leader.is_none());
+        self.step(group_id, now, |step| {
+            if is_downgraded && step.group.state == GroupState::Stable {
+                step.prepare_rebalance();
+            }
+        })
     }
 
     pub(super) fn expire_session(&mut self, group_id: &str, member_id: &str, now: Now) -> Decision {
@@ -714,8 +726,8 @@ impl Step<'_> {
             self.start_session(&member_id, timeout_ms);
             self.group.pending_sync.insert(member_id);
         }
-        let deadline_ms = deadline(self.now, self.group.rebalance_timeout_ms());
-        self.timers.schedule(Timer::Sync { group_id: self.group.group_id.clone() }, deadline_ms);
+        let timer = Timer::Sync { group_id: self.group.group_id.clone() };
+        self.timers.schedule_after(timer, self.now, self.group.rebalance_timeout_ms());
     }
 
     fn join_response(&self, member_id: &str) -> JoinGroupResponse {
@@ -739,7 +751,7 @@ impl Step<'_> {
     }
 
     fn start_session(&mut self, member_id: &str, timeout_ms: i32) {
-        schedule_session(self.timers, &self.group.group_id, member_id, timeout_ms, self.now);
+        self.timers.schedule_after(Timer::session(&self.group.group_id, member_id), self.now, timeout_ms);
     }
 
     fn cancel_session(&mut self, member_id: &str) {
@@ -749,7 +761,7 @@ impl Step<'_> {
 
     fn schedule_join(&mut self, delay_ms: i32) {
         let group_id = self.group.group_id.clone();
-        self.timers.schedule(Timer::Join { group_id }, deadline(self.now, delay_ms));
+        self.timers.schedule_after(Timer::Join { group_id }, self.now, delay_ms);
     }
 }
 
@@ -758,21 +770,23 @@ pub(super) fn answer(token: Token, response: GroupResponse) -> Decision {
     Decision { replies: vec![Reply { token, outcome: Ok(response) }], ..Decision::nothing() }
 }
 
-fn join_error(member_id: &str, error: ErrorCode) -> GroupResponse {
+pub(super) fn join_error(member_id: &str, error: ErrorCode) -> GroupResponse {
     GroupResponse::JoinGroup(make!(JoinGroupResponse { error_code: error.code(), member_id: member_id.into() }))
 }
 
-fn sync_error(error: ErrorCode) -> GroupResponse {
+pub(super) fn sync_error(error: ErrorCode) -> GroupResponse {
     GroupResponse::SyncGroup(make!(SyncGroupResponse { error_code: error.code() }))
 }
 
-fn schedule_session(timers: &mut Timers, group_id: &str, member_id: &str, timeout_ms: i32, now: Now) {
-    let timer = Timer::Session { group_id: group_id.to_owned(), member_id: member_id.to_owned() };
-    timers.schedule(timer, deadline(now, timeout_ms));
-}
-
-fn deadline(now: Now, delay_ms: i32) -> u64 {
-    now.monotonic_ms + u64::try_from(delay_ms).unwrap_or(0)
+pub(super) fn leave_response<T>(request: &LeaveGroupRequest, results: Vec<Result<T, ErrorCode>>) -> GroupResponse {
+    let members = request.members.iter().zip(results).map(|(leaving, result)| {
+        make!(MemberResponse {
+            member_id: leaving.member_id.clone(),
+            group_instance_id: leaving.group_instance_id.clone(),
+            error_code: result.err().unwrap_or(ErrorCode::None).code(),
+        })
+    });
+    GroupResponse::LeaveGroup(make!(LeaveGroupResponse { members: members.collect() }))
 }
 
 /// The client's id (or the instance id of a static member), a dash, and the random part in its usual notation.

@@ -3,17 +3,33 @@
 //! [`GroupEvent`] and [`GroupResponse`] are closed enums that cover the classic APIs. [`GroupService`] drives the same
 //! state with open enums, which add the APIs of transactions and of the consumer protocol.
 
-use vltava_protocol::messages::OffsetCommitRequest;
+use vltava_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use vltava_types::{ErrorCode, ProducerId};
+use vltava_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitRequest};
+use vltava_types::{ErrorCode, ProducerId, Uuid};
 
+use super::consumer::ConsumerGroups;
 use super::offsets::{CommitKind, PendingPolicy};
-use super::{GroupCompletion, GroupCoordinator, GroupEvent, GroupResponse};
-use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token};
+use super::{
+    Caller, ClusterSource, ConsumerGroupConfig, GroupCompletion, GroupConfig, GroupCoordinator, GroupEvent,
+    GroupResponse,
+};
+use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::RecordError;
 
 /// A [`GroupCoordinator`] that serves every group API.
-pub struct GroupService(pub GroupCoordinator);
+pub struct GroupService(pub(super) GroupCoordinator);
+
+impl GroupService {
+    /// A coordinator without groups, ready to replay its log.
+    #[must_use]
+    pub fn new(config: GroupConfig, consumer_config: ConsumerGroupConfig, cluster: ClusterSource) -> Self {
+        Self(GroupCoordinator {
+            consumers: ConsumerGroups::new(consumer_config, cluster),
+            ..GroupCoordinator::new(config)
+        })
+    }
+}
 
 /// A request or a change in the cluster.
 #[non_exhaustive]
@@ -29,6 +45,17 @@ pub enum ServiceEvent {
         token: Token,
         request: OffsetFetchRequestGroup,
     },
+    ConsumerGroupHeartbeat {
+        token: Token,
+        caller: Caller,
+        request: ConsumerGroupHeartbeatRequest,
+        /// Random; becomes the member's id if it has none.
+        new_member: Uuid,
+    },
+    ConsumerGroupDescribe {
+        token: Token,
+        group_ids: Vec<String>,
+    },
 }
 
 /// The response to a [`ServiceEvent`].
@@ -36,6 +63,8 @@ pub enum ServiceEvent {
 #[non_exhaustive]
 pub enum ServiceResponse {
     Classic(GroupResponse),
+    ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
+    ConsumerGroupDescribe(Vec<DescribedGroup>),
 }
 
 /// What follows once a decision's records are durable.
@@ -43,6 +72,7 @@ pub enum ServiceResponse {
 #[non_exhaustive]
 pub enum ServiceCompletion {
     Classic(GroupCompletion),
+    Answer(Token, ServiceResponse),
 }
 
 impl Coordinator for GroupService {
@@ -75,12 +105,26 @@ impl Coordinator for GroupService {
             ServiceEvent::StableOffsetFetch { token, request } => {
                 widen(self.0.offset_fetch(token, request, PendingPolicy::Report))
             }
+            ServiceEvent::ConsumerGroupHeartbeat { token, caller, request, new_member } => {
+                let (decision, response) = self.0.consumer_group_heartbeat(&caller, &request, new_member, now);
+                let completion = ServiceCompletion::Answer(token, ServiceResponse::ConsumerGroupHeartbeat(response));
+                Decision { completion: Some(completion), ..widen(decision) }
+            }
+            ServiceEvent::ConsumerGroupDescribe { token, group_ids } => {
+                let groups = group_ids.iter().map(|group_id| self.0.describe_consumer_group(group_id));
+                let outcome = Ok(ServiceResponse::ConsumerGroupDescribe(groups.collect()));
+                Decision { replies: vec![Reply { token, outcome }], ..Decision::nothing() }
+            }
         }
     }
 
     fn complete(&mut self, completion: ServiceCompletion, result: Result<(), ErrorCode>, now: Now) -> Decision<Self> {
         match completion {
             ServiceCompletion::Classic(completion) => widen(self.0.complete(completion, result, now)),
+            ServiceCompletion::Answer(token, response) => {
+                let outcome = result.map(|()| response).map_err(client_error_of_failed_append);
+                Decision { replies: vec![Reply { token, outcome }], ..Decision::nothing() }
+            }
         }
     }
 

@@ -10,6 +10,20 @@ pub(super) enum Timer {
     Sync { group_id: String },
     /// The periodic search for expired offsets.
     Retention,
+    /// In a consumer group, the deadline for a member's revocation, or for a classic member's JoinGroup or SyncGroup.
+    Rebalance { group_id: String, member_id: String },
+    /// Starts the first rebalance of a downgraded group, once its record has been replayed.
+    Downgraded { group_id: String },
+}
+
+impl Timer {
+    pub fn session(group_id: &str, member_id: &str) -> Self {
+        Self::Session { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
+    }
+
+    pub fn rebalance(group_id: &str, member_id: &str) -> Self {
+        Self::Rebalance { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
+    }
 }
 
 pub(super) type Timers = crate::timers::Timers<Timer>;

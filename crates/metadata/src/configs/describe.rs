@@ -150,10 +150,13 @@ impl Configs<'_> {
                     |value: Option<String>, source| ConfigSynonym { name: config.name.to_owned(), value, source };
                 let mut synonyms: Vec<_> =
                     own.map(|value| synonym(Some(value.clone()), ConfigSource::Group)).into_iter().collect();
-                synonyms.push(synonym(default.clone(), ConfigSource::Default));
+                match broker_config(&format!("group.{}", config.name)) {
+                    Some(fallback) => synonyms.extend(self.broker_places(std::iter::once(fallback.name))),
+                    None => synonyms.push(synonym(default, ConfigSource::Default)),
+                }
                 ConfigEntry {
                     name: config.name.to_owned(),
-                    value: own.cloned().or(default),
+                    value: synonyms[0].value.clone(),
                     source: synonyms[0].source,
                     config_type: config.config_type,
                     is_sensitive: false,

@@ -1,13 +1,25 @@
-//! The configs of a group, which only the newer group protocols read. Vltava keeps them for those.
+//! The configs of a group. Those of share and streams groups are stored and have no effect.
 
+use super::Configs;
 use super::define::Importance::Medium;
 use super::define::{ConfigDef, boolean, int, string};
+use crate::controller::ConfigOperation;
+use crate::{ConfigImage, ConfigResource};
 
 /// In order of protocol.
 pub(super) const TABLE: &[ConfigDef] = &[
-    int("consumer.session.timeout.ms", "45000", Medium).at_least(1),
-    int("consumer.heartbeat.interval.ms", "5000", Medium).at_least(1),
-    int("consumer.assignment.interval.ms", "1000", Medium).at_least(1),
+    int("consumer.session.timeout.ms", "45000", Medium)
+        .at_least(1)
+        .honoured()
+        .says("How long a member of a consumer group may go without a heartbeat."),
+    int("consumer.heartbeat.interval.ms", "5000", Medium)
+        .at_least(1)
+        .honoured()
+        .says("How often members of a consumer group send heartbeats."),
+    int("consumer.assignment.interval.ms", "1000", Medium)
+        .at_least(0)
+        .honoured()
+        .says("The least time between two target assignments of a consumer group."),
     int("share.session.timeout.ms", "45000", Medium).at_least(1),
     int("share.heartbeat.interval.ms", "5000", Medium).at_least(1),
     int("share.record.lock.duration.ms", "30000", Medium).at_least(1),
@@ -23,3 +35,62 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("streams.initial.rebalance.delay.ms", "3000", Medium).at_least(0),
     int("streams.assignment.interval.ms", "1000", Medium).at_least(1),
 ];
+
+/// Each is a group config after `consumer.`, with a default after `group.consumer.` and bounds after
+/// `group.consumer.min.` and `group.consumer.max.`.
+const TIMINGS: [&str; 3] = ["heartbeat.interval.ms", "session.timeout.ms", "assignment.interval.ms"];
+
+impl Configs<'_> {
+    /// The value of `consumer.<timing>` for a group with these configs. It is clamped, because the bounds may have changed
+    /// since the config was set.
+    ///
+    /// # Panics
+    /// Unless `timing` is `heartbeat.interval.ms`, `session.timeout.ms` or `assignment.interval.ms`.
+    #[must_use]
+    pub fn consumer_group_timing(&self, overrides: &ConfigImage, timing: &str) -> i32 {
+        let value = overridden_timing(overrides, timing).unwrap_or_else(|| self.broker_timing("", timing));
+        value.max(self.broker_timing("min.", timing)).min(self.broker_timing("max.", timing))
+    }
+
+    /// Checks changes to a group's configs against this broker's bounds; the error is Kafka's message. The controller
+    /// checks names and types.
+    pub fn check_group_bounds(
+        &self,
+        group_id: &str,
+        operations: &[ConfigOperation],
+        replace_all: bool,
+    ) -> Result<(), String> {
+        let before = self.overrides(&ConfigResource::Group(group_id.to_owned())).filter(|_| !replace_all);
+        let mut after = before.cloned().unwrap_or_default();
+        for operation in operations {
+            match operation {
+                ConfigOperation::Set { name, value } => after.insert(name.clone(), value.clone()),
+                ConfigOperation::Delete { name } => after.remove(name),
+                ConfigOperation::Append { .. } | ConfigOperation::Subtract { .. } => None,
+            };
+        }
+        for timing in TIMINGS {
+            let Some(value) = overridden_timing(&after, timing) else { continue };
+            if value < self.broker_timing("min.", timing) {
+                return Err(format!("consumer.{timing} must be greater than or equal to group.consumer.min.{timing}"));
+            }
+            if value > self.broker_timing("max.", timing) {
+                return Err(format!("consumer.{timing} must be less than or equal to group.consumer.max.{timing}"));
+            }
+        }
+        let [heartbeat, session, _] = TIMINGS;
+        if self.consumer_group_timing(&after, session) <= self.consumer_group_timing(&after, heartbeat) {
+            return Err(format!("consumer.{session} must be greater than consumer.{heartbeat}"));
+        }
+        Ok(())
+    }
+
+    fn broker_timing(&self, bound: &str, timing: &str) -> i32 {
+        let value = self.broker_number(&format!("group.consumer.{bound}{timing}"));
+        value.and_then(|value| value.try_into().ok()).expect("every timing is an int with a default")
+    }
+}
+
+fn overridden_timing(overrides: &ConfigImage, timing: &str) -> Option<i32> {
+    overrides.get(&format!("consumer.{timing}"))?.trim().parse().ok()
+}

@@ -1,0 +1,190 @@
+//! The steps that both protocols take on a consumer group: membership, the group epoch and the target assignment.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use vltava_types::{ErrorCode, TimestampMs};
+
+use super::assignors::Subscriber;
+use super::state::{ConsumerGroup, INITIAL_EPOCH, Member};
+use super::{ConsumerGroupConfig, GroupError, GroupTimings, Topics, patterns, reconcile};
+use crate::core::Now;
+use crate::group::timers::{Timer, Timers};
+use crate::records::consumer_group::{GroupMetadata, MemberMetadata, Partitions, ResolvedPattern, TargetMetadata};
+
+/// One event's working copy of a group. The group is copied at the first change, which most heartbeats never make.
+pub(super) struct Draft<'a> {
+    pub group_id: &'a str,
+    pub group: Cow<'a, ConsumerGroup>,
+    pub config: &'a ConsumerGroupConfig,
+    pub topics: &'a Topics,
+    pub topics_version: i64,
+    pub timings: GroupTimings,
+    pub timers: &'a mut Timers,
+    pub now: Now,
+    /// The resolved patterns and the topics hash agree with `topics`.
+    pub are_topics_checked: bool,
+    /// Members, subscriptions or the assignor have changed.
+    pub needs_new_epoch: bool,
+}
+
+impl Draft<'_> {
+    pub fn member(&self, member_id: &str) -> &Arc<Member> {
+        &self.group.members[member_id]
+    }
+
+    pub fn member_mut(&mut self, member_id: &str) -> &mut Member {
+        Arc::make_mut(self.group.to_mut().members.get_mut(member_id).expect("the caller has found this member"))
+    }
+
+    /// A returning static member may enter a full group.
+    pub fn check_capacity(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
+        let (members, max_size) = (&self.group.members, self.config.max_size);
+        if members.len() < max_size
+            || members.contains_key(member_id)
+            || self.group.static_member(instance_id).is_some()
+        {
+            return Ok(());
+        }
+        let message = format!("The consumer group has reached its maximum capacity of {max_size} members.");
+        Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// Adds a member unless it exists. A static member inherits the partitions of its instance id's last holder.
+    pub fn admit(&mut self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
+        let holder = self.group.static_member(instance_id).cloned();
+        if self.group.members.contains_key(member_id) {
+            return self.group.member(self.group_id, member_id, holder.and(instance_id)).map(drop);
+        }
+        if self.group.is_empty() {
+            // The first member does not wait for the assignment interval.
+            self.group.to_mut().target.timestamp = TimestampMs(0);
+        }
+        let mut member = holder.and_then(|holder| self.take_member(&holder)).unwrap_or_default();
+        let current = &mut Arc::make_mut(&mut member).current;
+        (current.epoch, current.previous_epoch) = (0, 0);
+        self.group.to_mut().members.insert(member_id.to_owned(), member);
+        Ok(())
+    }
+
+    pub fn remove_members<'m>(&mut self, member_ids: impl IntoIterator<Item = &'m str>) {
+        for member_id in member_ids {
+            self.needs_new_epoch |= self.take_member(member_id).is_some();
+        }
+        if self.needs_new_epoch && self.group.is_empty() {
+            // Offset retention starts now.
+            self.group.to_mut().target.timestamp = self.now.wall_clock;
+        }
+        self.update_epoch();
+    }
+
+    /// The session timer stays, so that the member still expires if the log refuses its removal.
+    fn take_member(&mut self, member_id: &str) -> Option<Arc<Member>> {
+        self.cancel_rebalance_timeout(member_id);
+        self.group.to_mut().members.remove(member_id)
+    }
+
+    /// Stores what a member reports, moves it one step towards its target and extends its session.
+    pub fn advance(&mut self, member_id: &str, metadata: MemberMetadata, owned: Option<&Partitions>) {
+        if metadata != self.member(member_id).metadata {
+            let assignor = self.group.assignor(self.config);
+            let stored = &mut self.member_mut(member_id).metadata;
+            let has_resubscribed = stored.topics != metadata.topics || stored.pattern != metadata.pattern;
+            *stored = metadata;
+            self.needs_new_epoch |= has_resubscribed || assignor != self.group.assignor(self.config);
+        }
+        self.update_target();
+        if let Some(next) = reconcile::next_assignment(&self.group, member_id, owned, self.topics) {
+            self.member_mut(member_id).current = next;
+        }
+        self.extend_session(member_id);
+    }
+
+    /// Brings the group epoch up to date, and the target assignment too unless the last one is too recent.
+    pub fn update_target(&mut self) {
+        self.update_epoch();
+        let age_ms = self.now.wall_clock.value().saturating_sub(self.group.target.timestamp.value());
+        if !self.group.is_target_stale() || (0..self.timings.assignment_interval_ms.into()).contains(&age_ms) {
+            return;
+        }
+        let subscribers = self.group.members.values().map(|member| Subscriber {
+            instance_id: member.metadata.instance_id.as_deref(),
+            topics: self.group.subscription(member).filter_map(|name| self.topics.get(name)).collect(),
+            previous: &member.target,
+        });
+        let targets = self.group.assignor(self.config).assign(&subscribers.collect::<Vec<_>>());
+        let group = self.group.to_mut();
+        for (member, target) in group.members.values_mut().zip(targets) {
+            if member.target != target {
+                Arc::make_mut(member).target = target;
+            }
+        }
+        group.target = TargetMetadata { epoch: group.metadata.epoch, timestamp: self.now.wall_clock };
+    }
+
+    fn update_epoch(&mut self) {
+        if self.are_topics_checked && !self.needs_new_epoch {
+            return;
+        }
+        let patterns = self.resolve_patterns();
+        if patterns != self.group.patterns {
+            self.group.to_mut().patterns = patterns;
+            self.needs_new_epoch = true;
+        }
+        let topics_hash = self.topics_hash();
+        if self.needs_new_epoch || topics_hash != self.group.metadata.topics_hash {
+            let epoch = self.group.metadata.epoch.checked_add(1).unwrap_or(INITIAL_EPOCH);
+            self.group.to_mut().metadata = GroupMetadata { epoch, topics_hash };
+        }
+        self.are_topics_checked = true;
+        self.needs_new_epoch = false;
+    }
+
+    fn resolve_patterns(&self) -> BTreeMap<String, Arc<ResolvedPattern>> {
+        let used: BTreeSet<&String> = self.group.members.values().map(|member| &member.metadata.pattern).collect();
+        let used = used.into_iter().filter(|pattern| !pattern.is_empty());
+        used.map(|pattern| (pattern.clone(), self.resolve_pattern(pattern))).collect()
+    }
+
+    fn resolve_pattern(&self, pattern: &str) -> Arc<ResolvedPattern> {
+        let stored = self.group.patterns.get(pattern);
+        if let Some(stored) = stored.filter(|_| self.are_topics_checked) {
+            return Arc::clone(stored);
+        }
+        let topics = patterns::matching_topics(pattern, self.topics);
+        match stored {
+            Some(stored) if stored.topics == topics => Arc::clone(stored),
+            _ => Arc::new(ResolvedPattern { topics, version: self.topics_version, timestamp: self.now.wall_clock }),
+        }
+    }
+
+    /// An FNV-style hash of the subscribed topics' ids and partition counts; 0 without topics. It is stored, so a change
+    /// of this function raises the epoch of every group once.
+    fn topics_hash(&self) -> i64 {
+        const FNV_PRIME: i64 = 0x0100_0000_01b3;
+        let named = self.group.members.values().flat_map(|member| &member.metadata.topics);
+        let matched = self.group.patterns.values().flat_map(|pattern| &pattern.topics);
+        let topics: BTreeSet<_> = named.chain(matched).filter_map(|name| self.topics.get(name)).collect();
+        let bytes = topics.into_iter().flat_map(|(id, count)| id.0.0.into_iter().chain(count.to_be_bytes()));
+        bytes.fold(0, |hash, byte| (hash ^ i64::from(byte)).wrapping_mul(FNV_PRIME))
+    }
+
+    pub fn extend_session(&mut self, member_id: &str) {
+        let timeout_ms = self.member(member_id).session_timeout_ms(self.timings);
+        self.timers.schedule_after(Timer::session(self.group_id, member_id), self.now, timeout_ms);
+    }
+
+    /// Does not extend a timeout that is already running.
+    pub fn start_rebalance_timeout(&mut self, member_id: &str) {
+        let timer = Timer::rebalance(self.group_id, member_id);
+        if !self.timers.is_scheduled(&timer) {
+            let timeout_ms = self.member(member_id).metadata.rebalance_timeout_ms;
+            self.timers.schedule_after(timer, self.now, timeout_ms);
+        }
+    }
+
+    pub fn cancel_rebalance_timeout(&mut self, member_id: &str) {
+        self.timers.cancel(&Timer::rebalance(self.group_id, member_id));
+    }
+}
