@@ -343,7 +343,7 @@ async fn validating_only_creates_nothing() {
     cluster.create("u", 1, 1).await;
     let topic =
         make!(create_partitions_request::CreatePartitionsTopic { name: "u".into(), count: 4, assignments: None });
-    let request = make!(CreatePartitionsRequest { topics: vec![topic], validate_only: true });
+    let request = make!(CreatePartitionsRequest { topics: vec![topic], validate_only: true, timeout_ms: 10_000 });
     assert_eq!(cluster.ask(3, &request).await.results[0].error_code, 0);
     assert_eq!(cluster.broker.image().topic_by_name("u").expect("created").partitions.len(), 1);
 }
@@ -364,20 +364,19 @@ async fn a_topic_is_selected_once_and_by_one_thing() {
         state(Some("absent"), Uuid::ZERO),
         state(None, Uuid::from_bytes([1; 16])),
     ];
-    let response = cluster.ask(6, &make!(DeleteTopicsRequest { topics })).await;
+    let response = cluster.ask(6, &make!(DeleteTopicsRequest { topics, timeout_ms: 10_000 })).await;
     let told = response
         .responses
         .iter()
         .map(|topic| format!("{:?} {}", topic.name.as_deref().unwrap_or("-"), name_of(topic.error_code)));
     expect![[r#"
+        "-" INVALID_REQUEST
         "t" INVALID_REQUEST
-        "-" INVALID_REQUEST
-        "-" INVALID_REQUEST
-        "t" NONE
-        "absent" UNKNOWN_TOPIC_OR_PARTITION
         "-" UNKNOWN_TOPIC_ID
+        "absent" UNKNOWN_TOPIC_OR_PARTITION
     "#]]
     .assert_eq(&lines(told));
+    assert!(cluster.broker.image().topic_by_name("t").is_some());
 }
 
 #[tokio::test]
@@ -395,7 +394,8 @@ async fn a_repeated_deletion_spares_the_next_topic_of_that_name() {
     };
     let create = CreateTopics { topics: vec![next], validate_only: false };
     *cluster.controller.before_next_repetition.lock() = vec![ControllerRequest::CreateTopics(create)];
-    let response = cluster.ask(5, &make!(DeleteTopicsRequest { topic_names: vec!["t".into()] })).await;
+    let response =
+        cluster.ask(5, &make!(DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000 })).await;
     let told = &response.responses[0];
     assert_eq!((told.name.as_deref(), name_of(told.error_code)), (Some("t"), "UNKNOWN_TOPIC_OR_PARTITION"));
     let topic = cluster.broker.image().topic_by_name("t").map(|topic| topic.topic_id);
@@ -411,7 +411,7 @@ async fn partitions_are_added_at_every_version() {
             make!(create_partitions_request::CreatePartitionsTopic { name: name.into(), count, assignments: None })
         };
         let topics = vec![topic("t", i32::from(version) + 2), topic("t2", 2), topic("d", 3), topic("d", 4)];
-        let response = cluster.ask(version, &make!(CreatePartitionsRequest { topics })).await;
+        let response = cluster.ask(version, &make!(CreatePartitionsRequest { topics, timeout_ms: 10_000 })).await;
         let told: Vec<_> =
             response.results.iter().map(|result| (result.name.to_string(), name_of(result.error_code))).collect();
         let expected = [("d", "INVALID_REQUEST"), ("t", "NONE"), ("t2", "UNKNOWN_TOPIC_OR_PARTITION")];
@@ -616,7 +616,7 @@ async fn configs_that_cannot_be_set_are_refused_with_kafka_s_code() {
         UNKNOWN_TOPIC_OR_PARTITION This server does not host this topic-partition.
         INVALID_REQUEST Cannot update these configs dynamically: Set(node.id)
         INVALID_REQUEST Cannot update these configs at default cluster level, per-broker configs: Set(ssl.keystore.location)
-        BROKER_ID_NOT_REGISTERED No broker with id 77 found.
+        INVALID_REQUEST No broker with id 77 found.
         INVALID_REQUEST Broker id must be an integer, but it is: one
         INVALID_REQUEST Unknown resource type 9
     "#]].assert_eq(&lines(told));

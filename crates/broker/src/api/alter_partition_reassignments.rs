@@ -23,12 +23,13 @@ pub async fn handle(
     });
     let wanted = wanted(context, &request);
     let mut outcomes: BTreeMap<TopicPartition, Result<(), ControllerError>> = BTreeMap::new();
+    let mut failure = None;
     if !wanted.is_empty() {
         let asked = ControllerRequest::AlterPartitionReassignments {
             partitions: wanted,
             allow_replication_factor_change: request.allow_replication_factor_change,
         };
-        let failure = match timeout.call(context.broker, asked).await {
+        failure = match timeout.call(context.broker, asked).await {
             Ok(ControllerResponse::AlterPartitionReassignments(decided)) => {
                 outcomes.extend(decided);
                 None
@@ -36,9 +37,8 @@ pub async fn handle(
             Ok(other) => Some(mismatched(&other)),
             Err(_unavailable) => Some(unanswered(ErrorCode::RequestTimedOut)),
         };
-        if let Some(failure) = failure {
-            (response.error_code, response.error_message) = told::<()>(&Err(failure));
-            return response;
+        if let Some(failure) = &failure {
+            (response.error_code, response.error_message) = told::<()>(&Err(failure.clone()));
         }
     }
 
@@ -46,12 +46,13 @@ pub async fn handle(
         let known = context.image.topic_by_name(&topic.name);
         let partitions = topic.partitions.iter().map(|partition| {
             let index = PartitionIndex(partition.partition_index);
-            let outcome = match known {
-                Some(topic) => outcomes
+            let outcome = match (&failure, known) {
+                (Some(failure), _) => Err(failure.clone()),
+                (None, Some(topic)) => outcomes
                     .get(&TopicPartition { topic_id: topic.topic_id, partition: index })
                     .cloned()
                     .unwrap_or_else(|| Err(refuse(ErrorCode::UnknownServerError, ""))),
-                None => {
+                (None, None) => {
                     let message = "Unable to find a topic with the specified name.";
                     Err(refuse(ErrorCode::UnknownTopicOrPartition, message))
                 }

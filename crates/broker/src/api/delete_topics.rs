@@ -22,19 +22,8 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) 
     let mut results = vec![];
     let mut wanted = vec![];
     let mut selected = Selected::new();
-    let selections = selections(&request);
-    for ((name, topic_id), count) in &selections {
-        let topic_id = *topic_id;
-        let is_named_too = context
-            .image
-            .topic(topic_id)
-            .is_some_and(|topic| selections.contains_key(&(Some(topic.name.clone()), TopicId::ZERO)));
-        let has_id_too = name
-            .as_deref()
-            .and_then(|name| context.image.topic_id(name))
-            .is_some_and(|topic_id| selections.contains_key(&(None, topic_id)));
-        let is_repeated = *count > 1 || is_named_too || has_id_too;
-        match select(context, name.as_deref(), topic_id, is_repeated, &mut selected) {
+    for ((name, topic_id), count) in selections(&context.image, &request) {
+        match select(context, name.as_deref(), topic_id, count > 1, &mut selected) {
             Ok(selector) => wanted.push(selector),
             Err(refused) => results.push(describe::<()>(context, name.as_deref(), topic_id, &Err(refused))),
         }
@@ -73,8 +62,8 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) 
 /// The topics to delete that are known, each with its name if it was given by that.
 type Selected = BTreeMap<TopicId, Option<String>>;
 
-/// Name and id of each topic, as given, and how often.
-fn selections(request: &DeleteTopicsRequest) -> BTreeMap<(Option<String>, TopicId), usize> {
+/// Name and id of each topic, as given, and how often. A topic given once by name and once by id has one entry with both.
+fn selections(image: &ClusterImage, request: &DeleteTopicsRequest) -> BTreeMap<(Option<String>, TopicId), usize> {
     let named = request.topic_names.iter().map(|name| (Some(name.to_string()), TopicId::ZERO));
     let selected = request.topics.iter().map(|topic| {
         let name = topic.name.as_ref().map(ToString::to_string);
@@ -83,6 +72,13 @@ fn selections(request: &DeleteTopicsRequest) -> BTreeMap<(Option<String>, TopicI
     let mut counts = BTreeMap::new();
     for selection in named.chain(selected) {
         *counts.entry(selection).or_default() += 1;
+    }
+    for topic in request.topics.iter().filter_map(|topic| image.topic(TopicId::from_wire(topic.topic_id))) {
+        let by_name = (Some(topic.name.clone()), TopicId::ZERO);
+        if counts.contains_key(&by_name) && counts.remove(&(None, topic.topic_id)).is_some() {
+            counts.remove(&by_name);
+            counts.insert((by_name.0, topic.topic_id), 2);
+        }
     }
     counts
 }

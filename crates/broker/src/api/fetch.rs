@@ -20,7 +20,7 @@ use vltava_protocol::messages::{FetchRequest, FetchResponse, WireId as _};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
-use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition};
+use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};
@@ -28,9 +28,8 @@ use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, Position, Sessio
 use crate::fetch::unsent_records::MAX_SHARE;
 use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResult};
 
-/// An ordinary consumer, and a debugging one. All other replica ids are those of brokers.
-const CONSUMER: i32 = -1;
-const DEBUGGING_CONSUMER: i32 = -2;
+/// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
+const FUTURE_REPLICA: i32 = -3;
 
 /// Answers a request. Long runs of records are not copied into the answer.
 pub async fn answer(context: &RequestContext<'_>, header: &Header, request: FetchRequest) -> Result<Answer, Refusal> {
@@ -61,7 +60,11 @@ async fn handle(context: &RequestContext<'_>, request: FetchRequest) -> Fetched 
     if !is_consumer(context.version, &request) {
         return refuse_replica(context, request).into();
     }
-    let limits = Limits::new(context, &request);
+    let limits = match isolation(request.isolation_level) {
+        Ok(isolation) => Limits::new(context, &request, isolation),
+        Err(error) if context.version >= 7 => return make!(FetchResponse { error_code: error.code() }).into(),
+        Err(error) => return refuse_partitions(request, error).into(),
+    };
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let session = session_request(context.version, request);
     let plan = match context.broker.fetch_sessions.lock().begin(session, clock::now()) {
@@ -78,7 +81,7 @@ async fn handle(context: &RequestContext<'_>, request: FetchRequest) -> Fetched 
 
 fn is_consumer(version: i16, request: &FetchRequest) -> bool {
     let replica_id = if version >= 15 { request.replica_state.replica_id } else { request.replica_id };
-    replica_id == CONSUMER || replica_id == DEBUGGING_CONSUMER
+    replica_id < 0 && replica_id != FUTURE_REPLICA
 }
 
 /// As Kafka refuses a client that may not act as a broker.
@@ -88,10 +91,14 @@ fn refuse_replica(context: &RequestContext<'_>, request: FetchRequest) -> FetchR
         client_id = context.client_id,
         "refusing a fetch request that claims to come from a replica"
     );
+    refuse_partitions(request, ErrorCode::TopicAuthorizationFailed)
+}
+
+fn refuse_partitions(request: FetchRequest, error: ErrorCode) -> FetchResponse {
     let responses = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter();
         make!(FetchableTopicResponse {
-            partitions: partitions.map(|p| failed(p.partition, ErrorCode::TopicAuthorizationFailed)).collect(),
+            partitions: partitions.map(|p| failed(p.partition, error)).collect(),
             topic: topic.topic,
             topic_id: topic.topic_id,
         })
@@ -111,12 +118,12 @@ struct Limits {
 }
 
 impl Limits {
-    fn new(context: &RequestContext<'_>, request: &FetchRequest) -> Self {
+    fn new(context: &RequestContext<'_>, request: &FetchRequest, isolation: Isolation) -> Self {
         let max_bytes = bytes(request.max_bytes).min(context.broker.config.replication.fetch_max_bytes);
         Self {
             min_bytes: bytes(request.min_bytes).min(max_bytes),
             max_bytes,
-            isolation: if request.isolation_level == 1 { Isolation::ReadCommitted } else { Isolation::ReadUncommitted },
+            isolation,
             allow_follower: context.version >= 11,
             client_rack: (context.broker.config.replication.replica_selector == ReplicaSelector::RackAware
                 && !request.rack_id.is_empty())
@@ -436,7 +443,9 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
         high_watermark: -1,
         last_stable_offset: -1,
         log_start_offset: -1,
-        aborted_transactions: None,
+        // As in Kafka: empty for an unknown partition, null for a failed read.
+        aborted_transactions: matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
+            .then(Vec::new),
         records: Some(Bytes::new()),
     })
 }

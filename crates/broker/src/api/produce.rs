@@ -19,7 +19,7 @@ use vltava_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use vltava_protocol::messages::{ProduceRequest, ProduceResponse, StrBytes, Uuid, WireId as _};
-use vltava_types::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
 use crate::api::routing::{LeaderHints, hosted_partition};
@@ -110,11 +110,28 @@ struct Failure {
     code: ErrorCode,
     message: Option<String>,
     record_errors: Vec<Rejection>,
+    log_start_offset: Option<Offset>,
+}
+
+impl Failure {
+    /// A producer tells by the log start offset whether retention has removed its state. Kafka reports it when the leader
+    /// refuses a well-formed batch of an acceptable size.
+    fn at(self, partition: &Partition) -> Self {
+        let is_omitted = matches!(
+            self.code,
+            ErrorCode::NotLeaderOrFollower
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::CorruptMessage
+                | ErrorCode::MessageTooLarge
+                | ErrorCode::RecordListTooLarge
+        );
+        Self { log_start_offset: (!is_omitted).then(|| partition.log_start_offset()), ..self }
+    }
 }
 
 impl From<ErrorCode> for Failure {
     fn from(code: ErrorCode) -> Self {
-        Self { code, message: None, record_errors: vec![] }
+        Self { code, message: None, record_errors: vec![], log_start_offset: None }
     }
 }
 
@@ -124,7 +141,7 @@ impl From<AppendError> for Failure {
             AppendError::Invalid(invalid) => invalid.record_errors().to_vec(),
             _ => vec![],
         };
-        Self { code: error.code(), message: Some(error.to_string()), record_errors }
+        Self { code: error.code(), message: Some(error.to_string()), record_errors, log_start_offset: None }
     }
 }
 
@@ -147,7 +164,7 @@ async fn append_all(
         _ => None,
     };
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    for data in &request.topic_data {
+    for data in request.topic_data.iter().filter(|data| !data.partition_data.is_empty()) {
         let topic = find_topic(context, data);
         let mut partitions = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
@@ -190,14 +207,19 @@ async fn append(
 ) -> Result<Written, Failure> {
     let partition = hosted_partition(context.broker, &context.image, topic.topic_id, data.index)?;
     let records = data.records.clone().unwrap_or_default();
-    let records = batch::validate_produce_format(context.version, &records).map_err(AppendError::Invalid)?;
+    let records = batch::validate_produce_format(context.version, &records).map_err(|invalid| match invalid {
+        // Kafka finds impossible offsets only at the append.
+        batch::InvalidBatch::InvalidRecord(_) => Failure::from(AppendError::Invalid(invalid)).at(&partition),
+        _ => AppendError::Invalid(invalid).into(),
+    })?;
     let header = batch::BatchHeader::parse(&records)
         .map_err(|error| AppendError::Invalid(batch::InvalidBatch::Corrupt(error)))?;
     if header.is_transactional() {
         verification.ok_or(ErrorCode::TransactionalIdAuthorizationFailed)?.check(partition.id(), &header)?;
     }
     let options = AppendOptions { origin: Origin::Client, acks, leader_epoch: None };
-    let appended = partition.append_from_client(&records, &options).await?;
+    let appended =
+        partition.append_from_client(&records, &options).await.map_err(|error| Failure::from(error).at(&partition))?;
     Ok(Written { partition, appended })
 }
 
@@ -281,7 +303,7 @@ impl PendingProduce {
             error_code: failure.code.code(),
             base_offset: -1,
             log_append_time_ms: -1,
-            log_start_offset: -1,
+            log_start_offset: failure.log_start_offset.map_or(-1, Offset::value),
         });
         if self.version >= 8 {
             response.error_message = failure.message.as_deref().map(Into::into);

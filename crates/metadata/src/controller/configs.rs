@@ -73,7 +73,7 @@ fn check_resource(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), Co
             Err(error(ErrorCode::UnknownTopicOrPartition, "The topic does not exist."))
         }
         ConfigResource::Broker(broker_id) if draft.image.broker(*broker_id).is_none() => {
-            Err(error(ErrorCode::BrokerIdNotRegistered, format!("No broker with id {broker_id} found.")))
+            Err(error(ErrorCode::InvalidRequest, format!("No broker with id {broker_id} found.")))
         }
         ConfigResource::Group(name) if name.is_empty() => {
             Err(error(ErrorCode::InvalidRequest, "Default group resources are not allowed."))

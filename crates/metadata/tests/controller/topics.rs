@@ -267,7 +267,7 @@ fn configs_are_validated_and_lists_edited() {
             config broker:1 log.retention.ms=5 -> log.retention.ms=5
             config broker:1 min.insync.replicas=2 -> INVALID_CONFIG: Broker-level min.insync.replicas cannot be altered while ELR is enabled.
             config broker:1 node.id=2 -> INVALID_REQUEST: Cannot update these configs dynamically: Set(node.id)
-            config broker:9 log.retention.ms=5 -> BROKER_ID_NOT_REGISTERED: No broker with id 9 found.
+            config broker:9 log.retention.ms=5 -> INVALID_REQUEST: No broker with id 9 found.
             config brokers log.retention.ms=7 -> log.retention.ms=7 min.insync.replicas=1
             config brokers !min.insync.replicas -> INVALID_CONFIG: Cluster-level min.insync.replicas cannot be removed while ELR is enabled.
             config brokers log.retention.ms=8 replace -> log.retention.ms=8 min.insync.replicas=1
