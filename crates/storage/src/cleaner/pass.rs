@@ -320,6 +320,7 @@ impl CleaningPass {
             let context = BatchContext { is_discardable, is_last, is_replicated, now: self.now };
             let kept = self.clean_batch(&batch, context)?;
             output.is_changed |= kept.as_ref() != Some(&batch.bytes);
+            output.drops_marker |= batch.header.is_control() && kept.is_none();
             if let Some(kept) = kept {
                 let header = BatchHeader::parse(&kept).expect("the batch was written or checked here");
                 headers.push((cleaned.len() as u64, header));
@@ -397,11 +398,8 @@ impl CleaningPass {
         }
         output.flush()?;
         self.has_replaced = true;
-        Ok(Some(CleaningStep::Replace(CleanedSegment {
-            sources,
-            aborted,
-            truncations_seen: self.log.truncations_seen,
-        })))
+        let (drops_marker, truncations_seen) = (output.drops_marker, self.log.truncations_seen);
+        Ok(Some(CleaningStep::Replace(CleanedSegment { sources, aborted, drops_marker, truncations_seen })))
     }
 }
 

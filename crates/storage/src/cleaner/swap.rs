@@ -37,6 +37,7 @@ pub struct CleanedSegment {
     pub(super) sources: Vec<Arc<Segment>>,
     /// Its transaction index.
     pub(super) aborted: Vec<AbortedTransaction>,
+    pub(super) drops_marker: bool,
     pub(super) truncations_seen: u64,
 }
 
@@ -50,7 +51,8 @@ impl Log {
             remove_cleaned(&self.directory, base_offset)?;
             return Ok(false);
         };
-        let indexed = self.index_transactions_of(cleaned);
+        let indexed =
+            self.index_transactions_of(cleaned).and_then(|()| self.delete_stale_snapshots(cleaned, first, now));
         // Readers go on with the sources, of which there may be many. From the renaming on there is no way back.
         let rename = |()| {
             // The sources may have taken the last descriptors, and the new segment needs some.
@@ -81,6 +83,24 @@ impl Log {
         }
         entries.insert(cleaned.sources[0].base_offset, cleaned.aborted.clone());
         self.transaction_indexes.write(&self.directory, &entries)
+    }
+
+    /// An earlier producer snapshot may have a transaction open whose marker is about to go: a replay from it would never
+    /// end that transaction. Durable on return.
+    fn delete_stale_snapshots(
+        &mut self,
+        cleaned: &CleanedSegment,
+        first: usize,
+        now: TimestampMs,
+    ) -> Result<(), StorageError> {
+        if !cleaned.drops_marker {
+            return Ok(());
+        }
+        let end_offset = self.segments[first + cleaned.sources.len()].base_offset;
+        while let Some(&offset) = self.snapshots.range(..end_offset).next() {
+            self.rename_deleted_snapshot(offset, now)?;
+        }
+        fs::sync_dir(&self.directory).at(&self.directory)
     }
 
     /// Goes forward from the decision.

@@ -1,5 +1,7 @@
 //! Compaction of logs: what stays, what goes, and what a crash or a change of the log on the way leaves.
 
+mod transactions;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -19,12 +19,14 @@ pub(super) struct Output {
     pub bytes_since_index_entry: u64,
     /// Whether anything was left out or written otherwise than it was.
     pub is_changed: bool,
+    /// Whether a transaction marker was left out.
+    pub drops_marker: bool,
 }
 
 impl Output {
     pub(super) fn create(log: &PassLog, group: &Range<usize>) -> Result<Self, StorageError> {
         let segment = Segment::create_cleaned(&log.directory, log.segments[group.start].base_offset)?;
-        Ok(Self { segment, bytes_since_index_entry: 0, is_changed: false })
+        Ok(Self { segment, bytes_since_index_entry: 0, is_changed: false, drops_marker: false })
     }
 
     pub(super) fn write(

@@ -1,0 +1,190 @@
+//! What a `read_committed` consumer sees after compaction, recovery, truncation, retention and a move.
+
+use std::collections::BTreeSet;
+
+use proptest::test_runner::RngSeed;
+use vltava_storage::{PartitionName, ReadLimits};
+use vltava_types::{DirectoryId, PartitionIndex, Uuid};
+
+use super::*;
+
+fn append_transactional(log: &mut Log, producer_id: i64, words: &str) {
+    append_with(log, words, |batch| {
+        batch.producer(ProducerId(producer_id), ProducerEpoch(0), Sequence(0)).transactional()
+    });
+}
+
+fn last_stable_offset(log: &Log) -> Offset {
+    log.producers().open_transactions().next().map_or(log.log_end_offset(), |(first_offset, _)| first_offset)
+}
+
+fn compact_stable(log: &mut Log, day: i64, replicated_offset: Offset) {
+    let (stable, now) = (last_stable_offset(log), TimestampMs(NOW.value() + day * DAY));
+    let range = cleanable_range(&log.cleaning_facts(stable, None).expect("readable"), None, now);
+    let pass = log.begin_cleaning(range, stable, options(1000), now).keep_deletions_from(replicated_offset);
+    run(log, pass, now).expect("cleaned");
+}
+
+/// The base offsets of the batches that pass the filter of Kafka's consumer, in small fetches.
+fn read_committed(log: &Log) -> Vec<i64> {
+    let (reader, mut offset, mut visible) = (log.reader(), log.log_start_offset(), vec![]);
+    let limits = ReadLimits { max_bytes: 300, end_offset: last_stable_offset(log), at_least_one_batch: true };
+    loop {
+        let bytes = reader.read(offset, limits).expect("readable");
+        let fetched: Vec<_> = batches(&bytes).map(|batch| batch.expect("a whole batch")).collect();
+        let Some(end) = fetched.last().map(|batch| batch.header.next_offset()) else { return visible };
+        let mut aborted = reader.aborted_transactions(offset..end).expect("not truncated");
+        let mut aborting = BTreeSet::new();
+        for batch in fetched.iter().filter(|batch| batch.header.record_count > 0) {
+            let begun = aborted.extract_if(.., |aborted| aborted.first_offset <= batch.header.last_offset());
+            aborting.extend(begun.map(|aborted| aborted.producer_id));
+            let record = records(&bytes.slice_ref(batch.bytes), 1024).expect("readable").next();
+            let key = record.expect("a record").expect("readable").key.expect("a key");
+            if batch.header.is_control() && ControlKind::from_key(&key) == Some(ControlKind::Abort) {
+                aborting.remove(&batch.header.producer_id);
+            } else if !batch.header.is_control() && !aborting.contains(&batch.header.producer_id) {
+                visible.push(batch.header.base_offset.value());
+            }
+        }
+        offset = end;
+    }
+}
+
+fn files(log: &Log, part_of_name: &str) -> Vec<std::path::PathBuf> {
+    let names =
+        list(log.directory()).into_iter().filter(|name| name.contains(part_of_name) && !name.ends_with("deleted"));
+    names.map(|name| log.directory().join(name)).collect()
+}
+
+fn reopen(log: &Log) -> Log {
+    open(log.directory(), log.recovery_point())
+}
+
+/// Offset 0 is aborted by the marker at 2, in the next segment. 3 is committed; 1 and 5 are plain.
+fn with_an_abort() -> Fixture {
+    let Fixture { directory, mut log } = fixture();
+    append_transactional(&mut log, 1, "a=aborted");
+    roll(&mut log);
+    append_marker(&mut log, 1, ControlKind::Abort);
+    append_transactional(&mut log, 1, "b=committed");
+    append_marker(&mut log, 1, ControlKind::Commit);
+    roll(&mut log);
+    assert_eq!(read_committed(&log), [1, 3, 5]);
+    Fixture { directory, log }
+}
+
+#[test]
+fn a_lost_or_damaged_index_is_rebuilt_in_kafkas_format() {
+    let Fixture { directory: _directory, mut log } = with_an_abort();
+    log.close().expect("closed");
+    let index = log.directory().join("00000000000000000001.txnindex");
+    let entry = [&[0, 0], [1_i64, 0, 2, 3].map(i64::to_be_bytes).as_flattened()].concat();
+    assert_eq!(files(&log, "txnindex").len(), 2);
+    for path in files(&log, "txnindex") {
+        for contents in [None, Some(&[][..]), Some(&[0; 34][..])] {
+            contents.map_or_else(|| fs::remove_file(&path), |contents| fs::write(&path, contents)).expect("damaged");
+            assert_eq!(read_committed(&reopen(&log)), [1, 3, 5]);
+            assert_eq!(fs::read(&index).expect("rebuilt"), entry);
+        }
+    }
+}
+
+#[test]
+fn retention_deletes_an_index_with_its_segment() {
+    let Fixture { directory: _directory, mut log } = with_an_abort();
+    log.advance_log_start_offset(Offset(5)).expect("in range");
+    log.delete_old_segments(NOW, Offset(6)).expect("deleted");
+    assert!(files(&log, ".txnindex").is_empty());
+    assert_eq!(read_committed(&reopen(&log)), [5]);
+}
+
+#[test]
+fn a_move_keeps_aborted_and_open_transactions() {
+    let Fixture { directory, mut log } = with_an_abort();
+    append_transactional(&mut log, 2, "c=open");
+    let target = LogDir::open(&directory.path().join("target")).expect("opened");
+    let name = PartitionName::new("orders", PartitionIndex(0));
+    let mut future = target.create_future(&name, &log).expect("created");
+    while !future.copy(&log.reader(), 0, 500).expect("copied").is_everything {}
+    let moved = target.take_over(future, &name, &log, DirectoryId(Uuid([1; 16])), Offset(7)).expect("moved");
+    assert_eq!((read_committed(&moved), last_stable_offset(&moved)), (vec![1, 3, 5], Offset(6)));
+}
+
+#[test]
+fn trap_25_a_marker_stays_until_every_replica_has_it() {
+    let Fixture { directory: _directory, mut log } = with_an_abort();
+    (0..4).for_each(|day| compact_stable(&mut log, day, Offset(2)));
+    assert!(show(&log).contains("2!") && !show(&log).contains("aborted"), "{}", show(&log));
+    compact_stable(&mut log, 4, Offset(3));
+    assert!(!show(&log).contains("2!"), "{}", show(&log));
+    assert_eq!(read_committed(&log), [1, 3, 5]);
+    // An older snapshot must not bring back the transaction whose marker is gone.
+    fs::remove_file(files(&log, "snapshot").pop().expect("a snapshot")).expect("removed");
+    assert_eq!(read_committed(&reopen(&log)), [1, 3, 5]);
+}
+
+#[test]
+fn trap_25_an_abort_marker_beyond_the_last_stable_offset_counts() {
+    let Fixture { directory: _directory, mut log } = fixture();
+    append(&mut log, "a=committed");
+    append_transactional(&mut log, 1, "a=aborted");
+    roll(&mut log);
+    append_transactional(&mut log, 2, "a=open");
+    append_marker(&mut log, 1, ControlKind::Abort);
+    roll(&mut log);
+    compact_stable(&mut log, 0, Offset(6));
+    assert_eq!(show(&log), "0:a=committed [1..=1] 2:~=end 3:a=open 4! 5:~=end");
+}
+
+/// The producer of each offset, and its kind of marker if it is one. Every record has its own key.
+type History = [(i64, Option<ControlKind>)];
+
+fn committed_in(history: &History) -> Vec<i64> {
+    let outcome = |at: usize| history[at..].iter().find_map(|(id, marker)| marker.filter(|_| *id == history[at].0));
+    let stable = (0..history.len()).take_while(|at| outcome(*at).is_some());
+    stable
+        .filter(|at| history[*at].1.is_none() && outcome(*at) == Some(ControlKind::Commit))
+        .map(|at| at as i64)
+        .collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(98), ..ProptestConfig::with_cases(8) })]
+
+    #[test]
+    fn exactly_the_committed_records_are_visible(steps in prop::collection::vec((0..16, 1..4_i64), 60..120)) {
+        let Fixture { directory: _directory, mut log } = fixture();
+        let (mut history, mut high_watermark) = (Vec::new(), Offset(0));
+        for (day, (step, producer_id)) in (0..).zip(steps) {
+            match step {
+                0..5 => {
+                    append_transactional(&mut log, producer_id, &format!("{day}=v"));
+                    history.push((producer_id, None));
+                }
+                5..10 => {
+                    let kind = if step < 8 { ControlKind::Abort } else { ControlKind::Commit };
+                    append_marker(&mut log, producer_id, kind);
+                    history.push((producer_id, Some(kind)));
+                }
+                10 | 11 => {
+                    high_watermark = log.log_end_offset();
+                    log.flush().expect("flushed");
+                    compact_stable(&mut log, day, high_watermark);
+                }
+                12 => {
+                    let end = log.truncate_to(log.log_end_offset().plus(-3).max(high_watermark)).expect("truncated");
+                    history.truncate(end.value() as usize);
+                }
+                13 => log.close().expect("closed"),
+                14 => log = reopen(&log),
+                _ => {
+                    for snapshot in files(&log, "snapshot").iter().rev().take(producer_id as usize) {
+                        fs::write(snapshot, b"torn").expect("written");
+                    }
+                    log = reopen(&log);
+                }
+            }
+            prop_assert_eq!(read_committed(&log), committed_in(&history), "{}", show(&log));
+        }
+    }
+}
