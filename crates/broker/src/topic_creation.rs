@@ -12,10 +12,9 @@ use vltava_types::{ErrorCode, TopicId};
 use crate::Broker;
 use crate::config::BrokerConfig;
 
-pub use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
+pub use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 
-/// Kafka's other internal topics: clients see them flagged, and may not write to them.
-pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+/// Kafka's third internal topic. Clients see all three flagged, and may not write to them.
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 
 /// Whether a topic belongs to the brokers.

@@ -35,7 +35,7 @@ pub use requests::{
     CreatedTopic, CreatedTopicDetail, DeletedTopics, ElectionType, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock,
     Reassignment, RegisterBroker, TopicSelector,
 };
-pub use topics::CONSUMER_OFFSETS_TOPIC;
+pub use topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 
 /// What the controller wants. Nothing has happened until `records` commit.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,6 +18,9 @@ use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
 /// The topic that holds what groups have committed.
 pub const CONSUMER_OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// The topic that holds the state of transactional ids.
+pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+
 const MAX_NAME_LENGTH: usize = 249;
 
 type Expansions = Vec<(String, Result<(), ControllerError>)>;
@@ -263,6 +266,11 @@ fn add_partitions(
     let Some(topic) = draft.image.topic_by_name(&request.name) else {
         return Err(error(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition."));
     };
+    if request.name == TRANSACTION_STATE_TOPIC {
+        // Transactional ids would move to coordinators that cannot fence their producers.
+        let message = "The number of partitions for the transaction state topic cannot be changed.";
+        return Err(error(ErrorCode::InvalidPartitions, message));
+    }
     if request.name == CONSUMER_OFFSETS_TOPIC {
         // Groups are spread by this number: most would look for their offsets where they never were.
         let message = "The number of partitions for the offsets topic cannot be changed.";
