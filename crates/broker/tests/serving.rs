@@ -3,6 +3,8 @@
 #[path = "serving/data_path.rs"]
 mod data_path;
 mod support;
+#[path = "serving/transactions.rs"]
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -697,7 +699,8 @@ async fn a_recreated_topic_does_not_inherit_offsets_that_are_asked_for_by_name()
     }
     let mut told = vec![committed(&mut connection, 7, "t").await, committed(&mut connection, 9, "t").await];
     let topics = vec![make!(DeleteTopicState { name: Some("t".into()) })];
-    let deleted = connection.call(6, &make!(DeleteTopicsRequest { topics })).await.expect("an answer");
+    let deleted =
+        connection.call(6, &make!(DeleteTopicsRequest { topics, timeout_ms: 10_000 })).await.expect("an answer");
     assert_eq!(deleted.responses[0].error_code, 0);
     broker.create_topic("t", 1).await;
     told.extend([committed(&mut connection, 7, "t").await, committed(&mut connection, 9, "t").await]);

@@ -5,6 +5,9 @@
 //!
 //! Nothing here is replicated. A leader that has forgotten a confirmation asks again.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use vltava_types::{
@@ -79,27 +82,44 @@ struct Entry {
 }
 
 impl TransactionGate {
-    /// Keeps a producer that the log does not know from skipping a batch whose verification failed. Under V2 every
-    /// transaction starts at sequence 0.
-    pub fn check_first_sequence(
+    /// Notes where a producer that the log does not know has to start: at the lowest sequence that it has sent, or under V2
+    /// at 0. Call it before the verification, which may fail for one batch and succeed for the next.
+    pub fn note_sequence(
         &mut self,
         producer: ProducerIdAndEpoch,
-        found: Sequence,
+        sequence: Sequence,
         is_v2: bool,
         producers: &ProducerStates,
         now_ms: i64,
-    ) -> Result<(), TransactionError> {
-        if producers.get(producer.id).is_some() {
-            return Ok(());
+    ) {
+        if producers.get(producer.id).is_some() || sequence < Sequence(0) {
+            return;
         }
         let entry = self.entry(producer.id, now_ms);
-        let expected = match entry.first_sequence {
+        let first = match entry.first_sequence {
             _ if is_v2 => Sequence(0),
-            Some((epoch, first)) if epoch == producer.epoch => first.min(found),
-            _ => found,
+            Some((epoch, first)) if epoch == producer.epoch => first.min(sequence),
+            Some((epoch, _)) if producer.epoch < epoch => return,
+            _ => sequence,
         };
-        entry.first_sequence = Some((producer.epoch, expected.max(Sequence(0))));
-        if found <= expected { Ok(()) } else { Err(SequenceError::OutOfOrderSequence { expected, found }.into()) }
+        entry.first_sequence = Some((producer.epoch, first));
+    }
+
+    /// Keeps a producer that the log does not know from skipping its first batch.
+    pub fn check_first_sequence(
+        &self,
+        producer: ProducerIdAndEpoch,
+        found: Sequence,
+        producers: &ProducerStates,
+    ) -> Result<(), TransactionError> {
+        match self.entries.get(&producer.id).and_then(|entry| entry.first_sequence) {
+            Some((epoch, expected))
+                if epoch == producer.epoch && expected < found && producers.get(producer.id).is_none() =>
+            {
+                Err(SequenceError::OutOfOrderSequence { expected, found }.into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns a guard if the coordinator has to be asked before the producer appends.
@@ -161,11 +181,11 @@ impl TransactionGate {
         producers: &ProducerStates,
     ) -> Result<(), TransactionError> {
         let Some(known) = producers.get(marker.producer.id) else { return Ok(()) };
+        check_epoch(known.producer_epoch, marker.producer.epoch)?;
         let (current, found) = (known.coordinator_epoch, marker.coordinator_epoch);
         if found < current {
             return Err(TransactionError::CoordinatorFenced { current, found });
         }
-        check_epoch(known.producer_epoch, marker.producer.epoch)?;
         let last_marker = self.entries.get(&marker.producer.id).and_then(|entry| entry.last_marker);
         let is_repeated = (marker.bumps_epoch && marker.producer.epoch == known.producer_epoch)
             || marker.serial.is_some_and(|serial| Some((leader_epoch, found, serial)) <= last_marker);

@@ -1,8 +1,9 @@
 //! WriteTxnMarkers: how an operator ends a hanging transaction (KIP-664). Coordinators send their markers over gRPC.
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 use vltava_protocol::make;
-use vltava_protocol::messages::write_txn_markers_request::WritableTxnMarkerTopic;
 use vltava_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
@@ -17,8 +18,9 @@ use crate::transactions::{check_enabled, write_marker};
 const MAX_CONCURRENT_MARKERS: usize = 256;
 
 pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    let mut markers = Vec::new();
-    for requested in request.markers {
+    // By producer id, topic and partition. As in Kafka, the last result for a partition stands.
+    let mut results: BTreeMap<i64, BTreeMap<&str, BTreeMap<i32, ErrorCode>>> = BTreeMap::new();
+    for requested in &request.markers {
         let marker = EndTxnMarker {
             producer: ProducerIdAndEpoch::new(requested.producer_id, requested.producer_epoch),
             is_commit: requested.transaction_result,
@@ -26,29 +28,26 @@ pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersReques
             coordinator_epoch: requested.coordinator_epoch,
             serial: None,
         };
-        let mut topics = Vec::new();
-        for topic in requested.topics {
-            topics.push(write_topic(context, topic, marker).await);
+        for topic in &requested.topics {
+            for indexes in topic.partition_indexes.chunks(MAX_CONCURRENT_MARKERS) {
+                let written = join_all(indexes.iter().map(|index| write(context, &topic.name, *index, marker))).await;
+                let errors = written.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None));
+                let partitions = results.entry(requested.producer_id).or_default().entry(&topic.name).or_default();
+                partitions.extend(indexes.iter().copied().zip(errors));
+            }
         }
-        markers.push(make!(WritableTxnMarkerResult { producer_id: requested.producer_id, topics }));
     }
-    make!(WriteTxnMarkersResponse { markers })
+    let markers = results.into_iter().map(|(producer_id, topics)| {
+        make!(WritableTxnMarkerResult { producer_id, topics: topics.into_iter().map(topic_result).collect() })
+    });
+    make!(WriteTxnMarkersResponse { markers: markers.collect() })
 }
 
-async fn write_topic(
-    context: &RequestContext<'_>,
-    topic: WritableTxnMarkerTopic,
-    marker: EndTxnMarker,
-) -> WritableTxnMarkerTopicResult {
-    let mut partitions = Vec::new();
-    for indexes in topic.partition_indexes.chunks(MAX_CONCURRENT_MARKERS) {
-        let results = join_all(indexes.iter().map(|index| write(context, &topic.name, *index, marker))).await;
-        partitions.extend(indexes.iter().zip(results).map(|(index, result)| {
-            let error_code = result.err().unwrap_or(ErrorCode::None).code();
-            make!(WritableTxnMarkerPartitionResult { partition_index: *index, error_code })
-        }));
-    }
-    make!(WritableTxnMarkerTopicResult { name: topic.name, partitions })
+fn topic_result((name, errors): (&str, BTreeMap<i32, ErrorCode>)) -> WritableTxnMarkerTopicResult {
+    let partitions = errors.into_iter().map(|(partition_index, error)| {
+        make!(WritableTxnMarkerPartitionResult { partition_index, error_code: error.code() })
+    });
+    make!(WritableTxnMarkerTopicResult { name: name.into(), partitions: partitions.collect() })
 }
 
 async fn write(context: &RequestContext<'_>, topic: &str, index: i32, marker: EndTxnMarker) -> Result<(), ErrorCode> {

@@ -61,7 +61,7 @@ impl InstantController {
         decision.response
     }
 
-    fn commit(&self, records: &[vltava_metadata::MetadataRecord]) {
+    pub fn commit(&self, records: &[vltava_metadata::MetadataRecord]) {
         if records.is_empty() {
             return;
         }

@@ -33,14 +33,12 @@ impl Partition {
         let State { log, role, transactions, .. } = &mut *self.state.lock();
         let producers = log.as_ref().ok_or(ErrorCode::KafkaStorageError)?.producers();
         // A follower notes the sequence too: it may lead when the producer's next batch arrives.
-        let in_order = transactions.check_first_sequence(producer, base_sequence, is_v2, producers, now_ms);
+        transactions.note_sequence(producer, base_sequence, is_v2, producers, now_ms);
         let leader_epoch = match role {
             Role::Leader(leader) if self.is_serving() => leader.leader_epoch(),
             Role::Leader(_) | Role::Follower(_) => return Err(ErrorCode::NotLeaderOrFollower),
         };
-        in_order
-            .and_then(|()| transactions.begin_verification(producer, leader_epoch, producers, now_ms))
-            .map_err(TransactionError::code)
+        transactions.begin_verification(producer, leader_epoch, producers, now_ms).map_err(TransactionError::code)
     }
 
     pub fn end_verification(&self, guard: VerificationGuard, is_confirmed: bool) {
@@ -98,6 +96,7 @@ impl Partition {
         let producer = ProducerIdAndEpoch { id: header.producer_id, epoch: header.producer_epoch };
         state.transactions.check_batch(producer, header.is_transactional(), leader_epoch, log.producers())?;
         if header.is_transactional() {
+            state.transactions.check_first_sequence(producer, header.base_sequence, log.producers())?;
             let open_from = log.producers().get(producer.id).and_then(|known| known.current_txn_first_offset);
             let first_offset = open_from.unwrap_or(log.log_end_offset());
             state.transactions.observe_open(producer.id, first_offset, self.surroundings.now_ms());
