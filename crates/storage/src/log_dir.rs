@@ -292,7 +292,7 @@ impl LogDir {
 /// Removes what an interrupted creation left under a log's name. Fails if anything else has that name.
 pub(crate) fn free_name(directory: &Path) -> Result<(), StorageError> {
     match Entry::at(directory)? {
-        Entry::Unfinished => fs::remove_dir_all(directory).at(directory)?,
+        Entry::Unfinished(_) => fs::remove_dir_all(directory).at(directory)?,
         // A mount point cannot be removed, and is reported below.
         Entry::Empty => drop(fs::remove_dir(directory)),
         _ => {}

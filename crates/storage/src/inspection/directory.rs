@@ -117,9 +117,8 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
     for entry in fs::read_dir(log_dir).at(log_dir)? {
         let path = entry.at(log_dir)?.path();
         match Entry::at(&path)? {
-            Entry::Log(name) => found.push((name, path)),
+            Entry::Log(name) | Entry::Unfinished(name) => found.push((name, path)),
             Entry::Deleted => inspection.note(&path, "deleted; the next start removes it"),
-            Entry::Unfinished => inspection.note(&path, "an empty log without a topic id; the next start removes it"),
             Entry::Stray => inspection.note(&path, "set aside because it could not be opened; nobody uses it"),
             Entry::Future(_) => inspection.note(&path, "on its way from another directory; the next start begins anew"),
             Entry::Empty | Entry::Foreign => inspection.note(&path, "not a partition's directory; left alone"),

@@ -18,7 +18,7 @@ pub(crate) enum Entry {
     /// A partition's log, which may be damaged.
     Log(PartitionName),
     /// A log whose creation was interrupted: only our files, no topic id and no records.
-    Unfinished,
+    Unfinished(PartitionName),
     /// An empty directory named like a partition. It may be ours, or a mount point.
     Empty,
     /// Renamed for deletion.
@@ -70,7 +70,7 @@ impl Entry {
             } else if metadata.len() > 0 && path.extension().is_some_and(|extension| extension == LOG_SUFFIX) {
                 return Ok(Self::Log(partition));
             } else if entry == Self::Empty {
-                entry = Self::Unfinished;
+                entry = Self::Unfinished(partition.clone());
             }
         }
         Ok(entry)

@@ -190,7 +190,7 @@ impl LogDir {
             match self.classify(&path)? {
                 Entry::Log(partition) => found.push((partition, path)),
                 Entry::Deleted => remove(&path, "a deleted log")?,
-                Entry::Unfinished => remove(&path, "an empty log whose creation was interrupted")?,
+                Entry::Unfinished(_) => remove(&path, "an empty log whose creation was interrupted")?,
                 Entry::Future(partition) => {
                     remove(&path, "the incomplete copy of a log")?;
                     self.interrupted_moves.lock().push(partition);
