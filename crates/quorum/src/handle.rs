@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
@@ -137,13 +138,23 @@ impl Handle {
     ///
     /// Control-plane connections must be offered to [`Handle::control_plane`] from now on.
     pub async fn start(config: QuorumConfig, controller: Controller) -> Result<Self, StartError> {
-        Self::launch(config, controller, false).await
+        Self::launch_boxed(config, controller, false).await
     }
 
     /// Like [`Handle::start`], for a node that holds partition logs. Even if its metadata log is empty, it never takes
     /// part in forming a new cluster, which would not know these logs.
     pub async fn rejoin(config: QuorumConfig, controller: Controller) -> Result<Self, StartError> {
-        Self::launch(config, controller, true).await
+        Self::launch_boxed(config, controller, true).await
+    }
+
+    /// Boxed and not inlined, so that OpenRaft is compiled here instead of in every crate that starts a node.
+    #[inline(never)]
+    fn launch_boxed(
+        config: QuorumConfig,
+        controller: Controller,
+        has_data: bool,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::launch(config, controller, has_data))
     }
 
     async fn launch(config: QuorumConfig, controller: Controller, has_data: bool) -> Result<Self, StartError> {

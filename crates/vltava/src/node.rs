@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use vltava_broker::Broker;
 use vltava_broker::config::{BrokerConfig, HostPort, Listener, SecurityProtocol};
@@ -77,6 +78,16 @@ impl Node {
 
     /// The same; `progress` counts the logs that are opened.
     pub async fn start_observed(config: BrokerConfig, progress: LoadProgress) -> anyhow::Result<Self> {
+        Self::launch_boxed(config, progress).await
+    }
+
+    /// Boxed and not inlined, so that the node is compiled here instead of in every crate that starts one.
+    #[inline(never)]
+    fn launch_boxed(config: BrokerConfig, progress: LoadProgress) -> BoxFuture<'static, anyhow::Result<Self>> {
+        Box::pin(Self::launch(config, progress))
+    }
+
+    async fn launch(config: BrokerConfig, progress: LoadProgress) -> anyhow::Result<Self> {
         let (layout, config) = task::blocking(move || (preflight::check(&config), config)).await;
         let preflight::Layout { metadata_log_dir, has_partitions } = layout?;
         let config = Arc::new(BrokerConfig { metadata_log_dir, ..config });
