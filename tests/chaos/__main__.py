@@ -22,9 +22,9 @@ from harness.processes import Cluster, wait_for
 from harness.pulse import Pulse
 from harness.small_disk import SmallDisk
 
-from . import checker, report
+from . import checker, report, transactions
 from .clients import CommitWatcher, IdempotentProducer, JavaClient, Member, Reader, Worker
-from .events import Ack, Commit, Failure, Fault, History, Read
+from .events import Ack, Commit, Failure, Fault, History, Read, Transaction
 from .faults import FAULTS, World, rotation
 from .network import Network, NotPossible
 
@@ -61,6 +61,8 @@ class Clients:
                                    directory / "java-client.log")
         self.watcher = CommitWatcher(groups, bootstrap, topic, partitions, history)
         self.all: list[Worker] = [*self.producers, self.reader, *self.members, self.watcher]
+        self.transactional = transactions.TransactionalClients(bootstrap, f"{topic}-txn", history)
+        self.all += [self.transactional.writer, self.transactional.reader]
         if self.java is not None:
             self.all.append(self.java)
 
@@ -113,7 +115,8 @@ class Run:
         self.faults = rotation(self.draw, options.only)
         self.measured: list[report.Measured] = []
         self.ends = time.monotonic() + options.minutes * 60
-        self.totals = {"acknowledged": 0, "read": 0, "commits": 0, "bytes compared": 0, "rounds": 0, "quiet": 0}
+        self.totals = {"acknowledged": 0, "read": 0, "commits": 0, "bytes compared": 0, "rounds": 0, "quiet": 0,
+                       "transactions": 0}
 
     def say(self, line: str) -> None:
         print(f"{time.strftime('%H:%M:%S')}  {line}", flush=True)
@@ -125,7 +128,7 @@ class Run:
                 self.output / "cluster", BROKERS, homes=homes,
                 log_segment_bytes=str(4 * MIB), replica_lag_time_max_ms="3000", offsets_topic_num_partitions="3",
                 vltava_disk_reserve_bytes=str(8 * MIB), vltava_metadata_reserve_bytes=str(4 * MIB),
-                log_segment_delete_delay_ms="1000",
+                log_segment_delete_delay_ms="1000", transaction_state_log_num_partitions="3",
             )
             disks = {broker.node_id: SmallDisk(broker.data, DISK_MIB) for broker in cluster.brokers}
             try:
@@ -146,7 +149,8 @@ class Run:
         cluster, topic = world.cluster, world.topic
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
         pulse_topic = f"{topic}-pulse"
-        new = [NewTopic(topic, world.partitions, 3), NewTopic(pulse_topic, 1, 3)]
+        new = [NewTopic(topic, world.partitions, 3), NewTopic(pulse_topic, 1, 3),
+               NewTopic(f"{topic}-txn", transactions.PARTITIONS, 3)]
         for created in admin.create_topics(new, operation_timeout=30).values():
             created.result(60)
         cluster.wait_in_sync(topic, pulse_topic, timeout=HEALING_TIMEOUT)
@@ -156,6 +160,7 @@ class Run:
         try:
             clients.start()
             wait_for("the first records", lambda: clients.acknowledged_since(0.0, world.partitions), 90)
+            wait_for("the first transaction", lambda: clients.transactional.committed_since(0.0), 90)
             ends = min(self.ends, time.monotonic() + self.options.round_minutes * 60)
             while time.monotonic() < ends:
                 self.fault(world, history, clients, pulse)
@@ -170,7 +175,7 @@ class Run:
             raise
         if self.options.keep_histories:
             history.write(self.output / f"{topic}.jsonl.gz")
-        for deleted in admin.delete_topics([topic, pulse_topic], operation_timeout=30).values():
+        for deleted in admin.delete_topics([created.topic for created in new], operation_timeout=30).values():
             deleted.result(60)
         self.totals["rounds"] += 1
         self.write_report("so far no invariant violated")
@@ -189,12 +194,14 @@ class Run:
         time.sleep(self.draw.uniform(*held))
         undo()
         over = time.time()
-        world.cluster.wait_in_sync(world.topic, pulse.topic, "__consumer_offsets", timeout=HEALING_TIMEOUT)
+        world.cluster.wait_in_sync(world.topic, pulse.topic, "__consumer_offsets", "__transaction_state",
+                                   clients.transactional.topic, timeout=HEALING_TIMEOUT)
         healed = time.time()
         wait_for(f"records to get through after {what}",
                  lambda: clients.acknowledged_since(healed, world.partitions), 120)
         wait_for(f"the pulse to get through after {what}",
                  lambda: pulse.acknowledged_at[-1] > monotonic + healed - begun, 60)
+        wait_for(f"a transaction to commit after {what}", lambda: clients.transactional.committed_since(healed), 120)
         clients.check_alive()
         time.sleep(CALM)
         history.note(Fault(kind, what, begun, over, healed))
@@ -250,16 +257,19 @@ class Run:
         log_reader.stop()
         cluster.wait_in_sync(topic, timeout=HEALING_TIMEOUT)
         log = log_reader.log()
+        violations = clients.transactional.finish()
         started = time.monotonic()
-        violations = checker.check(history, log)
+        violations += checker.check(history, log)
         try:
             compared = self.compare_replicas(cluster, topic, world.partitions)
+            compared += self.compare_replicas(cluster, clients.transactional.topic, transactions.PARTITIONS)
         except AssertionError as error:
             violations.append(checker.Violation("replicas-differ", str(error)))
             compared = 0
         acknowledged, read = len(history.of[Ack]), len(history.of[Read])
         self.totals["acknowledged"] += acknowledged
         self.totals["read"] += read
+        self.totals["transactions"] += len(history.of[Transaction])
         self.totals["commits"] += sum(commit.ok for commit in history.of[Commit])
         self.totals["bytes compared"] += compared
         self.say(f"{topic}: {acknowledged} records acknowledged, {read} reads, {len(history.of[Fault])} faults, replicas "

@@ -96,7 +96,30 @@ class Fault(NamedTuple):
     healed: float
 
 
-KINDS = {kind.__name__: kind for kind in (Ack, Failure, Assigned, Read, Reset, Commit, Committed, Fault)}
+class Transaction(NamedTuple):
+    """A transaction with one record in each partition. Its commit or abort began at `ending_at`."""
+
+    number: int
+    partitions: int
+    outcome: str
+    ending_at: float
+    at: float
+
+
+class TransactionalRead(NamedTuple):
+    """A read_committed consumer received a record of a transaction."""
+
+    reader: str
+    transaction: int
+    partition: int
+    offset: int
+    at: float
+
+
+KINDS = {
+    kind.__name__: kind
+    for kind in (Ack, Failure, Assigned, Read, Reset, Commit, Committed, Fault, Transaction, TransactionalRead)
+}
 
 
 class History:
