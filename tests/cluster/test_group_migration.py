@@ -1,9 +1,10 @@
 """A running group moves from the classic protocol to KIP-848 and back, one librdkafka consumer at a time."""
 
 from collections import Counter
+from contextlib import suppress
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupType, Producer
+from confluent_kafka import Consumer, ConsumerGroupType, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 
 from conftest import create_topic
@@ -49,8 +50,16 @@ class Group:
             if (message := consumer.poll(0.01)) is not None:
                 assert message.error() is None
                 self.read[message.partition(), message.offset()] += 1
-                consumer.commit(message, asynchronous=False)
+                self.commit(consumer, message)
         return self
+
+    @staticmethod
+    def commit(consumer, message):
+        def is_committed():
+            with suppress(KafkaException):  # The coordinator may still be loading.
+                return consumer.commit(message, asynchronous=False)
+
+        wait_for("the commit", is_committed)
 
     def settle(self, group_type):
         """Waits for an even assignment, then passes one record through each partition."""
@@ -81,6 +90,29 @@ def test_a_group_migrates_both_ways_and_reads_every_record_once(make_cluster, as
             group.settle(ConsumerGroupType.CONSUMER)
             group.consumers.pop(0).close()
             group.settle(group_type)
+    finally:
+        for consumer in group.consumers:
+            consumer.close()
+
+
+def test_a_mixed_group_survives_a_coordinator_crash_and_reports_its_lag(make_cluster):
+    cluster = make_cluster(1, **SETTINGS)
+    create_topic(cluster, "t", PARTITIONS, replicas=1)
+    broker = cluster.broker(1)
+    group = Group(cluster.bootstrap)
+    try:
+        group.start({"group.protocol": "consumer"})
+        group.start({"group.protocol": "classic", "heartbeat.interval.ms": 100})
+        group.settle(ConsumerGroupType.CONSUMER)
+        owners = dict(group.owners)
+        broker.kill()
+        cluster.start()
+        group.settle(ConsumerGroupType.CONSUMER)
+        assert group.owners == owners
+        group.producer.produce("t", b"unread", partition=0)
+        assert group.producer.flush(30) == 0
+        lag = 'vltava_group_lag_records{group="g",topic="t",partition="0"} 1'
+        wait_for("the lag", lambda: lag in broker.get("/metrics")[1], interval=0.2)
     finally:
         for consumer in group.consumers:
             consumer.close()

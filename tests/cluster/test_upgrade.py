@@ -77,3 +77,21 @@ def test_levels_change_only_while_every_node_reports_support(make_cluster):
     cluster.start()
     command(first, "features", "upgrade")
     wait_for("the new level", lambda: levels(second) == (1, 2))
+
+
+@pytest.mark.parametrize("upgraded", ["stopped"], indirect=True)
+def test_the_consumer_protocol_waits_for_its_feature_level(upgraded):
+    def first_message():
+        consumer = Consumer({"bootstrap.servers": upgraded.bootstrap, "group.id": "new", "group.protocol": "consumer",
+                             "auto.offset.reset": "earliest"})
+        try:
+            consumer.subscribe(["events"])
+            return consumer.poll(30)
+        finally:
+            consumer.close()
+
+    (broker,) = upgraded.brokers
+    assert "version not supported" in first_message().error().str()
+    assert "new" not in {row["group"] for row in json.loads(command(broker, "groups", "list", "-o", "json"))}
+    command(broker, "features", "upgrade")
+    assert first_message().value() == b"event 0"
