@@ -34,6 +34,8 @@ const ORDERED: &[[&str; 2]] = &[
 const HEARTBEAT_AND_SESSION: &[&str; 2] =
     &["group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"];
 
+const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
+
 /// The rules that these properties break. A config that is unset or invalid counts with its default.
 #[must_use]
 pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> {
@@ -63,6 +65,11 @@ pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> 
     let [heartbeat, session] = HEARTBEAT_AND_SESSION;
     if number(heartbeat) >= number(session) {
         refuse(HEARTBEAT_AND_SESSION, format!("{heartbeat} must be less than {session}"));
+    }
+    // Unlike other enumerations, this one ignores case.
+    let policies = ["bidirectional", "upgrade", "downgrade", "disabled"];
+    if !policies.contains(&values.text(MIGRATION_POLICY).unwrap_or_default().to_lowercase().as_str()) {
+        refuse(&[MIGRATION_POLICY], format!("{MIGRATION_POLICY} must be one of {}", policies.join(", ")));
     }
     // Settings without effect cannot conflict.
     let is_honoured = |name: &&str| broker_config(name).is_some_and(|config| config.is_honoured);
