@@ -41,6 +41,7 @@ pub use classic::GroupState;
 use consumer::ConsumerGroups;
 pub use consumer::{
     Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, Topics,
+    is_valid_pattern,
 };
 use offsets::{CommitKind, PendingPolicy};
 use pending_offsets::{OffsetKey, PendingOffsets};

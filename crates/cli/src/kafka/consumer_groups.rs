@@ -3,20 +3,21 @@
 //! As in Kafka, what goes wrong with a group is told on standard output and the exit code is 0 all the same; only a
 //! command line that makes no sense gives 1.
 
+mod description;
 mod offsets;
 mod reset;
 mod text;
 
 /// What the commands for people show too.
 pub(crate) mod group_offsets {
+    pub(crate) use super::description::Group;
     pub(crate) use super::offsets::{Row, collect};
-    pub(crate) use super::text::Group;
 }
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use regex::Regex;
 use vltava_client::{Admin, AdminError};
+use vltava_coordinator::group::is_valid_pattern;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
@@ -101,9 +102,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     check(&options, console)?;
     if let Some(pattern) = options.value("validate-regex")? {
-        console.line(match Regex::new(pattern) {
-            Ok(_) => format!("The regular expression `{pattern}` is valid."),
-            Err(_) => format!("The regular expression `{pattern}` is invalid."),
+        console.line(match is_valid_pattern(pattern) {
+            true => format!("The regular expression `{pattern}` is valid."),
+            false => format!("The regular expression `{pattern}` is invalid."),
         })?;
         return Ok(0);
     }
@@ -211,7 +212,7 @@ async fn describe(
     let is_verbose = options.has("verbose");
     let mut described = BTreeMap::new();
     for group in groups {
-        described.insert(group.clone(), text::Group::of(admin.describe_group(group).await?));
+        described.insert(group.clone(), description::Group::describe(admin, group).await?);
     }
     for (name, group) in &described {
         // Rows for people only where there is something to show.

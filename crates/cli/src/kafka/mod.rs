@@ -17,6 +17,7 @@ mod exceptions;
 mod features;
 mod formatters;
 mod get_offsets;
+mod groups;
 mod json;
 mod leader_election;
 mod line_reader;
@@ -93,6 +94,7 @@ tools! {
     Features = "kafka-features",
     ShareGroups = "kafka-share-groups",
     StreamsGroups = "kafka-streams-groups",
+    Groups = "kafka-groups",
 }
 
 impl Tool {
@@ -135,6 +137,7 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::ConsoleProducer => console_producer::run(arguments, console).await,
         Tool::ConsoleConsumer => console_consumer::run(arguments, console).await,
         Tool::ConsumerGroups => consumer_groups::run(arguments, console).await,
+        Tool::Groups => groups::run(arguments, console).await,
         Tool::Configs => configs::run(arguments, console).await,
         Tool::ReassignPartitions => reassign_partitions::run(arguments, console).await,
         Tool::LeaderElection => leader_election::run(arguments, console).await,

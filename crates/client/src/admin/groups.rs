@@ -9,8 +9,9 @@ use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartit
 use vltava_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, RequestResponsePair,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, RequestResponsePair,
+    consumer_group_describe_response,
 };
 use vltava_types::ErrorCode;
 
@@ -22,6 +23,7 @@ const FIND_COORDINATOR_VERSION: i16 = 4;
 const LIST_GROUPS_VERSION: i16 = 5;
 /// The first that tells a group that is not there from one that is empty.
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
+const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
 const OFFSET_FETCH_VERSION: i16 = 8;
 const OFFSET_COMMIT_VERSION: i16 = 9;
 const OFFSET_DELETE_VERSION: i16 = 0;
@@ -104,7 +106,7 @@ impl Admin {
         Ok(BrokerAddress { id: found.node_id, host: found.host.to_string(), port: found.port })
     }
 
-    /// A group, its members and its coordinator.
+    /// A classic group, its members and its coordinator.
     pub async fn describe_group(&mut self, group: &str) -> Result<(BrokerAddress, DescribedGroup), AdminError> {
         let request = make!(DescribeGroupsRequest { groups: vec![group.into()] });
         let (coordinator, answer) = self
@@ -115,6 +117,21 @@ impl Admin {
             .await?;
         let described = answer.groups.into_iter().next().ok_or(ClientError::Incomplete)?;
         Ok((coordinator, described))
+    }
+
+    /// A group of the consumer protocol (KIP-848), its members and its coordinator. A classic group is GROUP_ID_NOT_FOUND.
+    pub async fn describe_consumer_group(
+        &mut self,
+        group: &str,
+    ) -> Result<(BrokerAddress, consumer_group_describe_response::DescribedGroup), AdminError> {
+        let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![group.into()] });
+        let (coordinator, answer) = self
+            .call_coordinator(group, CONSUMER_GROUP_DESCRIBE_VERSION, &request, |response| {
+                let mut groups = response.groups.iter();
+                groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+            })
+            .await?;
+        Ok((coordinator, answer.groups.into_iter().next().ok_or(ClientError::Incomplete)?))
     }
 
     /// What a group has committed.

@@ -37,6 +37,7 @@ use crate::records::MAX_STRING_LENGTH;
 pub use assignors::Assignor;
 pub use config::{ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, Topics};
 use draft::Draft;
+pub use patterns::is_valid_pattern;
 use state::ConsumerGroup;
 
 /// The limit for a member's subscription and for a downgraded group, so that each fits the default `message.max.bytes`.

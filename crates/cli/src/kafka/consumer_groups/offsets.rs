@@ -7,7 +7,7 @@ use vltava_client::admin::{LATEST, Partition};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
-use super::text::Group;
+use super::description::Group;
 use super::{GroupError, error, reset};
 use crate::console::Console;
 use crate::kafka::exceptions;

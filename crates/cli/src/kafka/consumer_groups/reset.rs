@@ -10,6 +10,7 @@ use vltava_client::{Admin, AdminError, ApiError};
 use vltava_host::clock;
 use vltava_types::ErrorCode;
 
+use super::description::Group;
 use super::{GroupError, error};
 use crate::console::Console;
 use crate::kafka::options::Options;
@@ -30,8 +31,8 @@ pub async fn run(
     let from_file = read_file(options, groups, console)?;
     let mut plan = Plan::new();
     for group in groups {
-        let state = match admin.describe_group(group).await {
-            Ok((_, described)) => described.group_state.to_string(),
+        let state = match Group::describe(admin, group).await {
+            Ok(described) => described.state,
             Err(AdminError::Api(ApiError { code: ErrorCode::GroupIdNotFound, .. })) => "Dead".to_owned(),
             Err(error) => return Err(error.into()),
         };

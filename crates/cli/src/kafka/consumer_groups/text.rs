@@ -4,60 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use vltava_client::admin::{BrokerAddress, Partition};
-use vltava_protocol::messages::describe_groups_response::DescribedGroup;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
-use vltava_protocol::messages::{DecodeLimits, decode_consumer_protocol_assignment};
 
+use super::super::groups::type_name;
 use super::super::join;
-
-/// A group as its coordinator describes it.
-pub struct Group {
-    pub coordinator: BrokerAddress,
-    pub state: String,
-    pub assignor: String,
-    pub members: Vec<Member>,
-}
-
-pub struct Member {
-    pub id: String,
-    pub instance_id: Option<String>,
-    pub client_id: String,
-    /// With the slash that Java prints before an address.
-    pub host: String,
-    pub partitions: Vec<Partition>,
-}
-
-impl Group {
-    pub fn of((coordinator, group): (BrokerAddress, DescribedGroup)) -> Self {
-        let members = group.members.into_iter().map(|member| Member {
-            id: member.member_id.to_string(),
-            instance_id: member.group_instance_id.map(|id| id.to_string()),
-            client_id: member.client_id.to_string(),
-            host: member.client_host.to_string(),
-            partitions: assigned(member.member_assignment),
-        });
-        Self {
-            coordinator,
-            state: group.group_state.to_string(),
-            assignor: group.protocol_data.to_string(),
-            members: members.collect(),
-        }
-    }
-}
-
-/// An assignment that cannot be read is that of something else than a consumer; Kafka shows none too.
-fn assigned(assignment: bytes::Bytes) -> Vec<Partition> {
-    let Ok((_, assignment)) = decode_consumer_protocol_assignment(assignment, DecodeLimits::default()) else {
-        return vec![];
-    };
-    let topics = assignment.assigned_partitions.into_iter();
-    topics
-        .flat_map(|topic| {
-            let name = topic.topic.to_string();
-            topic.partitions.into_iter().map(move |partition| (name.clone(), partition))
-        })
-        .collect()
-}
+use super::description::{Group, Member};
 
 pub fn list(groups: &[ListedGroup], with_type: bool, with_state: bool) -> String {
     let longest = groups.iter().map(|group| group.group_id.len().max(15)).max().unwrap_or(15);
@@ -75,13 +26,7 @@ pub fn list(groups: &[ListedGroup], with_type: bool, with_state: bool) -> String
     };
     row("GROUP", "TYPE", "STATE");
     for group in groups {
-        // Java's name of the type begins with a capital.
-        let kind = group.group_type.as_str();
-        let kind = kind
-            .chars()
-            .next()
-            .map_or_else(String::new, |first| format!("{}{}", first.to_ascii_uppercase(), &kind[first.len_utf8()..]));
-        row(&group.group_id, &kind, &group.group_state);
+        row(&group.group_id, &type_name(group), &group.group_state);
     }
     text
 }
@@ -95,22 +40,28 @@ pub fn members(name: &str, group: &Group, is_verbose: bool) -> String {
     let instance_width = width(17, &|member| member.instance_id.clone().unwrap_or_default());
     let host_width = width(15, &|member| member.host.clone());
     let client_width = width(15, &|member| member.client_id.clone());
-    let assignment_width = width(20, &assignment);
+    let assignment_width = width(20, &|member| assignment(&member.partitions));
+    let target_width = width(20, &|member| assignment(&member.target));
+    let is_migrating = group.members.windows(2).any(|pair| pair[0].is_upgraded != pair[1].is_upgraded);
     let with_instance = group.members.iter().any(|member| member.instance_id.as_ref().is_some_and(|id| !id.is_empty()));
     let mut text = String::new();
-    let mut row = |group: &str, id: &str, instance: &str, host: &str, client: &str, count: &str, more: [&str; 4]| {
+    let mut row = |group: &str, id: &str, instance: &str, host: &str, client: &str, count: &str, more: [&str; 5]| {
         let _ = write!(text, "{group:<group_width$} {id:<id_width$} ");
         if with_instance {
             let _ = write!(text, "{instance:<instance_width$} ");
         }
         let _ = write!(text, "{host:<host_width$} {client:<client_width$} {count:<15} ");
         if is_verbose {
-            let [epoch, assignment, target_epoch, target] = more;
-            let _ = write!(text, "{epoch:<15} {assignment:<assignment_width$} {target_epoch:<15} {target:<20}");
+            let [epoch, assignment, target_epoch, target, upgraded] = more;
+            let _ =
+                write!(text, "{epoch:<15} {assignment:<assignment_width$} {target_epoch:<15} {target:<target_width$}");
+            if is_migrating {
+                let _ = write!(text, " {upgraded}");
+            }
         }
         text.push('\n');
     };
-    let titles = ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT"];
+    let titles = ["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"];
     row("GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS", titles);
     for member in &group.members {
         row(
@@ -120,19 +71,29 @@ pub fn members(name: &str, group: &Group, is_verbose: bool) -> String {
             &member.host,
             &member.client_id,
             &member.partitions.len().to_string(),
-            ["-", &assignment(member), "-", "-"],
+            [
+                &epoch(member.epoch),
+                &assignment(&member.partitions),
+                &epoch(group.target_epoch),
+                &assignment(&member.target),
+                &member.is_upgraded.to_string(),
+            ],
         );
     }
     format!("\n{text}")
 }
 
+fn epoch(epoch: Option<i32>) -> String {
+    epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string())
+}
+
 /// `topic:0,1;other:2`.
-fn assignment(member: &Member) -> String {
-    if member.partitions.is_empty() {
+fn assignment(partitions: &[Partition]) -> String {
+    if partitions.is_empty() {
         return "-".to_owned();
     }
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in &member.partitions {
+    for (topic, partition) in partitions {
         topics.entry(topic).or_default().push(*partition);
     }
     let texts = topics.into_iter().map(|(topic, mut partitions)| {
@@ -157,7 +118,14 @@ pub fn state(name: &str, group: &Group, is_verbose: bool) -> String {
     };
     let epochs = ["GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH"];
     row("GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", epochs, "#MEMBERS");
-    row(name, &coordinator, assignor, &group.state, ["-", "-"], &group.members.len().to_string());
+    row(
+        name,
+        &coordinator,
+        assignor,
+        &group.state,
+        [&epoch(group.epoch), &epoch(group.target_epoch)],
+        &group.members.len().to_string(),
+    );
     text.push('\n');
     text
 }
@@ -177,11 +145,14 @@ mod tests {
             client_id: "c".to_owned(),
             host: "/127.0.0.1".to_owned(),
             partitions: partitions.iter().map(|(topic, index)| ((*topic).to_owned(), *index)).collect(),
+            ..Member::default()
         };
         Group {
             coordinator: BrokerAddress { id: 2, host: "h".to_owned(), port: 9092 },
             state: "Stable".to_owned(),
             assignor: "range".to_owned(),
+            epoch: None,
+            target_epoch: None,
             members: vec![member("m-1", None, &[("u", 2), ("t", 1), ("t", 0)]), member("m-2", None, &[])],
         }
     }

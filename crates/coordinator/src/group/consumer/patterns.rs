@@ -10,6 +10,12 @@ use super::{GroupError, Topics};
 /// The limit for a compiled pattern. Matching time is linear in this size and in the name's length.
 const MAX_COMPILED_BYTES: usize = 2 * 1024 * 1024;
 
+/// Whether a consumer may subscribe to this pattern.
+#[must_use]
+pub fn is_valid_pattern(pattern: &str) -> bool {
+    compile(pattern).is_ok()
+}
+
 pub(super) fn validate(pattern: &str) -> Result<(), GroupError> {
     compile(pattern).map(drop).map_err(|error| {
         // A syntax error draws the pattern on several lines and names the reason on the last.
