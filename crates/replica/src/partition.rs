@@ -413,7 +413,7 @@ impl Partition {
     }
 
     /// Whether clients may be answered, also from what is remembered of the log.
-    pub(crate) fn is_serving(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.surroundings.is_serving() && self.status().is_serving() && !self.has_disk_failed()
     }
 

@@ -5,6 +5,7 @@ use vltava_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
+use super::heartbeat::unless_replaced;
 use super::join_group::caller;
 use crate::groups::settings::check_consumer_protocol;
 
@@ -17,5 +18,6 @@ pub async fn handle(
         return make!(ConsumerGroupHeartbeatResponse { error_code, error_message: Some(message.into()) });
     }
     let outcome = context.broker.groups.consumer_group_heartbeat(caller(context), request).await;
-    outcome.unwrap_or_else(|error| make!(ConsumerGroupHeartbeatResponse { error_code: error.code() }))
+    unless_replaced(context, outcome)
+        .unwrap_or_else(|error| make!(ConsumerGroupHeartbeatResponse { error_code: error.code() }))
 }

@@ -235,6 +235,7 @@ impl Target {
                 partition.high_watermark() != result.high_watermark
                     || partition.log_start_offset() != result.log_start_offset
                     || partition.leadership().leader_epoch != result.leader_epoch
+                    || !partition.is_serving()
             }
             (Some(_), Err(_)) => true,
             (None, _) => false,

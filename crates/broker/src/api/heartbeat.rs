@@ -9,13 +9,15 @@ use super::routing::presumed_fenced;
 
 pub async fn handle(context: &RequestContext<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
     let outcome = context.broker.groups.heartbeat(request).await;
-    if presumed_fenced(context.broker, &context.image).is_some() {
-        // The heartbeat has counted here, but the member must look for a new coordinator before that one expires it.
-        return make!(HeartbeatResponse { error_code: ErrorCode::NotCoordinator.code() });
-    }
-    outcome.unwrap_or_else(|error| match error {
+    unless_replaced(context, outcome).unwrap_or_else(|error| match error {
         // All sessions start afresh when the load ends, so the member may believe that all is well.
         ErrorCode::CoordinatorLoadInProgress => make!(HeartbeatResponse { error_code: ErrorCode::None.code() }),
         error => make!(HeartbeatResponse { error_code: error.code() }),
     })
+}
+
+/// A heartbeat extends the session even on a cut-off broker, in case no other takes over. But the member must look for
+/// a new coordinator before that one expires it.
+pub(super) fn unless_replaced<T>(context: &RequestContext<'_>, outcome: Result<T, ErrorCode>) -> Result<T, ErrorCode> {
+    if presumed_fenced(context.broker, &context.image).is_some() { Err(ErrorCode::NotCoordinator) } else { outcome }
 }

@@ -366,6 +366,20 @@ async fn a_commit_that_is_not_replicated_in_time_may_be_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pending_commit_fails_as_soon_as_the_broker_is_cut_off() {
+    let log = MemoryLog::led();
+    let shard = loaded(&log).await;
+    log.change(|state| state.is_replicated_at_once = false);
+    let began = tokio::time::Instant::now();
+    let cut = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        log.change(|state| state.is_cut_off = true);
+    };
+    assert_eq!(tokio::join!(commit(&shard, 5), cut).0, "COORDINATOR_NOT_AVAILABLE");
+    assert_eq!(began.elapsed(), Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_waits_in_vain_for_the_high_watermark_leaves_room_for_others() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
