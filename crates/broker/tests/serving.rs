@@ -174,7 +174,7 @@ async fn produce_refuses_what_it_must() {
         corrupt: CORRUPT_MESSAGE at -1
         two batches: INVALID_RECORD at -1
         no batch: INVALID_RECORD at -1
-        garbage: INVALID_RECORD at -1
+        garbage: CORRUPT_MESSAGE at -1
         too large: MESSAGE_TOO_LARGE at -1
         transactional: TRANSACTIONAL_ID_AUTHORIZATION_FAILED at -1
         all is well: NONE at 0

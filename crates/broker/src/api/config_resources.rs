@@ -80,6 +80,9 @@ pub fn alterable(image: &ClusterImage, type_code: i8, name: &str) -> Result<Conf
             Err(refuse(ErrorCode::InvalidRequest, "Log levels are set when the broker starts."))
         }
         ResourceType::ClientMetrics => Ok(ConfigResource::ClientMetrics(name.to_owned())),
+        ResourceType::Group if name.is_empty() => {
+            Err(refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed."))
+        }
         ResourceType::Group => Ok(ConfigResource::Group(name.to_owned())),
     }
 }

@@ -98,7 +98,9 @@ async fn find(
             let disk = partition.disk();
             let look_up = move || {
                 if timestamp == MAX_TIMESTAMP.0 {
-                    partition.max_timestamp(believed)
+                    let (visible_end, _) = partition.latest_offset(isolation, believed)?;
+                    let is_visible = |offset| isolation == Isolation::ReadUncommitted || offset < visible_end;
+                    Ok(partition.max_timestamp(believed)?.filter(|found| is_visible(found.offset)))
                 } else {
                     partition.offset_for_timestamp(TimestampMs(timestamp), isolation, believed)
                 }

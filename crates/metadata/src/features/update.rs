@@ -32,6 +32,9 @@ impl UpdateFeatures {
         let mut records = vec![];
         for (name, update) in &self.updates {
             let finalized = image.features.get(name).copied().unwrap_or(0);
+            if update.level == 0 && super::ALL.iter().all(|feature| feature.name != name) {
+                return Err(update.refuse(name, "The feature is unknown."));
+            }
             if update.level == finalized {
                 continue;
             }
