@@ -24,6 +24,22 @@ sim *arguments:
 chaos *arguments:
     cargo xtask chaos {{arguments}}
 
+# Compare with Apache Kafka at length: every version, three brokers, twenty sequences.
+differential *arguments:
+    cargo xtask differential --all-versions --three-brokers --sequences 20 {{arguments}}
+
+# Roll three brokers from the last release to this checkout and back, under load.
+rolling-upgrade *old_binary:
+    cargo xtask rolling-upgrade {{old_binary}}
+
+# Measure transactions beside Apache Kafka's.
+bench-transactions *arguments:
+    cargo xtask bench-transactions {{arguments}}
+
+# Build the release tarball in target/tarball.
+dist:
+    cargo xtask dist
+
 # Fuzz one target, or all of them.
 fuzz *arguments:
     cargo xtask fuzz {{arguments}}

@@ -10,7 +10,7 @@ use crate::{install, pytest, root, run, target};
 /// Runs the program with these arguments, after the tests of its checker.
 pub fn chaos(arguments: &[String]) -> anyhow::Result<()> {
     let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
-    run(&mut pytest(python.clone(), "tests/chaos", &[]))?;
+    run(pytest(python.clone(), "tests/chaos", &[]).env("VLTAVA_BINARY", build_release()?))?;
     let output = output()?;
     let mut command = std::process::Command::new(python);
     command.args(["-m", "chaos", "--output"]).arg(&output).args(arguments);

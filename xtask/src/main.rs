@@ -3,12 +3,14 @@
 
 mod chaos;
 mod cluster;
+mod dist;
 mod fuzz;
 mod image;
 mod install;
 mod lanes;
 mod lints;
 mod suites;
+mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -66,6 +68,25 @@ enum Task {
         #[arg(long, default_value_t = 60)]
         minutes: u64,
     },
+    /// Send the same requests to Vltava and Apache Kafka, and compare the results.
+    Differential {
+        /// Passed on to pytest: --seed, --sequences, --steps, --all-versions, --three-brokers.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Roll three brokers from the last release to this checkout and back, under load.
+    RollingUpgrade {
+        /// A binary of the last release. By default it is built from the git history.
+        old: Option<PathBuf>,
+    },
+    /// Measure transactions beside Apache Kafka's.
+    BenchTransactions {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Build the release tarball.
+    Dist,
     /// Build the container image without a registry.
     Image,
     /// Run the compose files and the image in containers. Needs a docker engine and docker-compose.
@@ -159,6 +180,10 @@ fn main() -> ExitCode {
         Task::Sim { arguments, .. } => sim(&arguments),
         Task::Chaos { arguments } => chaos::chaos(&arguments),
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
+        Task::Differential { arguments } => suites::differential(&arguments),
+        Task::RollingUpgrade { old } => upgrade::roll(old),
+        Task::BenchTransactions { arguments } => bench_transactions(&arguments),
+        Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),
         Task::Containers => containers(),
         Task::Kubectl => suites::kubectl(),
@@ -222,6 +247,15 @@ fn beside_kafka(arguments: &[String]) -> anyhow::Result<()> {
         .arg(install::kafka_tools()?)
         .args(arguments)
         .env("PYTHONDONTWRITEBYTECODE", "1"))
+}
+
+fn bench_transactions(arguments: &[String]) -> anyhow::Result<()> {
+    run(Command::new(install::python("confluent-kafka", install::NEWEST_CONFLUENT)?)
+        .args(["-B", "-m", "performance.transactions"])
+        .current_dir(root().join("tests"))
+        .args(arguments)
+        .env("VLTAVA_BINARY", cluster::build_release()?)
+        .env("TOOLS_CLASS_PATH", install::kafka_tools()?))
 }
 
 fn smoke() -> anyhow::Result<()> {

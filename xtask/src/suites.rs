@@ -5,7 +5,7 @@ use std::process::Command;
 use clap::ValueEnum;
 
 use crate::cluster::{LocalCluster, build_release};
-use crate::{LongRuns, cargo, chaos, install, lints, pytest, root, run, sim, smoke, target};
+use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, smoke, target};
 
 const SEEDS_OF_EACH_CHANGE: u64 = 30;
 
@@ -27,6 +27,10 @@ pub enum Suite {
     Cli,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
+    /// The same requests and settings, sent to Vltava and to Apache Kafka.
+    Differential,
+    /// The commands of the README and the quick start, typed in order, and the tarball.
+    Readme,
     KafkaPython,
     #[value(name = "kafka-python-2.0.2")]
     KafkaPython2,
@@ -36,6 +40,8 @@ pub enum Suite {
     Aiokafka,
     Kafkajs,
     Java,
+    /// The Go clients: franz-go, kafka-go and sarama.
+    #[value(alias = "go")]
     FranzGo,
     /// A cluster started by `cargo run`, the quick start's client, and the failover demo.
     Smoke,
@@ -53,6 +59,8 @@ impl Suite {
         Self::Sim,
         Self::Cluster,
         Self::Cli,
+        Self::Differential,
+        Self::Readme,
         Self::Java,
         Self::FranzGo,
         Self::Deploy,
@@ -80,6 +88,8 @@ impl Suite {
 
     pub fn title(self) -> String {
         match self {
+            Self::Differential => "Differential test against Apache Kafka 4.3.1",
+            Self::Readme => "README, quick start and tarball",
             Self::Lints => "Lints",
             Self::WorkspaceBuild => "Build of the workspace's tests",
             Self::Smoke => "Quick start and failover demo",
@@ -98,7 +108,7 @@ impl Suite {
             Self::Aiokafka => "aiokafka 0.14.0",
             Self::Kafkajs => "kafkajs 2.2.4",
             Self::Java => "Java kafka-clients 4.3.1",
-            Self::FranzGo => "franz-go 1.22.2",
+            Self::FranzGo => "Go clients: franz-go, kafka-go, sarama",
         }
         .to_owned()
     }
@@ -112,33 +122,30 @@ impl Suite {
             Self::LongChaos => chaos::chaos(&["--minutes", "15"].map(str::to_owned)),
             Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
             Self::Sim => sim(&[]).and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
-            Self::Cluster => {
-                let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
-                let binary = build_release()?;
-                run(pytest(python, "tests/cluster", &[])
-                    .arg("--basetemp")
-                    .arg(target().join("cluster-tests"))
-                    .env("VLTAVA_BINARY", binary))
-            }
+            Self::Cluster => run(&mut process_tests("cluster")?),
+            Self::Differential => differential(&[]),
+            Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
-            Self::Cli => {
-                let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
-                let class_path = install::kafka_tools()?;
-                let mut tests = pytest(python, "tests/cli", &[]);
-                tests.arg("--basetemp").arg(target().join("cli-tests"));
-                with_cluster(tests.env("TOOLS_CLASS_PATH", class_path).env("VLTAVA_BINARY", build_release()?))
-            }
+            Self::Cli => with_cluster(&mut process_tests("cli")?),
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);
                 tests.arg("--basetemp").arg(target().join("deploy-tests"));
                 run(tests.env("KUSTOMIZE", install::kustomize()?).env("VLTAVA_BINARY", build_release()?))
             }
-            Self::KafkaPython => python("kafka-python", install::NEWEST_KAFKA_PYTHON, "test_kafka_python.py"),
-            Self::KafkaPython2 => python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON, "test_kafka_python.py"),
-            Self::Confluent => python("confluent-kafka", install::NEWEST_CONFLUENT, "test_confluent.py"),
-            Self::Confluent2_6 => python("confluent-kafka-2.6.1", install::OLD_CONFLUENT, "test_confluent.py"),
-            Self::Aiokafka => python("aiokafka", install::AIOKAFKA, "test_aiokafka.py"),
+            Self::KafkaPython => python("kafka-python", install::NEWEST_KAFKA_PYTHON, &["test_kafka_python.py"]),
+            Self::KafkaPython2 => python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON, &["test_kafka_python.py"]),
+            Self::Confluent => python(
+                "confluent-kafka",
+                install::NEWEST_CONFLUENT,
+                &["test_confluent.py", "test_confluent_transactions.py", "test_confluent_consumer_protocol.py"],
+            ),
+            Self::Confluent2_6 => python(
+                "confluent-kafka-2.6.1",
+                install::OLD_CONFLUENT,
+                &["test_confluent.py", "test_confluent_transactions.py"],
+            ),
+            Self::Aiokafka => python("aiokafka", install::AIOKAFKA, &["test_aiokafka.py"]),
             Self::Kafkajs => {
                 let directory = install::kafkajs()?;
                 with_cluster(Command::new("node").args(["--test", "--test-concurrency=1"]).current_dir(directory))
@@ -158,6 +165,19 @@ impl Suite {
     }
 }
 
+pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
+    run(process_tests("differential")?.args(arguments))
+}
+
+/// The pytest suite in `tests/<name>`, given the broker's binary and Apache Kafka's jars.
+fn process_tests(name: &str) -> anyhow::Result<Command> {
+    let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
+    let mut tests = pytest(python, &format!("tests/{name}"), &[]);
+    tests.arg("--basetemp").arg(target().join(format!("{name}-tests")));
+    tests.env("VLTAVA_BINARY", build_release()?).env("TOOLS_CLASS_PATH", install::kafka_tools()?);
+    Ok(tests)
+}
+
 /// The manifests through kubectl itself, which takes minutes to build.
 pub fn kubectl() -> anyhow::Result<()> {
     let python = install::python("deployment", install::DEPLOYMENT)?;
@@ -166,9 +186,9 @@ pub fn kubectl() -> anyhow::Result<()> {
     run(tests.env("KUBECTL", install::kubectl()?))
 }
 
-fn python(name: &str, packages: &[&str], file: &str) -> anyhow::Result<()> {
+fn python(name: &str, packages: &[&str], files: &[&str]) -> anyhow::Result<()> {
     let python = install::python(name, packages)?;
-    with_cluster(&mut pytest(python, "tests/clients/python", &[file]))
+    with_cluster(&mut pytest(python, "tests/clients/python", files))
 }
 
 /// Runs a client's tests against three fresh brokers.

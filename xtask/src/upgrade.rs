@@ -1,0 +1,29 @@
+//! A rolling upgrade from the last release and back, under load: `tests/upgrade`.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::cluster::build_release;
+use crate::{cargo, install, root, run, target};
+
+const LAST_RELEASE: &str = "d515edb";
+
+/// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back.
+pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {
+    let old = std::path::absolute(old.map_or_else(build_last_release, Ok)?)?;
+    run(Command::new(install::python("confluent-kafka", install::NEWEST_CONFLUENT)?)
+        .args(["-B", "-m", "upgrade.rolling"])
+        .args([old, build_release()?])
+        .current_dir(root().join("tests")))
+}
+
+fn build_last_release() -> anyhow::Result<PathBuf> {
+    let source = target().join(LAST_RELEASE);
+    let archive = source.join("source.tar");
+    std::fs::create_dir_all(&source)?;
+    run(Command::new("git").args(["archive", LAST_RELEASE, "--output"]).arg(&archive).current_dir(root()))?;
+    run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
+    let unoptimized = r#"--config=profile.dev.package."*".opt-level=0"#;
+    run(cargo().args(["build", "--locked", "--target-dir=target", unoptimized]).current_dir(&source))?;
+    Ok(source.join("target/debug/vltava"))
+}
