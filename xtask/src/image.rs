@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cluster::build_release;
+use crate::cluster::build_dist;
 use crate::{root, run, target};
 
 /// The bound that the image is held to.
@@ -19,7 +19,7 @@ pub fn build() -> anyhow::Result<()> {
     }
     std::fs::create_dir_all(&directory)?;
     let binary = directory.join("vltava");
-    std::fs::copy(build_release()?, &binary)?;
+    std::fs::copy(build_dist()?, &binary)?;
     run(Command::new("strip").arg(&binary))?;
     run(Command::new(root().join("deploy/image/build")).arg(&binary).arg(&directory))
         .context("cannot build the images; deploy/image/with-docker provides an engine and the other tools")?;
