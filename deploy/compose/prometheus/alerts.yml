@@ -67,3 +67,10 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+
+      - alert: TransactionHanging
+        # The default of transaction.max.timeout.ms: by then the coordinator has aborted every transaction that it knows.
+        expr: vltava_oldest_open_transaction_age_seconds > 900
+        for: 1m
+        annotations:
+          summary: "a transaction has blocked read_committed consumers of {{ $labels.topic }}-{{ $labels.partition }} for {{ $value | humanizeDuration }}"

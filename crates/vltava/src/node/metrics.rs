@@ -62,6 +62,7 @@ impl Collector for Scrape {
             log_directories(out, &broker.broker)?;
             cleaner(out, &broker.broker)?;
             group_lags(out, &broker.broker)?;
+            transactions(out, &broker.broker)?;
         }
         Ok(())
     }
@@ -207,6 +208,24 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
         "vltava_group_lag_unknown_partitions",
         "Committed offsets of groups coordinated here whose lag is not known",
         lags.unknown as u64,
+    )
+}
+
+/// Read from the partitions led here, so that a transaction shows even if no coordinator knows it.
+fn transactions(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
+    let hosted = broker.replicas.partitions();
+    let open = hosted.iter().filter_map(|partition| {
+        let (open, name) = (partition.open_transactions()?, partition.name());
+        Some((PartitionLabels { topic: name.topic.clone(), partition: name.partition.value() }, open))
+    });
+    let open: Vec<_> = open.collect();
+    let count = open.iter().map(|(_, open)| open.count as u64).sum();
+    out.gauge("vltava_open_transactions", "Open transactions, counted once for each partition led here", count)?;
+    out.family(
+        "vltava_oldest_open_transaction_age_seconds",
+        "The age of a partition's oldest open transaction",
+        &open,
+        |(labels, open)| (labels.clone(), open.oldest_age_ms as f64 / 1000.0),
     )
 }
 
