@@ -68,6 +68,17 @@ def test_groups_and_offsets(topic):
     vltava("groups", "delete", "people-group")
 
 
+def test_lag_omits_a_trailing_marker(topic):
+    produce = [binary(), "produce", topic, "--partition", "0", "--transactional-id", topic]
+    environment = {**os.environ, "VLTAVA_BOOTSTRAP_SERVER": os.environ["BOOTSTRAP_SERVERS"]}
+    subprocess.run(produce, input=b"one\n", env=environment, timeout=60, check=True)
+    wait_for("the commit marker", lambda: rows("offsets", topic)[0]["log_end_offset"] == 2)
+    for offset, lag in (("0", 2), ("1", 0)):
+        vltava("groups", "reset", topic, "--topic", topic, "--to", offset, "--execute")
+        assert [row["lag"] for row in rows("groups", "describe", topic)] == [lag, 0]
+    vltava("groups", "delete", topic)
+
+
 def test_partitions_and_nodes(topic):
     assert sorted(row["node"] for row in rows("quorum")) == [1, 2, 3]
     assert [row["role"] for row in rows("quorum")].count("leader") == 1

@@ -1,17 +1,23 @@
 //! `vltava groups`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Subcommand;
 use serde_json::{Value, json};
+use vltava_client::Admin;
 use vltava_client::admin::{EARLIEST, LATEST, Partition};
 use vltava_protocol::messages::list_groups_response::ListedGroup;
+use vltava_types::Offset;
 
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
 use crate::kafka::group_offsets::{self, Group, Row};
 use crate::kafka::time::parse_datetime;
+
+/// Up to this lag, the rest of a partition is fetched to see whether it holds only transaction markers.
+const MAX_TRAILING_MARKERS: i64 = 16;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -87,7 +93,11 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let what = || cannot(format!("describe {group}"));
             let described = Group::of(admin.describe_group(&group).await.map_err(what())?);
             let rows = group_offsets::collect(&group, &described, &mut admin).await.map_err(what())?;
-            common.show(&offsets(&rows), console)
+            let mut lags = Vec::with_capacity(rows.len());
+            for row in &rows {
+                lags.push(if has_only_markers_left(&mut admin, row).await { Some(0) } else { lag(row) });
+            }
+            common.show(&offsets(&rows, &lags), console)
         }
         Command::Members { common, group } => {
             let described = common.admin().await?.describe_group(&group).await;
@@ -163,11 +173,21 @@ fn list(groups: &[ListedGroup]) -> Report {
     report
 }
 
-fn offsets(rows: &[Row]) -> Report {
+fn lag(row: &Row) -> Option<i64> {
+    Some(row.log_end_offset? - row.offset?)
+}
+
+/// Many consumers commit the offset after their last record, which is that of its transaction's marker.
+async fn has_only_markers_left(admin: &mut Admin, row: &Row) -> bool {
+    let (Some(offset), Some(lag @ 1..=MAX_TRAILING_MARKERS)) = (row.offset.map(Offset), lag(row)) else { return false };
+    let fetched = admin.client().fetch(&row.topic, row.partition, offset, Duration::ZERO).await;
+    fetched.is_ok_and(|fetched| fetched.records.is_empty() && offset.plus(lag) <= fetched.next_offset)
+}
+
+fn offsets(rows: &[Row], lags: &[Option<i64>]) -> Report {
     let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host"];
     let mut report = Report::new(&columns);
-    for row in rows {
-        let lag = row.offset.zip(row.log_end_offset).map(|(offset, end)| end - offset);
+    for (row, lag) in rows.iter().zip(lags) {
         report.push(vec![
             json!(row.topic),
             json!(row.partition),
@@ -202,7 +222,7 @@ mod tests {
     use expect_test::expect;
 
     use super::super::report::Format;
-    use super::{Place, Row, offsets, place};
+    use super::{Place, Row, lag, offsets, place};
 
     #[test]
     fn places_are_names_offsets_or_times() {
@@ -222,11 +242,12 @@ mod tests {
             log_end_offset: Some(12),
             ..Row::default()
         };
+        let rows = [row(0, Some(5)), row(1, None)];
         expect![[r#"
             TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST
             t              0       5              12    7         -     -
             t              1       -              12    -         -     -
         "#]]
-        .assert_eq(&offsets(&[row(0, Some(5)), row(1, None)]).show(Format::Table, false));
+        .assert_eq(&offsets(&rows, &rows.each_ref().map(lag)).show(Format::Table, false));
     }
 }
