@@ -38,6 +38,9 @@ struct Arguments {
     /// Switch this rule off in the brokers, or several, joined with `+`: runs have to fail.
     #[arg(long, conflicts_with = "mutations")]
     without: Option<String>,
+    /// Leave out the transactional workload of odd seeds. The faults and the other clients stay the same.
+    #[arg(long, requires = "seed")]
+    no_transactions: bool,
     /// Switch each rule off in turn, and tell how many seeds it took to notice. `--seeds` says how many are tried.
     #[arg(long)]
     mutations: bool,
@@ -53,7 +56,7 @@ impl Arguments {
 }
 
 /// Rules that can be switched off, by their number in `replication-traps.md` where they have one.
-const RULES: [(&str, &str); 26] = [
+const RULES: &[(&str, &str)] = &[
     ("flush", "a replica acknowledges what is on its disk"),
     ("trap-1", "a follower never cuts its log at its own high watermark"),
     // In one thread the second one alone does it: a subscription ends before a message of another epoch can be looked at.
@@ -81,6 +84,15 @@ const RULES: [(&str, &str); 26] = [
     ("retention", "a record stays for retention.ms"),
     ("tombstone-time", "a tombstone stays for delete.retention.ms"),
     ("tombstone-replicas", "a tombstone stays until every replica has it"),
+    ("trap-23", "a partition is in the transaction before its first append"),
+    ("txn-stable-offset", "read_committed stops at the last stable offset"),
+    ("txn-aborted-list", "a fetch lists the aborted transactions in its range"),
+    ("txn-init-aborts", "InitProducerId aborts the open transaction"),
+    ("txn-timeout", "the coordinator aborts a transaction after its timeout"),
+    ("txn-marker-retry", "a marker is retried until it is written"),
+    ("txn-resume", "a new coordinator completes prepared transactions"),
+    ("stable-offset-fetch", "a stable OffsetFetch waits for pending transactional offsets"),
+    ("consumer-group-release", "a partition is assigned only after its owner has released it"),
 ];
 
 /// A seed that takes longer in real time is stuck.
@@ -103,7 +115,10 @@ fn main() -> ExitCode {
 }
 
 fn run_one(seed: u64, duration: Duration, arguments: &Arguments) -> ExitCode {
-    let plan = Plan::draw(seed, duration);
+    let mut plan = Plan::draw(seed, duration);
+    if arguments.no_transactions {
+        plan.transactions = None;
+    }
     if arguments.trace {
         show_events();
         print!("{plan}");

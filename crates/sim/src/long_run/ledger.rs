@@ -9,6 +9,8 @@ use bytes::Bytes;
 use vltava_protocol::batch::{Record, RecordHeader};
 use vltava_types::TimestampMs;
 
+use super::transaction_history::TransactionHistory;
+
 /// A partition of a topic that lives as long as the run.
 pub type Key = (String, i32);
 
@@ -139,6 +141,9 @@ pub struct Ledger {
     pub partitions: BTreeMap<String, i32>,
     pub operations: BTreeMap<&'static str, Operations>,
     pub remains: BTreeMap<Key, Remains>,
+    pub transactions: TransactionHistory,
+    /// How many are still running.
+    pub transactional_writers: usize,
     pub violations: Vec<Violation>,
     /// Events that a reader of the history wants to see: faults, operations, refusals.
     pub notes: Vec<(Duration, String)>,

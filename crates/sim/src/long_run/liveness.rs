@@ -76,6 +76,9 @@ pub fn missing(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &L
     if !plan.readers.is_empty() {
         kinds.push("Fetch");
     }
+    if plan.transactions.is_some() {
+        kinds.push("EndTxn");
+    }
     for kind in kinds {
         if ledger.operations.get(kind).is_none_or(|done| done.succeeded_after_healing == 0) {
             missing.push(format!("no {kind} has succeeded"));
@@ -88,6 +91,9 @@ pub fn missing(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &L
 pub fn unread(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &Ledger) -> Vec<String> {
     let pending = ledger.writes.iter().filter(|write| write.outcome == Outcome::Pending).count();
     let mut missing = vec![];
+    if ledger.transactional_writers > 0 {
+        missing.push(format!("{} transactional writers have not stopped", ledger.transactional_writers));
+    }
     if pending > 0 {
         missing.push(format!("{pending} writes have no outcome"));
     }

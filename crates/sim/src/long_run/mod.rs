@@ -13,6 +13,7 @@ mod nemesis;
 mod plan;
 mod shape;
 mod shorten;
+mod transaction_history;
 mod verdict;
 mod workload;
 
@@ -28,7 +29,7 @@ use nemesis::{Nemesis, World};
 use workload::{Context, Pace, Requests};
 
 pub use ledger::Violation;
-pub use plan::{Action, AdminOp, Aim, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step};
+pub use plan::{Action, AdminOp, Aim, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, TransactionPlan};
 pub use shorten::shorten;
 
 /// Between two looks into the brokers while nothing happens.
@@ -106,6 +107,8 @@ pub fn run(plan: &Plan) -> Report {
     options.data_disks = plan.data_disks;
     options.duration = plan.duration + FORMING_LIMIT + LIVENESS_LIMIT * 2 + AUDIT_LIMIT * 2;
     options.properties = plan.properties.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+    let transactional = plan.transactions.iter().flat_map(TransactionPlan::broker_properties);
+    options.properties.extend(transactional.map(|(name, value)| (name.to_owned(), value)));
     let mut cluster = Cluster::new(&options);
     let context = Context {
         plan: Arc::clone(&plan),

@@ -51,6 +51,9 @@ pub fn shorten(plan: &Plan, attempts: usize, mut fails: impl FnMut(&Plan) -> boo
     if candidate != shortest {
         try_it(candidate, &mut shortest);
     }
+    if shortest.transactions.is_some() {
+        try_it(Plan { transactions: None, ..shortest.clone() }, &mut shortest);
+    }
     shortest
 }
 

@@ -46,6 +46,9 @@ impl fmt::Display for Plan {
         if self.recreates {
             writeln!(formatter, "  one topic is deleted and created again all the while")?;
         }
+        if let Some(transactions) = &self.transactions {
+            writeln!(formatter, "  transactions: {transactions}")?;
+        }
         for step in &self.steps {
             match &step.action {
                 Action::Fault(fault, aim, lasts) => {

@@ -5,12 +5,19 @@ use std::time::Duration;
 
 use vltava_host::random::Generator;
 
-use super::{DELETE_RETENTION, GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan, steps};
+use super::{
+    DELETE_RETENTION, GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan, TransactionPlan,
+    steps,
+};
 
 /// Choices from a seed.
 pub(super) struct Draw(Generator);
 
 impl Draw {
+    pub const fn new(seed: u64) -> Self {
+        Self(Generator::new(seed))
+    }
+
     pub fn below(&mut self, end: u64) -> u64 {
         self.0.below(end)
     }
@@ -42,7 +49,7 @@ impl Plan {
     /// The plan of a seed.
     #[must_use]
     pub fn draw(seed: u64, duration: Duration) -> Self {
-        let mut draw = Draw(Generator::new(seed ^ 0x5eed_0f10_6e55_a11d));
+        let mut draw = Draw::new(seed ^ 0x5eed_0f10_6e55_a11d);
         let brokers = draw.choose(&[3, 3, 3, 3, 4, 5]);
         let voters = if brokers > 3 { draw.choose(&[3, brokers]) } else { brokers };
         let bad_disk = draw.one_in(3).then(|| draw.broker(brokers));
@@ -65,6 +72,7 @@ impl Plan {
             producers,
             readers,
             groups,
+            transactions: TransactionPlan::draw(seed),
             steps: vec![],
         };
         plan.steps = steps::draw(&mut draw, &plan);

@@ -3,8 +3,11 @@
 mod display;
 mod draw;
 mod steps;
+mod transactions;
 
 use std::time::Duration;
+
+pub use transactions::TransactionPlan;
 
 /// Everything that a run does, and when. Dropping any step leaves a plan that can be run.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,6 +32,7 @@ pub struct Plan {
     pub groups: Vec<GroupPlan>,
     /// One topic is deleted and created again all the while.
     pub recreates: bool,
+    pub transactions: Option<TransactionPlan>,
     /// In order of their beginning.
     pub steps: Vec<Step>,
 }

@@ -14,7 +14,7 @@ use vltava_types::ErrorCode;
 use super::{Context, now};
 use crate::cluster::log_dir;
 use crate::long_run::ledger::{Key, Stage};
-use crate::long_run::plan::{AdminOp, TopicPlan};
+use crate::long_run::plan::{AdminOp, TopicPlan, TransactionPlan};
 
 pub type Requests = Arc<Mutex<VecDeque<AdminOp>>>;
 
@@ -24,7 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// Creates the topics and waits until all replicas are in sync.
 pub async fn form(context: &Context) -> turmoil::Result {
     let mut client = context.client("founder");
-    for topic in &context.plan.topics {
+    let transactional: Vec<_> = context.plan.transactions.iter().flat_map(TransactionPlan::topics).collect();
+    for topic in context.plan.topics.iter().chain(&transactional) {
         let TopicPlan { name, partitions, replication_factor, configs, .. } = topic;
         let configs: Vec<(&str, &str)> = configs.iter().map(|(name, value)| (*name, value.as_str())).collect();
         loop {
@@ -37,8 +38,8 @@ pub async fn form(context: &Context) -> turmoil::Result {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        context.ledger().partitions.insert(name.clone(), *partitions);
     }
+    context.ledger().partitions.extend(context.plan.topics.iter().map(|topic| (topic.name.clone(), topic.partitions)));
     Ok(())
 }
 

@@ -10,6 +10,7 @@ mod producers;
 mod readers;
 mod recreation;
 mod replicas;
+mod transactions;
 mod watermarks;
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -136,10 +137,16 @@ pub async fn run_host(context: Context, host: usize) -> turmoil::Result {
     if plan.recreates && is_mine() {
         task::spawn(recreation::run(context.clone()));
     }
+    if let Some(plan) = &plan.transactions {
+        transactions::spawn(&context, plan, host);
+    }
     if host == 0 {
         task::spawn(admin::serve(context.clone()));
         context.wait_for(Stage::Auditing).await;
         audit::run(&context).await;
+        if plan.transactions.is_some() {
+            transactions::audit(&context).await;
+        }
         context.ledger().stage = Stage::Over;
     }
     context.wait_for(Stage::Over).await;
