@@ -91,7 +91,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Describe { common, group } => {
             let mut admin = common.admin().await?;
             let what = || cannot(format!("describe {group}"));
-            let described = Group::of(admin.describe_group(&group).await.map_err(what())?);
+            let described = Group::describe(&mut admin, &group).await.map_err(what())?;
             let rows = group_offsets::collect(&group, &described, &mut admin).await.map_err(what())?;
             let mut lags = Vec::with_capacity(rows.len());
             for row in &rows {
@@ -100,8 +100,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             common.show(&offsets(&rows, &lags), console)
         }
         Command::Members { common, group } => {
-            let described = common.admin().await?.describe_group(&group).await;
-            let described = Group::of(described.map_err(cannot(format!("describe {group}")))?);
+            let described = Group::describe(&mut common.admin().await?, &group).await;
+            let described = described.map_err(cannot(format!("describe {group}")))?;
             common.show(&members(&described), console)
         }
         Command::Reset { common, group, topics, to, execute } => {

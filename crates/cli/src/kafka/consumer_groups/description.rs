@@ -46,7 +46,7 @@ impl Group {
             {
                 admin.describe_consumer_group(name).await.map(Self::of_consumer_group)
             }
-            described => described.map(Self::of),
+            described => described.map(Self::of_classic_group),
         }
     }
 
@@ -71,7 +71,7 @@ impl Group {
         }
     }
 
-    pub fn of((coordinator, group): (BrokerAddress, DescribedGroup)) -> Self {
+    fn of_classic_group((coordinator, group): (BrokerAddress, DescribedGroup)) -> Self {
         let members = group.members.into_iter().map(|member| Member {
             id: member.member_id.to_string(),
             instance_id: member.group_instance_id.map(|id| id.to_string()),
