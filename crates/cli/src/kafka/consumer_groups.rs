@@ -22,7 +22,7 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
 use super::{Failure, last_words};
-use crate::connect::Connection;
+use crate::connect::{Connection, fail_if_refused};
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -111,8 +111,14 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let mut connection = Connection::new(bootstrap, options.value("command-config")?)?;
     let timeout = options.number("timeout")?.unwrap_or(30_000);
+    let probed =
+        if options.has("timeout") { Ok(()) } else { fail_if_refused(bootstrap, connection.limit, console).await };
     connection.limit = connection.limit.min(std::time::Duration::from_millis(timeout));
-    match act(&options, &connection, console).await {
+    let outcome = match probed {
+        Ok(()) => act(&options, &connection, console).await,
+        Err(failure) => Err(GroupError::Failed(failure.to_string())),
+    };
+    match outcome {
         Ok(()) => Ok(0),
         Err(GroupError::Failed(message)) => {
             error(&format!("Executing consumer group command failed due to {message}"), console)?;
