@@ -34,6 +34,8 @@ const ORDERED: &[[&str; 2]] = &[
 const HEARTBEAT_AND_SESSION: &[&str; 2] =
     &["group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"];
 
+const ASSIGNORS: &str = "group.consumer.assignors";
+const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
 
 /// The rules that these properties break. A config that is unset or invalid counts with its default.
@@ -70,6 +72,12 @@ pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> 
     let policies = ["bidirectional", "upgrade", "downgrade", "disabled"];
     if !policies.contains(&values.text(MIGRATION_POLICY).unwrap_or_default().to_lowercase().as_str()) {
         refuse(&[MIGRATION_POLICY], format!("{MIGRATION_POLICY} must be one of {}", policies.join(", ")));
+    }
+    if values.list(ASSIGNORS).is_empty() {
+        refuse(&[ASSIGNORS], format!("{ASSIGNORS} must not be empty"));
+    }
+    if !values.list(PROTOCOLS).iter().any(|protocol| protocol == "classic") {
+        refuse(&[PROTOCOLS], format!("{PROTOCOLS} must contain classic, which cannot be disabled"));
     }
     // Settings without effect cannot conflict.
     let is_honoured = |name: &&str| broker_config(name).is_some_and(|config| config.is_honoured);
