@@ -2,6 +2,8 @@
 
 #[path = "serving/data_path.rs"]
 mod data_path;
+#[path = "serving/rust_client.rs"]
+mod rust_client;
 mod support;
 #[path = "serving/transactions.rs"]
 mod transactions;
