@@ -9,8 +9,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends build-essent
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
-RUN cargo build --release --package vltava && strip target/release/vltava
-RUN deploy/image/assemble target/release/vltava /image && deploy/image/assemble-shell /shell
+RUN cargo build --locked --profile dist --package vltava
+RUN deploy/image/assemble target/dist/vltava /image && deploy/image/assemble-shell /shell
 
 FROM scratch AS minimal
 COPY --from=build /image /

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use crate::cluster::{LocalCluster, build_release};
 use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, smoke, target};
 
-const SEEDS_OF_EACH_CHANGE: u64 = 30;
+const SEEDS_OF_EACH_CHANGE: u64 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {

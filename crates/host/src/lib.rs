@@ -2,7 +2,7 @@
 //!
 //! Every crate that the simulator runs reaches the outside only through here. A normal build uses tokio and the
 //! standard library directly, at no cost. A build with `--cfg vltava_sim` uses a simulated network, clock and disk
-//! instead, so that a whole cluster runs in one process on one thread, from a seed (DESIGN: seams for simulation).
+//! instead, so that a whole cluster runs in one process on one thread, from a seed (ADR 2).
 //!
 //! Timers (`tokio::time`) and channels (`tokio::sync`) need no seam: the simulator drives tokio's own clock.
 

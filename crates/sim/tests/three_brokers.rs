@@ -7,7 +7,7 @@ use vltava_sim::{Fault, Meanwhile, Outcome, Scenario, Victim, show_events};
 /// Seeds that every change has to survive. `VLTAVA_SEEDS` asks for others.
 const SEEDS: std::ops::Range<u64> = 100..120;
 
-/// DESIGN's goal for a silent cut with default settings.
+/// The limit in docs/durability.md for a silent cut with default settings.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 fn run(seed: u64, fault: Fault, victim: Victim) -> Outcome {

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The numbers of the traps that a test must tell of.
-const REQUIRED: std::ops::RangeInclusive<u32> = 1..=32;
-
-/// The numbers that there are.
+/// The rules in docs/replication-rules.md.
 const KNOWN: std::ops::RangeInclusive<u32> = 1..=32;
 
 /// Every test called `trap_NN_…`, by the number.
@@ -50,7 +47,7 @@ fn sources(directory: &Path, files: &mut Vec<PathBuf>) {
 fn every_trap_that_can_be_fallen_into_is_told() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate stands two levels deep");
     let told = told(root);
-    let missing: Vec<u32> = REQUIRED.into_iter().filter(|number| !told.contains_key(number)).collect();
+    let missing: Vec<u32> = KNOWN.filter(|number| !told.contains_key(number)).collect();
     assert!(missing.is_empty(), "no test is named after the traps {missing:?}");
     let unknown: Vec<_> = told.iter().filter(|(number, _)| !KNOWN.contains(number)).collect();
     assert!(unknown.is_empty(), "these tests are named after no trap: {unknown:?}");

@@ -165,7 +165,7 @@ pub struct CreateTopic {
     /// Replicas by partition; empty for automatic placement.
     pub assignments: BTreeMap<PartitionIndex, Vec<BrokerId>>,
     pub configs: BTreeMap<String, String>,
-    /// Internal topics take the replication factor asked for, clamped to the live brokers (DESIGN section 7).
+    /// Internal topics take the replication factor asked for, clamped to the live brokers (docs/ARCHITECTURE.md).
     pub clamp_replication_factor: bool,
 }
 
