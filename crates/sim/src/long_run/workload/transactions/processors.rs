@@ -13,6 +13,9 @@ use crate::long_run::ledger::Stage;
 
 pub const GROUP: &str = "processors";
 
+/// One in this many commits races with an OffsetFetch.
+const STABLE_FETCH_INTERVAL: usize = 10;
+
 pub async fn run(context: Context, index: usize, assignor: &'static str) {
     let mut random = context.random(21, index);
     let id = format!("processor-{index}");
@@ -102,11 +105,26 @@ impl Member<'_> {
             self.producer.send(record(context, transaction, Some(read(context, input)))).await?;
         }
         let (sent_at, group) = (now(), self.consumer.group_metadata()?);
-        self.producer.send_offsets(positions, &group).await?;
+        self.producer.send_offsets(positions.clone(), &group).await?;
         context.ledger().operation("TxnOffsetCommit", sent_at, true);
         check(context, |history| {
             self.ownerships.values().try_for_each(|ownership| history.confirm(*ownership, sent_at))
         });
-        Ok(commit(context, &mut self.producer, transaction).await?)
+        if !transaction.is_multiple_of(STABLE_FETCH_INTERVAL) {
+            return Ok(commit(context, &mut self.producer, transaction).await?);
+        }
+        // A stable fetch that begins while the offsets are pending must not return older ones (KIP-447).
+        let partitions: Vec<_> = positions.keys().cloned().collect();
+        let (fetched, committed) = tokio::join!(
+            tokio::time::timeout(Duration::from_secs(1), self.consumer.committed(&partitions)),
+            commit(context, &mut self.producer, transaction),
+        );
+        committed?;
+        if let Ok(Ok(fetched)) = fetched
+            && positions.iter().any(|(partition, sent)| fetched.get(partition).is_none_or(|at| at.offset < *sent))
+        {
+            context.ledger().violate(now(), "unstable-offset", format!("{fetched:?} is behind {positions:?}"));
+        }
+        Ok(())
     }
 }
