@@ -17,6 +17,9 @@ pub use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_
 /// Kafka's third internal topic. Clients see all three flagged, and may not write to them.
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 
+/// The name of the metadata log. A topic of this name would share its directory.
+pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
+
 /// Whether a topic belongs to the brokers.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
@@ -53,8 +56,12 @@ impl TopicCreation {
         names: &BTreeSet<String>,
         deadline: Instant,
     ) -> BTreeMap<String, ErrorCode> {
-        let ours = self.claim(names);
+        let mut names = names.clone();
         let mut refused = BTreeMap::new();
+        if let Some(reserved) = names.take(CLUSTER_METADATA_TOPIC) {
+            refused.insert(reserved, ErrorCode::UnknownTopicOrPartition);
+        }
+        let ours = self.claim(&names);
         if !ours.names.is_empty() {
             let topics = ours.names.iter().map(|name| wanted(&broker.config, name)).collect();
             let request = ControllerRequest::CreateTopics(CreateTopics { topics, validate_only: false });

@@ -16,9 +16,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 use crate::api::RequestContext;
 use crate::api::config_resources::configs;
 use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
-
-/// Holds the metadata log itself, whose replicas are the quorum's.
-const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
+use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
 

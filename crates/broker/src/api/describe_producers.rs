@@ -1,4 +1,4 @@
-//! DescribeProducers: which idempotent producers a partition's leader remembers (KIP-664).
+//! DescribeProducers: which idempotent producers a replica remembers (KIP-664).
 
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};

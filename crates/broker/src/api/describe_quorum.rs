@@ -12,8 +12,7 @@ use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
 use crate::controller::{QuorumStatus, ReplicaStatus};
-
-const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
+use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 /// The request carries no timeout. An election takes less than this.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,6 +3,7 @@
 use vltava_coordinator::group::Caller;
 use vltava_protocol::make;
 use vltava_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use vltava_types::ErrorCode;
 
 use super::RequestContext;
 
@@ -13,8 +14,10 @@ pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest)
     }
     let member_id = request.member_id.clone();
     let outcome = context.broker.groups.join_group(caller(context), request).await;
-    let mut response =
-        outcome.unwrap_or_else(|error| make!(JoinGroupResponse { error_code: error.code(), member_id: member_id }));
+    let mut response = outcome.unwrap_or_else(|error| match error {
+        ErrorCode::NotCoordinator => make!(JoinGroupResponse { error_code: error.code() }),
+        _ => make!(JoinGroupResponse { error_code: error.code(), member_id }),
+    });
     if context.version < 7 {
         // Not nullable yet.
         response.protocol_name.get_or_insert_default();

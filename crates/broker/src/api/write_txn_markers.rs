@@ -52,7 +52,9 @@ fn topic_result((name, errors): (&str, BTreeMap<i32, ErrorCode>)) -> WritableTxn
 
 async fn write(context: &RequestContext<'_>, topic: &str, index: i32, marker: EndTxnMarker) -> Result<(), ErrorCode> {
     check_enabled(&context.image)?;
-    let partition = hosted_partition_by_name(context.broker, &context.image, topic, index)?;
+    // As in Kafka, a partition without a replica here is unknown.
+    let partition = hosted_partition_by_name(context.broker, &context.image, topic, index)
+        .map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
     let leader_epoch = partition.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
     write_marker(context.broker, partition.id(), leader_epoch, marker).await
 }

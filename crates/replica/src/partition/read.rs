@@ -297,7 +297,7 @@ impl Partition {
     /// For DescribeProducers.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, ErrorCode> {
         let state = self.state.lock();
-        let log = self.readable(&state, None, false)?;
+        let log = self.readable(&state, None, true)?;
         Ok(log.producers().active_producers().collect())
     }
 
