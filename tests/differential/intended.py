@@ -54,11 +54,209 @@ SETTINGS: list[Intended] = [
         reason="NaN passes Kafka's range check only because every comparison with it is false.",
         subject="setting", case=r".*cleanable(\.dirty)?\.ratio=NaN",
     ),
+    Intended(
+        reason="An unknown assignor may be a Java class that Kafka could load. It is skipped with a warning.",
+        subject="setting", path="starts", vltava="True", case=r"group\.consumer\.assignors=nonsense",
+    ),
 ]
 
 # Requests and responses.
 
+SERVER_ERROR = "UNKNOWN_SERVER_ERROR"
+
 REQUESTS: list[Intended] = [
+    # What Vltava does not have, or has in addition.
+    Intended(
+        subject="ApiVersions", vltava="absent",
+        path=r"ApiKeys\[(17|29|3[01689]|4[0189]|5[01]|7[6-9]|8[013-9]|9[0-2])\]",
+        reason="SASL, ACLs, delegation tokens, quotas, share and streams groups and KIP-853 are not implemented.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"\w+Features\[(metadata|kraft|share|streams)\.version\]", vltava="absent",
+        reason="These features version Kafka's own metadata log, or group types that are not implemented.",
+    ),
+    Intended(
+        subject="CreateTopics|DescribeConfigs", path=r".*Configs\[vltava\.[a-z.]+\]", kafka="absent",
+        reason="Vltava has topic configs of its own.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"SupportedFeatures\[eligible.leader.replicas.version\](.MinVersion)?",
+        kafka="0|absent", reason="Eligible leader replicas cannot be turned off.",
+    ),
+    Intended(
+        subject="UpdateFeatures", case=r".*\.version=0 type [23]", vltava="INVALID_UPDATE_VERSION",
+        reason="Level 0 would admit nodes that cannot read what the feature has stored.",
+    ),
+    Intended(
+        subject="IncrementalAlterConfigs", case=".*/broker Resources.ResourceType=8", vltava="INVALID_REQUEST",
+        reason="Vltava has no Log4j loggers; its log filter is set at start-up.",
+    ),
+    Intended(
+        subject="Fetch", case=r".*[ .]ReplicaId=(0|1|2|max)",
+        reason="Followers replicate over gRPC. A Fetch that claims a broker id is refused outside any session.",
+    ),
+    Intended(
+        subject="DescribeQuorum", path=r".*\.ReplicaDirectoryId", kafka="[0-]+",
+        reason="Vltava tracks the directory ids of static voters too, to detect a wiped one.",
+    ),
+    Intended(
+        subject="FindCoordinator", case="v6 .* KeyType=2", vltava="COORDINATOR_NOT_AVAILABLE",
+        reason="There is no share coordinator, so its keys are not validated.",
+    ),
+    # Where Vltava is deliberately safer or more informative.
+    Intended(
+        subject="InitProducerId|DescribeTransactions|Fetch",
+        case=r".* InitProducerId from (older|newer)-epoch in ongoing(-v2)?",
+        reason="Kafka aborts the open transaction before it checks the epoch. In Vltava a zombie changes nothing.",
+    ),
+    Intended(
+        subject="InitProducerId|EndTxn", case=".* from older-epoch in (committed|aborted)",
+        kafka="NONE|INVALID_TXN_STATE", vltava="PRODUCER_FENCED|INVALID_PRODUCER_EPOCH",
+        reason="Once the new epoch has been used, the old one is a zombie's. Kafka takes its request for a retry.",
+    ),
+    Intended(
+        subject="Produce", case=".* Produce/plain from newer-epoch in ongoing(-v2)?",
+        kafka="OUT_OF_ORDER_SEQUENCE_NUMBER", vltava="INVALID_TXN_STATE",
+        reason="The batch has both faults. Vltava reports the one that resending cannot fix.",
+    ),
+    Intended(
+        subject="Produce", case=r".*/transactional .*ProducerId=(min|-\d)", kafka="NONE",
+        vltava="INVALID_PRODUCER_ID_MAPPING",
+        reason="Kafka stores a transactional batch without a producer id, which no marker can ever end.",
+    ),
+    Intended(
+        subject="WriteTxnMarkers", case=r".*Producer(Id|Epoch)=(min|-\d)", vltava="INVALID_REQUEST",
+        reason="A marker needs a producer. Kafka stores it, throws or reports a stale epoch, depending on the value.",
+    ),
+    Intended(
+        subject="ListTransactions", case=".*Pattern=longest", vltava="INVALID_REGULAR_EXPRESSION",
+        reason="A compiled pattern is limited to 1 MiB.",
+    ),
+    Intended(
+        subject="AddPartitionsToTxn|DescribeTransactions", case=".*=twice", kafka="NONE NONE", vltava="NONE",
+        reason="A repeated entry is answered once, so that a small request cannot cause a huge response.",
+    ),
+    Intended(
+        subject="AddPartitionsToTxn", case=r".*\.Partitions=empty", kafka="NONE", vltava="absent",
+        reason="For the same reason the response lists the distinct partitions, and no topic without one.",
+    ),
+    Intended(
+        subject="Produce|Fetch", case=r".* Produce\S* TopicData(.PartitionData)?=twice",
+        path=r"Responses(.PartitionResponses|.Partitions.(Records|HighWatermark|LastStableOffset))?",
+        reason="Of two batches for one partition Kafka silently drops the first. Vltava appends and answers both.",
+    ),
+    Intended(
+        subject="Produce", path=r".*\.LogAppendTimeMs", kafka=r"\d+", vltava="-1",
+        reason="For a duplicate batch Kafka reports its CreateTime as the append time. The protocol specifies -1.",
+    ),
+    Intended(
+        subject="CreatePartitions", case=r"v\d __(consumer_offsets|transaction_state)", vltava="INVALID_PARTITIONS",
+        reason="Coordinators are found by partition count, so more partitions would hide the existing state.",
+    ),
+    Intended(
+        subject="DescribeConfigs", path=r"Results.Configs\[retention.ms\].Synonyms", kafka="absent",
+        reason="Kafka omits log.retention.hours even when the value comes from it.",
+    ),
+    Intended(
+        subject="AlterReplicaLogDirs", case=".*Name=(longest|longest-topic|too-long-topic)",
+        kafka="INVALID_TOPIC_EXCEPTION", vltava="UNKNOWN_TOPIC_OR_PARTITION",
+        reason="Kafka cannot move a replica whose future directory name would be too long. Vltava shortens the name.",
+    ),
+    Intended(
+        subject="Fetch", case=".* ClusterId=non-utf-8", path="Connection", vltava="closed",
+        reason="Invalid UTF-8 is not replaced inside tagged fields. Only KRaft replicas send this one.",
+    ),
+    Intended(
+        subject="ListOffsets", case=".* largest timestamp was deleted", path=r".*\.(Offset|Timestamp)",
+        reason="Kafka returns an offset below the log start offset. Vltava searches the remaining records.",
+    ),
+    Intended(
+        subject="DescribeGroups", kafka="NONE", vltava="GROUP_ID_NOT_FOUND",
+        case=r".* (JoinGroup Protocol(s|Type)=empty|LeaveGroup from \S+ in classic-pending)",
+        reason="A JoinGroup that never produces a member leaves no empty group behind.",
+    ),
+    Intended(
+        subject="OffsetFetch", case=r".* JoinGroup from \S+ in consumer-empty", path="Groups.Topics", kafka="absent",
+        reason="After refusing this JoinGroup, Kafka no longer returns the group's committed offsets.",
+    ),
+    Intended(
+        subject="ConsumerGroupHeartbeat", case=".*/join from member in consumer-static",
+        kafka="UNRELEASED_INSTANCE_ID", vltava="NONE",
+        reason="A static member may repeat its own join after a lost response. Kafka's error is fatal to it.",
+    ),
+    Intended(
+        subject="ConsumerGroup(Heartbeat|Describe)", case=".*/join from other-instance in consumer-static-away",
+        path=r"(Groups.Members.)?Assignment.TopicPartitions", kafka="absent",
+        reason="A member that returns under another instance id gets its partitions at once.",
+    ),
+    Intended(
+        subject="ConsumerGroupHeartbeat", case=".*/again SubscribedTopicRegex=.*", path="MemberEpoch",
+        reason="Vltava resolves a pattern within the heartbeat. Kafka does so later, and bumps the epoch then.",
+    ),
+    Intended(
+        subject="ConsumerGroup(Heartbeat|Describe)", case=".*/join from stranger in classic-(static|replaced)",
+        path=".*Epoch", kafka="1", vltava="2",
+        reason="An upgrade always computes a new target assignment, because the classic one may be incomplete.",
+    ),
+    Intended(
+        subject="OffsetCommit", case=".* downgraded before rejoining", kafka="ILLEGAL_GENERATION", vltava="NONE",
+        reason="A downgraded group takes its members' generation, not the group epoch, so they can still commit.",
+    ),
+    Intended(
+        subject="Metadata", case="v[0-3] Metadata Topics.Name=(unknown|longest-topic)",
+        kafka="UNKNOWN_TOPIC_OR_PARTITION", vltava="NONE",
+        reason="Vltava waits for a topic that it creates automatically, which saves the client a retry.",
+    ),
+    # Where Kafka fails with an unhandled exception, or returns a meaningless value.
+    Intended(
+        subject=r"\w+", case=".*=longest", path=r".*ErrorCode", kafka=SERVER_ERROR,
+        reason="Kafka cannot encode a message or an id that contains a string of 32,767 bytes. Vltava shortens those.",
+    ),
+    Intended(
+        subject="Fetch|ListOffsets|IncrementalAlterConfigs", case=".*(IsolationLevel|ConfigOperation)=.*",
+        kafka=SERVER_ERROR + "|FETCH_SESSION_TOPIC_ID_ERROR", vltava="INVALID_REQUEST",
+        reason="Kafka throws on an undefined enum value, in Fetch after it has looked up the session.",
+    ),
+    Intended(
+        subject="Fetch", case=r".*MaxBytes=(min|-\d)", kafka=SERVER_ERROR, vltava="NONE",
+        reason="Kafka throws on a negative size limit. Vltava takes it as 0.",
+    ),
+    Intended(
+        subject="Fetch", case=".* SessionId=(min|max)", kafka=SERVER_ERROR, vltava="NONE|FETCH_SESSION_ID_NOT_FOUND",
+        reason="Kafka throws on a session id outside its cache shards. To Vltava it is an unknown session.",
+    ),
+    Intended(
+        subject="Produce", case=r".*Records.(Length=max|Attributes=(1|2|5|max|-1|-2))", kafka=SERVER_ERROR,
+        vltava="INVALID_RECORD", reason="Kafka throws on a length that overflows and on a body it cannot decompress.",
+    ),
+    Intended(
+        subject="WriteTxnMarkers", case=".*TransactionVersion=-1", kafka=SERVER_ERROR, vltava="NONE",
+        reason="Kafka throws on -1 and takes every other version below 2 for a classic transaction.",
+    ),
+    Intended(
+        subject="Metadata", case="v1[23] Metadata Topics.Name=null",
+        reason="Kafka throws on a topic with neither name nor id. Vltava refuses only that topic.",
+    ),
+    Intended(
+        subject="DescribeTopicPartitions", case=".* Topics.Name=empty", kafka=SERVER_ERROR,
+        vltava="INVALID_TOPIC_EXCEPTION", reason="Kafka throws on the empty topic name.",
+    ),
+    Intended(
+        subject="DescribeTopicPartitions", case=".* Cursor.PartitionIndex=max", path="NextCursor", vltava="None",
+        reason="Kafka's next cursor overflows.",
+    ),
+    Intended(
+        subject="OffsetForLeaderEpoch", case=r".*\.LeaderEpoch=(min|-2)", vltava="-1",
+        reason="Kafka reports an end offset for an epoch below -1, which cannot exist.",
+    ),
+    Intended(
+        subject="JoinGroup", case=".* (Protocols=twice|Protocols.Metadata=long)", kafka=SERVER_ERROR, vltava="NONE",
+        reason="Kafka throws on a repeated protocol and on this malformed subscription.",
+    ),
+    Intended(
+        subject="JoinGroup", case=".* from other-instance in classic-pending", kafka=SERVER_ERROR,
+        vltava="UNKNOWN_MEMBER_ID", reason="Kafka throws when a pending dynamic member returns with an instance id.",
+    ),
 ]
 
 

@@ -1,0 +1,89 @@
+"""Requests to a broker that is not the leader or the coordinator, in clusters of three brokers."""
+
+import pytest
+
+from batches import batch
+from endpoint import BARRIER_TOPIC
+from harness.kafka import KafkaCluster
+from harness.processes import Cluster
+from intended import assert_all_intended
+from pair import SETTINGS, Pair
+from resources import TIMEOUT_MS, Member, Producer, Topic
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory, pytestconfig):
+    if not pytestconfig.getoption("three_brokers"):
+        pytest.skip("starts three more JVMs; pass --three-brokers")
+    clusters = [kind(tmp_path_factory.mktemp(kind.__name__), 3, **SETTINGS) for kind in (KafkaCluster, Cluster)]
+    try:
+        pair = Pair(*(cluster.start() for cluster in clusters))
+        create(pair, BARRIER_TOPIC, [1])
+        yield pair
+    finally:
+        for cluster in clusters:
+            cluster.destroy()
+
+
+def create(pair, name, replicas):
+    topic = Topic(pair, name)
+    assignments = [{"PartitionIndex": index, "BrokerIds": replicas} for index in range(2)]
+    topic.id = pair.require("CreateTopics", **topic.creation(Assignments=assignments))["Topics"][0]["TopicId"]
+    return topic
+
+
+def check(scope, label, requests):
+    for api, request in requests.items():
+        for version in scope.pair.versions[api]:
+            with scope.case(label):
+                scope.pair.call(api, version, **request)
+    assert_all_intended(scope.pair.mismatches)
+
+
+@pytest.mark.parametrize(("role", "replicas"), [("follower", [2, 1]), ("no replica", [2, 3])])
+def test_partition_requests(scope, role, replicas):
+    topic = create(scope.pair, scope.name(), replicas)
+    (directory,) = scope.pair.require("DescribeLogDirs", Topics=[])["Results"]
+    indexes = {"Topics": topic.entry(Partitions=[0], PartitionIndexes=[0])}
+    check(scope, role, {
+        "Produce": topic.produce(batch()),
+        "Fetch": topic.fetch(),
+        "ListOffsets": topic.list_offsets(-1),
+        "OffsetForLeaderEpoch": {"ReplicaId": -1, "Topics": topic.partition()},
+        "DeleteRecords": {"Topics": topic.partition(), "TimeoutMs": TIMEOUT_MS},
+        "DescribeProducers": indexes,
+        "DescribeLogDirs": indexes,
+        "DescribeTopicPartitions": indexes,
+        "AlterReplicaLogDirs": {"Dirs": [indexes | {"Path": directory["LogDir"]}]},
+        "WriteTxnMarkers": {"Markers": [indexes]},
+    })
+
+
+def test_coordinator_requests(scope):
+    pair = scope.pair
+    for name in ("__consumer_offsets", "__transaction_state"):
+        create(pair, name, [2, 3])
+    topic = create(pair, scope.name(), [1])
+    member = Member(pair, scope.name(), topic, id="member", epoch=1)
+    producer = Producer(pair, scope.name(), topic, id=5, epoch=0)
+    check(scope, "not the coordinator", {
+        "FindCoordinator": {"Key": member.group, "CoordinatorKeys": [member.group]},
+        "JoinGroup": member.join(),
+        "SyncGroup": member.sync(),
+        "Heartbeat": member.identity(),
+        "LeaveGroup": member.leave(),
+        "OffsetCommit": member.commit(),
+        "OffsetFetch": member.fetch_offsets(),
+        "OffsetDelete": member.delete_offset(),
+        "DescribeGroups": {"Groups": [member.group]},
+        "DeleteGroups": {"GroupsNames": [member.group]},
+        "ListGroups": {},
+        "ConsumerGroupHeartbeat": member.heartbeat(),
+        "ConsumerGroupDescribe": {"GroupIds": [member.group]},
+        "InitProducerId": producer.init(),
+        "AddPartitionsToTxn": producer.add_partition(),
+        "AddOffsetsToTxn": producer.identity() | member.identity(),
+        "TxnOffsetCommit": producer.identity() | member.commit(),
+        "EndTxn": producer.identity(),
+        "DescribeTransactions": {"TransactionalIds": [producer.name]},
+    })
