@@ -197,12 +197,13 @@ def test_properties_files(validator, tmp_path, content):
     assert_all_intended(compare(repr(content), validator.validate(broker=BASE, file=str(file)), check({}, file)))
 
 
-def test_described_broker_defaults(validator, admin):
+def test_described_broker_defaults(validator, admin, vltava):
     (future,) = admin.describe_configs([ConfigResource("broker", "1")]).values()
     described = future.result(30)
     mismatches = []
     for name, definition in validator.definitions["broker"].items():
-        assert (name in described) != definition["internal"], name
+        # An internal setting is described only if the properties file sets it.
+        assert (name in described) == (not definition["internal"] or name in vltava.broker(1).settings), name
         if name in described and described[name].is_default and described[name].value != definition["default"]:
             mismatches.append(Mismatch("setting", name, "default", definition["default"], described[name].value))
     assert_all_intended(mismatches)
