@@ -258,7 +258,7 @@ async fn topics_are_created_described_and_deleted_at_every_version() {
     for version in ApiKey::DeleteTopics.accepted_versions() {
         let name = format!("t{}", version + 1);
         let topic_id = cluster.broker.image().topic_by_name(&name).expect("created").topic_id;
-        let mut request = DeleteTopicsRequest::default();
+        let mut request = make!(DeleteTopicsRequest { timeout_ms: 10_000 });
         if version >= 6 {
             request.topics = vec![make!(delete_topics_request::DeleteTopicState { topic_id: topic_id.to_wire() })];
         } else {
@@ -766,7 +766,9 @@ async fn leaders_are_elected_at_every_version() {
         "#]]
         .assert_eq(&lines(told));
         let response = cluster.ask(version, &make!(ElectLeadersRequest { topic_partitions: None })).await;
-        assert_eq!((response.error_code, response.replica_election_results.len()), (0, 0));
+        let results = response.replica_election_results.iter();
+        let elected: Vec<_> = results.map(|topic| (topic.topic.as_str(), topic.partition_result.len())).collect();
+        assert_eq!((response.error_code, elected), (0, vec![("t", 0)]), "Kafka lists topics without an election too");
     }
 }
 

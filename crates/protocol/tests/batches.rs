@@ -236,9 +236,12 @@ fn a_leader_refuses_what_kafka_refuses() {
         &rules(),
         expect!["INVALID_RECORD: Invalid sequence number -1 in record batch with producerId 7 []"],
     );
+    let claims_append_time = patched(&plain, 21, &0x08i16.to_be_bytes());
+    let stored = validate(&claims_append_time, &rules()).expect("Kafka accepts it in a CreateTime topic");
+    assert_eq!(stored.header.timestamp_type(), TimestampType::CreateTime);
     check(
-        &patched(&plain, 21, &0x08i16.to_be_bytes()),
-        &rules(),
+        &claims_append_time,
+        &ValidationRules { timestamp_type: TimestampType::LogAppendTime, ..rules() },
         expect!["INVALID_TIMESTAMP: One or more records have been rejected due to invalid timestamp [0, 1, 2, 3]"],
     );
     check(

@@ -154,10 +154,10 @@ impl Replicas for Logged {
 const BEGINNING: [Answer; 2] = [Answer::Epoch(7), Answer::Unfenced];
 
 const BEGINNING_SHOWN: &str = "    0 register, epoch before -1 -> Epoch(7)
-  fenced, session until 3000
-  registered as 7
-0 heartbeat of epoch 7 -> Unfenced
-  unfenced, session until 3000
+      fenced, session until 3000
+      registered as 7
+    0 heartbeat of epoch 7 -> Unfenced
+      unfenced, session until 3000
 ";
 
 /// Lets a lifecycle run against the script for some milliseconds, then asks it to leave if told so.
