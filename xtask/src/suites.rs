@@ -9,6 +9,9 @@ use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim
 
 const SEEDS_OF_EACH_CHANGE: u64 = 20;
 
+/// Searches thousands of storage seeds, so it belongs to the long suites.
+const OMITTED_SYNCS_TEST: &str = "every_sync_is_missed_when_it_is_left_out";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
     /// rustfmt, clippy, ruff, mypy and ESLint.
@@ -118,10 +121,13 @@ impl Suite {
             Self::Lints => lints::check(),
             Self::WorkspaceBuild => run(cargo().args(["test", "--workspace", "--no-run"])),
             Self::Smoke => smoke(),
-            Self::LongSim => LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run(),
+            Self::LongSim => {
+                sim(&[OMITTED_SYNCS_TEST.to_owned()]).and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run())
+            }
             Self::LongChaos => chaos::chaos(&["--minutes", "15"].map(str::to_owned)),
             Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
-            Self::Sim => sim(&[]).and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
+            Self::Sim => sim(&["--", "--skip", OMITTED_SYNCS_TEST].map(str::to_owned))
+                .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
