@@ -84,6 +84,7 @@ def test_replicas_move_between_directories(moves):
 def test_a_directory_is_chosen_on_the_way_to_another_broker(moves):
     moves.compare("kafka-topics --create --topic {me}-u --replica-assignment 1", code=0)
     to_b = moves.file("b", topic="{me}-u", brokers=(2,))
-    moves("execute", to_b, hide=CURRENT)
+    # The first tool's reassignment may still be in progress when the second one starts.
+    moves("execute --additional", to_b, hide=CURRENT)
     moves.wait(to_b)
     assert "completed successfully" in moves("verify", to_b)

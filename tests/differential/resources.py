@@ -59,8 +59,13 @@ class Topic:
         return {"ReplicaId": -1, "Topics": self.partition(index, Timestamp=timestamp), "TimeoutMs": TIMEOUT_MS}
 
     def offset(self, timestamp: int, index: int = 0) -> int:
-        response = self.pair.call("ListOffsets", **self.list_offsets(timestamp, index))
-        return int(response["Topics"][0]["Partitions"][0]["Offset"])
+        return _listed_offset(self.pair.call("ListOffsets", **self.list_offsets(timestamp, index)))
+
+    def await_unacknowledged(self) -> None:
+        """Waits until Vltava's log ends where Kafka's does. A record sent with acks=0 shows only after its flush."""
+        request = self.list_offsets(-1)
+        expected = _listed_offset(self.pair.kafka.call("ListOffsets", 1, **request))
+        self.pair.vltava.poll(lambda response: _listed_offset(response) >= expected, "ListOffsets", 1, **request)
 
     def compare_metadata(self) -> int:
         """Returns the number of partitions."""
@@ -224,3 +229,7 @@ class Producer:
     def compare(self) -> None:
         if self.name is not None:
             self.pair.call("DescribeTransactions", TransactionalIds=[self.name])
+
+
+def _listed_offset(response: Message) -> int:
+    return int(response["Topics"][0]["Partitions"][0]["Offset"])

@@ -61,6 +61,8 @@ def test_boundary_values(scope, choose_versions, example):
                     scope.discard_topic()
                 else:
                     pair.call(api, version, **request)
+                if request.get("Acks") == 0:
+                    scope.topic().await_unacknowledged()
                 if UNANSWERED_BY_KAFKA.fullmatch(label) or RESPONSE_ONLY.fullmatch(label):
                     scope.checks.clear()
     assert_all_intended(pair.mismatches)

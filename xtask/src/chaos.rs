@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 
 use crate::cluster::build_release;
-use crate::{install, pytest, root, run, target};
+use crate::suites::process_tests;
+use crate::{install, root, run, target};
 
 /// Runs the program with these arguments, after the tests of its checker.
 pub fn chaos(arguments: &[String]) -> anyhow::Result<()> {
     let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
-    run(pytest(python.clone(), "tests/chaos", &[]).env("VLTAVA_BINARY", build_release()?))?;
+    run(&mut process_tests("chaos")?)?;
     let output = output()?;
     let mut command = std::process::Command::new(python);
     command.args(["-m", "chaos", "--output"]).arg(&output).args(arguments);

@@ -14,7 +14,7 @@ use crate::suites::Suite;
 use crate::{headline, run, target};
 
 /// How many suites with real brokers run at once.
-const BROKER_LANES: u16 = 3;
+const BROKER_LANES: u16 = 2;
 
 /// Each lane has its own ports, so that no suite takes the port of another suite's restarting broker.
 const FIRST_PORT: u16 = 10_000;

@@ -176,7 +176,7 @@ pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
 }
 
 /// The pytest suite in `tests/<name>`, given the broker's binary and Apache Kafka's jars.
-fn process_tests(name: &str) -> anyhow::Result<Command> {
+pub fn process_tests(name: &str) -> anyhow::Result<Command> {
     let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
     let mut tests = pytest(python, &format!("tests/{name}"), &[]);
     tests.arg("--basetemp").arg(target().join(format!("{name}-tests")));
