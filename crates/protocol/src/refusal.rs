@@ -30,15 +30,10 @@ macro_rules! refusals {
 }
 
 refusals! {
-    17 SaslHandshakeResponse IllegalSaslState;
-    29 DescribeAclsResponse SecurityDisabled;
-    36 SaslAuthenticateResponse IllegalSaslState;
     38 CreateDelegationTokenResponse DelegationTokenAuthDisabled;
     39 RenewDelegationTokenResponse DelegationTokenAuthDisabled;
     40 ExpireDelegationTokenResponse DelegationTokenAuthDisabled;
     41 DescribeDelegationTokenResponse DelegationTokenAuthDisabled;
-    48 DescribeClientQuotasResponse UnsupportedVersion;
-    50 DescribeUserScramCredentialsResponse UnsupportedVersion;
     71 GetTelemetrySubscriptionsResponse UnsupportedVersion;
     72 PushTelemetryResponse UnsupportedVersion;
     76 ShareGroupHeartbeatResponse UnsupportedVersion;

@@ -70,6 +70,7 @@ apis! {
     SyncGroup = 14, 0..=5, flexible from 4;
     DescribeGroups = 15, 0..=6, flexible from 5;
     ListGroups = 16, 0..=5, flexible from 3;
+    SaslHandshake = 17, 0..=1, flexible from NEVER;
     ApiVersions = 18, 0..=4, flexible from 3;
     CreateTopics = 19, 2..=7, flexible from 5;
     DeleteTopics = 20, 1..=6, flexible from 4;
@@ -82,10 +83,14 @@ apis! {
     EndTxn = 26, 0..=5, flexible from 3;
     WriteTxnMarkers = 27, 1..=2, flexible from 1;
     TxnOffsetCommit = 28, 0..=5, flexible from 3;
+    DescribeAcls = 29, 1..=3, flexible from 2;
+    CreateAcls = 30, 1..=3, flexible from 2;
+    DeleteAcls = 31, 1..=3, flexible from 2;
     DescribeConfigs = 32, 1..=4, flexible from 4;
     AlterConfigs = 33, 0..=2, flexible from 2;
     AlterReplicaLogDirs = 34, 1..=2, flexible from 2;
     DescribeLogDirs = 35, 1..=5, flexible from 2;
+    SaslAuthenticate = 36, 0..=2, flexible from 2;
     CreatePartitions = 37, 0..=3, flexible from 2;
     DeleteGroups = 42, 0..=2, flexible from 2;
     ElectLeaders = 43, 0..=2, flexible from 2;
@@ -93,6 +98,10 @@ apis! {
     AlterPartitionReassignments = 45, 0..=1, flexible from 0;
     ListPartitionReassignments = 46, 0..=0, flexible from 0;
     OffsetDelete = 47, 0..=0, flexible from NEVER;
+    DescribeClientQuotas = 48, 0..=1, flexible from 1;
+    AlterClientQuotas = 49, 0..=1, flexible from 1;
+    DescribeUserScramCredentials = 50, 0..=0, flexible from 0;
+    AlterUserScramCredentials = 51, 0..=0, flexible from 0;
     DescribeQuorum = 55, 0..=2, flexible from 0;
     UpdateFeatures = 57, 0..=2, flexible from 0;
     DescribeCluster = 60, 0..=2, flexible from 0;

@@ -1,0 +1,12 @@
+//! TLS and SASL for brokers and clients, configured by Kafka's settings.
+
+mod principal;
+mod protocol;
+pub mod sasl;
+pub mod tls;
+
+pub use principal::Principal;
+pub use protocol::SecurityProtocol;
+
+/// The `tracing` target of the audit log: logins, denials and administrative changes.
+pub const AUDIT: &str = "audit";
