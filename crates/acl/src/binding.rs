@@ -11,10 +11,19 @@ pub struct AclBinding {
     pub resource_name: String,
     /// `Type:name`, such as `User:alice`. `User:*` matches everyone.
     pub principal: String,
-    /// An IP address, or `*`.
+    /// An IP address, a CIDR block, or `*`.
     pub host: String,
     pub operation: Operation,
     pub permission: Permission,
+}
+
+/// For example `ALLOW READ on TOPIC:PREFIXED:orders- for User:alice from *`.
+impl fmt::Display for AclBinding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { resource_type, pattern_type, resource_name, principal, host, operation, permission } = self;
+        write!(formatter, "{permission} {operation} on {resource_type}:{pattern_type}:{resource_name} ")?;
+        write!(formatter, "for {principal} from {host}")
+    }
 }
 
 /// Declares an enumeration. Kafka's UNKNOWN, ANY and MATCH belong to filters, and have no variant here.
@@ -107,5 +116,29 @@ wire_enum! {
     Permission {
         Deny = 2 "DENY",
         Allow = 3 "ALLOW",
+    }
+}
+
+impl ResourceType {
+    /// The operations that have a meaning for resources of this type.
+    #[must_use]
+    pub const fn operations(self) -> &'static [Operation] {
+        use Operation::*;
+        match self {
+            Self::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Self::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            Self::Cluster => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
+            Self::TransactionalId => &[Write, Describe, TwoPhaseCommit],
+            Self::DelegationToken => &[Describe],
+            Self::User => &[CreateTokens, DescribeTokens],
+        }
+    }
+}
+
+impl Operation {
+    /// The bit field of Kafka's `authorized_operations` response fields.
+    #[must_use]
+    pub fn bit_field(operations: impl IntoIterator<Item = Self>) -> i32 {
+        operations.into_iter().fold(0, |bits, operation| bits | (1 << operation.code()))
     }
 }
