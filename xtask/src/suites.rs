@@ -28,6 +28,8 @@ pub enum Suite {
     Chaos,
     /// The command line tools, beside Kafka's own on the same cluster.
     Cli,
+    /// TLS, SASL, ACLs and quotas, with real brokers and clients.
+    Security,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
     /// The same requests and settings, sent to Vltava and to Apache Kafka.
@@ -61,6 +63,7 @@ impl Suite {
         Self::Lints,
         Self::Sim,
         Self::Cluster,
+        Self::Security,
         Self::Cli,
         Self::Differential,
         Self::Readme,
@@ -103,6 +106,7 @@ impl Suite {
             Self::Cluster => "Faults on real broker processes",
             Self::Chaos => "Chaos with a checked history",
             Self::Cli => "Command line beside Kafka's tools 4.3.1",
+            Self::Security => "Security: TLS, SASL, ACLs and quotas",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::KafkaPython => "kafka-python 3.0.12",
             Self::KafkaPython2 => "kafka-python 2.0.2",
@@ -129,6 +133,7 @@ impl Suite {
             Self::Sim => sim(&["--", "--skip", OMITTED_SYNCS_TEST].map(str::to_owned))
                 .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
+            Self::Security => run(&mut process_tests("security")?),
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),

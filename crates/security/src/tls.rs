@@ -1,1 +1,39 @@
-//! Key stores, trust stores and TLS configuration.
+//! TLS on rustls, configured by Kafka's `ssl.*` settings.
+//!
+//! An [`Acceptor`] serves one listener and a [`Connector`] opens connections. Both read key stores and trust stores in
+//! PEM, PKCS12 or JKS form, and pick up changed files. Neither limits the time of a handshake: the caller does.
+//! Certificates are verified by rustls alone.
+
+mod acceptor;
+mod authority;
+mod certificate;
+mod connector;
+mod error;
+mod mapping;
+mod pem;
+mod reload;
+mod settings;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use acceptor::{Accepted, Acceptor, ClientAuth};
+pub use authority::{CertificateAuthority, Issued};
+pub use certificate::{CertificateInfo, StoreKind};
+pub use connector::Connector;
+pub use error::{ConfigError, HandshakeError};
+pub use mapping::NoMatchingRule;
+pub use settings::SETTING_NAMES;
+pub use tokio_rustls::client::TlsStream as ClientStream;
+pub use tokio_rustls::server::TlsStream as ServerStream;
+
+/// Returns the value of a setting such as `ssl.keystore.location`, or `None` if it is not set. The caller resolves
+/// listener prefixes. An empty value counts as not set, except for `ssl.endpoint.identification.algorithm`.
+pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The cryptography behind every TLS connection: ring's.
+#[must_use]
+#[allow(deprecated, reason = "rustls deprecates this provider only for its lack of post-quantum key exchange")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -1,0 +1,167 @@
+//! The server's side of TLS, for one listener.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ServerConfig;
+use rustls::pki_types::ServerName;
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsAcceptor;
+
+use super::mapping::MappingRules;
+use super::reload::{Reloading, Stores};
+use super::settings::{Settings, value};
+use super::{CertificateInfo, ConfigError, HandshakeError, Lookup, NoMatchingRule, ServerStream, certificate};
+use crate::Principal;
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Accepts TLS connections. Clones share their certificates.
+#[derive(Clone)]
+pub struct Acceptor {
+    config: Arc<Reloading<ServerConfig>>,
+    client_auth: ClientAuth,
+    rules: Arc<MappingRules>,
+}
+
+/// A connection after its handshake.
+pub struct Accepted<S> {
+    /// Buffers what is written: flush it.
+    pub stream: ServerStream<S>,
+    /// The subject of the client's verified certificate, if it sent one.
+    pub subject: Option<String>,
+    /// The subject after the mapping rules; anonymous without a certificate. On an SSL listener an error must end the
+    /// connection. On a SASL_SSL listener the login decides the principal instead.
+    pub principal: Result<Principal, NoMatchingRule>,
+}
+
+/// `ssl.client.auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    None,
+    /// A client may stay anonymous, but a certificate that it sends must be trusted.
+    Requested,
+    Required,
+}
+
+impl Acceptor {
+    /// Reads the settings and the stores. Blocks on the disk.
+    pub fn new(lookup: Lookup<'_>) -> Result<Self, ConfigError> {
+        let client_auth = match value(lookup, "ssl.client.auth").map(|value| value.to_lowercase()).as_deref() {
+            None | Some("none") => ClientAuth::None,
+            Some("requested") => ClientAuth::Requested,
+            Some("required") => ClientAuth::Required,
+            Some(other) => {
+                return Err(ConfigError(format!("ssl.client.auth is {other:?}; use required, requested or none")));
+            }
+        };
+        let rules = MappingRules::parse(value(lookup, "ssl.principal.mapping.rules").as_deref().unwrap_or("DEFAULT"))?;
+        let configure = move |settings: &Settings, stores: &Stores| server_config(settings, stores, client_auth);
+        Ok(Self {
+            config: Reloading::load(Settings::read(lookup)?, Box::new(configure))?,
+            client_auth,
+            rules: rules.into(),
+        })
+    }
+
+    /// Runs the handshake with the current certificates.
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<Accepted<S>, HandshakeError> {
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.config.current().config));
+        let stream = acceptor.accept(stream).await?;
+        let unreadable = || HandshakeError::Refused("the subject of the client's certificate cannot be read".into());
+        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let subject = leaf.map(|leaf| certificate::subject(leaf).ok_or_else(unreadable)).transpose()?;
+        let principal =
+            subject.as_ref().map_or_else(|| Ok(Principal::anonymous()), |subject| self.principal_of(subject));
+        Ok(Accepted { stream, subject, principal })
+    }
+
+    /// Checks the store files every second, and never returns. A bad file is logged and changes nothing. Established
+    /// connections keep the certificate that they began with.
+    pub async fn watch(self) {
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            self.config.refresh().await;
+        }
+    }
+
+    /// One step of [`Self::watch`], without the logging. Returns whether changed files were loaded. Blocks on the disk.
+    pub fn reload(&self) -> Result<bool, ConfigError> {
+        self.config.reload()
+    }
+
+    #[must_use]
+    pub const fn client_auth(&self) -> ClientAuth {
+        self.client_auth
+    }
+
+    /// The principal of a client with this subject.
+    pub fn principal_of(&self, subject: &str) -> Result<Principal, NoMatchingRule> {
+        self.rules.principal(subject)
+    }
+
+    /// The subject of the listener's current certificate.
+    #[must_use]
+    pub fn subject(&self) -> String {
+        self.config.current().stores.own().map(|own| own.subject.clone()).unwrap_or_default()
+    }
+
+    /// The certificates in use with their expiry times: the listener's own, its issuers, then the trusted ones.
+    #[must_use]
+    pub fn certificates(&self) -> Vec<CertificateInfo> {
+        self.config.current().stores.certificates.clone()
+    }
+
+    /// A warning to log if clients that connect to the advertised `host` will refuse the certificate.
+    #[must_use]
+    pub fn missing_name_warning(&self, host: &str) -> Option<String> {
+        let current = self.config.current();
+        let leaf = ParsedCertificate::try_from(current.stores.identity.as_ref()?.cert.first()?).ok()?;
+        let name = ServerName::try_from(host.trim_matches(['[', ']'])).ok()?;
+        rustls::client::verify_server_name(&leaf, &name).err()?;
+        let kind = if matches!(name, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
+        Some(format!(
+            "the certificate {:?} has no subject alternative name for {host}, so clients that check host names will \
+             refuse it; reissue it with subjectAltName={kind}:{}",
+            self.subject(),
+            name.to_str(),
+        ))
+    }
+}
+
+impl fmt::Debug for Acceptor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("Acceptor");
+        fields.field("subject", &self.subject()).field("client_auth", &self.client_auth).finish_non_exhaustive()
+    }
+}
+
+fn server_config(settings: &Settings, stores: &Stores, client_auth: ClientAuth) -> Result<ServerConfig, ConfigError> {
+    let identity = stores.identity.clone().ok_or_else(|| {
+        ConfigError("TLS needs ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".into())
+    })?;
+    let verifier = if client_auth == ClientAuth::None {
+        WebPkiClientVerifier::no_client_auth()
+    } else {
+        // With the system's roots, anyone with a certificate from a public authority could log in.
+        let roots = stores.roots.clone().ok_or_else(|| {
+            ConfigError("ssl.client.auth needs ssl.truststore.location or ssl.truststore.certificates".into())
+        })?;
+        let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&settings.provider));
+        let builder = if client_auth == ClientAuth::Requested { builder.allow_unauthenticated() } else { builder };
+        builder.build().map_err(|error| ConfigError(error.to_string()))?
+    };
+    let mut config = ServerConfig::builder_with_provider(Arc::clone(&settings.provider))
+        .with_protocol_versions(&settings.versions)
+        .map_err(|error| ConfigError(error.to_string()))?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+    config.ignore_client_order = true;
+    // Kafka's connections are long-lived, and a resumed session would skip the check of an expired certificate.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}

@@ -1,0 +1,150 @@
+//! A rustls configuration that follows its store files.
+//!
+//! Files are compared by content. That needs no timestamps, and follows the symbolic links that Kubernetes swaps.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rustls::RootCertStore;
+use rustls::sign::CertifiedKey;
+use vltava_host::{clock, fs};
+
+use super::settings::{Settings, Source};
+use super::{CertificateInfo, ConfigError, StoreKind, store};
+
+const MAX_STORE_BYTES: u64 = 16 << 20;
+
+/// The decoded stores.
+pub(super) struct Stores {
+    pub identity: Option<Arc<CertifiedKey>>,
+    pub roots: Option<Arc<RootCertStore>>,
+    /// This side's own certificate comes first.
+    pub certificates: Vec<CertificateInfo>,
+}
+
+/// One version of the stores, and the configuration made from it.
+pub(super) struct Loaded<C> {
+    pub config: Arc<C>,
+    pub stores: Stores,
+}
+
+type Configure<C> = Box<dyn Fn(&Settings, &Stores) -> Result<C, ConfigError> + Send + Sync>;
+
+pub(super) struct Reloading<C> {
+    settings: Settings,
+    configure: Configure<C>,
+    current: ArcSwap<Loaded<C>>,
+    /// The last outcome of reading the files, so that each bad version is reported once.
+    last_read: Mutex<Result<Contents, ConfigError>>,
+}
+
+impl<C: Send + Sync + 'static> Reloading<C> {
+    pub fn load(settings: Settings, configure: Configure<C>) -> Result<Arc<Self>, ConfigError> {
+        let contents = Contents::read(&settings)?;
+        let stores = contents.decode(&settings)?;
+        if let Some(expired) = stores.expired() {
+            tracing::warn!("{expired}; peers will refuse it");
+        }
+        let current = ArcSwap::from_pointee(Loaded { config: Arc::new(configure(&settings, &stores)?), stores });
+        Ok(Arc::new(Self { settings, configure, current, last_read: Mutex::new(Ok(contents)) }))
+    }
+
+    pub fn current(&self) -> Arc<Loaded<C>> {
+        self.current.load_full()
+    }
+
+    /// Returns whether changed files were loaded. Blocks on the disk.
+    pub fn reload(&self) -> Result<bool, ConfigError> {
+        let mut last_read = self.last_read.lock();
+        let read = Contents::read(&self.settings);
+        if read == *last_read {
+            return Ok(false);
+        }
+        *last_read = read;
+        let stores = last_read.as_ref().map_err(Clone::clone)?.decode(&self.settings)?;
+        if let Some(expired) = stores.expired()
+            && self.current().stores.expired().is_none()
+        {
+            return Err(expired);
+        }
+        let config = Arc::new((self.configure)(&self.settings, &stores)?);
+        self.current.store(Arc::new(Loaded { config, stores }));
+        Ok(true)
+    }
+
+    /// Reloads off the runtime's threads, and logs the outcome.
+    pub async fn refresh(self: &Arc<Self>) {
+        let sources = [&self.settings.key_store, &self.settings.trust_store];
+        if !sources.iter().any(|source| matches!(source, Some(Source::File { .. }))) {
+            return;
+        }
+        let this = Arc::clone(self);
+        match vltava_host::task::blocking(move || this.reload()).await {
+            Ok(false) => {}
+            Ok(true) => {
+                let current = self.current();
+                let subject = current.stores.own().map(|own| own.subject.as_str());
+                tracing::info!(subject, "reloaded the TLS certificates");
+            }
+            Err(error) => tracing::warn!("the previous TLS certificates stay in use: {error}"),
+        }
+    }
+}
+
+impl Stores {
+    pub fn own(&self) -> Option<&CertificateInfo> {
+        self.certificates.first().filter(|certificate| certificate.store == StoreKind::KeyStore)
+    }
+
+    fn expired(&self) -> Option<ConfigError> {
+        let own = self.own().filter(|own| own.expires_at < clock::now())?;
+        Some(ConfigError(format!("the key store's certificate {:?} has expired", own.subject)))
+    }
+}
+
+#[derive(PartialEq)]
+struct Contents {
+    key_store: Vec<u8>,
+    trust_store: Vec<u8>,
+}
+
+impl Contents {
+    fn read(settings: &Settings) -> Result<Self, ConfigError> {
+        Ok(Self { key_store: read(settings.key_store.as_ref())?, trust_store: read(settings.trust_store.as_ref())? })
+    }
+
+    fn decode(&self, settings: &Settings) -> Result<Stores, ConfigError> {
+        let mut stores = Stores { identity: None, roots: None, certificates: Vec::new() };
+        if let Some(source) = &settings.key_store {
+            let identity = store::identity(&self.key_store, settings).map_err(|cause| source.error(cause))?;
+            for certificate in &identity.cert {
+                let info = CertificateInfo::read(StoreKind::KeyStore, certificate);
+                stores.certificates.push(info.ok_or_else(|| source.error("a certificate of the chain is damaged"))?);
+            }
+            stores.identity = Some(identity);
+        }
+        if let Some(source) = &settings.trust_store {
+            let (roots, trusted) = store::trusted(&self.trust_store, settings).map_err(|cause| source.error(cause))?;
+            stores
+                .certificates
+                .extend(trusted.iter().filter_map(|der| CertificateInfo::read(StoreKind::TrustStore, der)));
+            stores.roots = Some(Arc::new(roots));
+        }
+        Ok(stores)
+    }
+}
+
+fn read(source: Option<&Source>) -> Result<Vec<u8>, ConfigError> {
+    match source {
+        None => Ok(Vec::new()),
+        Some(Source::Inline { pem, .. }) => Ok(pem.clone().into_bytes()),
+        Some(source @ Source::File { path, .. }) => {
+            let metadata = fs::metadata(path).map_err(|error| source.error(error))?;
+            if !metadata.is_file() || metadata.len() > MAX_STORE_BYTES {
+                return Err(source.error(format!("expected a regular file of at most {} MiB", MAX_STORE_BYTES >> 20)));
+            }
+            fs::read(path).map_err(|error| source.error(error))
+        }
+    }
+}

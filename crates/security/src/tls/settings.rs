@@ -1,0 +1,194 @@
+//! Reads the `ssl.*` settings that acceptors and connectors share. Opens no file.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::version::{TLS12, TLS13};
+use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+
+use super::{ConfigError, Lookup};
+
+/// The `ssl.*` settings of a Kafka client. Store types go by content, and the algorithms name parts of the JVM.
+pub const SETTING_NAMES: &[&str] = &[
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.engine.factory.class",
+    "ssl.key.password",
+    "ssl.keymanager.algorithm",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.protocol",
+    "ssl.provider",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// Holds passwords and keys, so it has no `Debug`.
+pub(super) struct Settings {
+    pub key_store: Option<Source>,
+    pub key_store_password: Option<String>,
+    pub key_password: Option<String>,
+    pub trust_store: Option<Source>,
+    pub trust_store_password: Option<String>,
+    pub provider: Arc<CryptoProvider>,
+    pub versions: Vec<&'static SupportedProtocolVersion>,
+}
+
+/// Where a store comes from, with the setting that says so.
+pub(super) enum Source {
+    File { setting: &'static str, path: PathBuf },
+    Inline { setting: &'static str, pem: String },
+}
+
+impl Settings {
+    pub fn read(lookup: Lookup<'_>) -> Result<Self, ConfigError> {
+        refuse_java_extensions(lookup)?;
+        let inline_key = match (value(lookup, "ssl.keystore.key"), value(lookup, "ssl.keystore.certificate.chain")) {
+            (Some(key), Some(chain)) => Some(format!("{key}\n{chain}")),
+            (None, None) => None,
+            _ => {
+                return Err(ConfigError(
+                    "ssl.keystore.key and ssl.keystore.certificate.chain must be set together".into(),
+                ));
+            }
+        };
+        let inline_trust = value(lookup, "ssl.truststore.certificates");
+        let mut versions = versions(lookup)?;
+        let mut cipher_suites = cipher_suites(lookup)?;
+        cipher_suites.retain(|suite| versions.contains(&suite.version()));
+        versions.retain(|version| cipher_suites.iter().any(|suite| suite.version() == *version));
+        if versions.is_empty() {
+            return Err(ConfigError(
+                "no suite of ssl.cipher.suites belongs to a version of ssl.enabled.protocols".into(),
+            ));
+        }
+        Ok(Self {
+            key_store: Source::read(lookup, "ssl.keystore.location", "ssl.keystore.key", inline_key)?,
+            key_store_password: value(lookup, "ssl.keystore.password"),
+            key_password: value(lookup, "ssl.key.password"),
+            trust_store: Source::read(lookup, "ssl.truststore.location", "ssl.truststore.certificates", inline_trust)?,
+            trust_store_password: value(lookup, "ssl.truststore.password"),
+            provider: Arc::new(CryptoProvider { cipher_suites, ..super::crypto_provider() }),
+            versions,
+        })
+    }
+}
+
+impl Source {
+    fn read(
+        lookup: Lookup<'_>,
+        file_setting: &'static str,
+        inline_setting: &'static str,
+        inline: Option<String>,
+    ) -> Result<Option<Self>, ConfigError> {
+        match (value(lookup, file_setting), inline) {
+            (Some(_), Some(_)) => {
+                Err(ConfigError(format!("{file_setting} and {inline_setting} are both set; set one")))
+            }
+            (Some(path), None) if path.contains("-----BEGIN") => {
+                Err(ConfigError(format!("{file_setting} takes a path; PEM text belongs in {inline_setting}")))
+            }
+            (Some(path), None) => Ok(Some(Self::File { setting: file_setting, path: path.into() })),
+            (None, Some(pem)) => Ok(Some(Self::Inline { setting: inline_setting, pem })),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// An error that names this source.
+    pub fn error(&self, cause: impl std::fmt::Display) -> ConfigError {
+        ConfigError(match self {
+            Self::File { setting, path } => format!("{setting} {}: {cause}", path.display()),
+            Self::Inline { setting, .. } => format!("{setting}: {cause}"),
+        })
+    }
+}
+
+/// A setting without surrounding blanks, as Kafka reads it; `None` if nothing is left.
+pub(super) fn value(lookup: Lookup<'_>, name: &str) -> Option<String> {
+    lookup(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn refuse_java_extensions(lookup: Lookup<'_>) -> Result<(), ConfigError> {
+    const BUILT_IN: [(&str, &[&str]); 4] = [
+        ("ssl.engine.factory.class", &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"]),
+        ("ssl.provider", &["SunJSSE"]),
+        ("ssl.keystore.type", &["JKS", "PKCS12", "PEM"]),
+        ("ssl.truststore.type", &["JKS", "PKCS12", "PEM"]),
+    ];
+    for (name, supported) in BUILT_IN {
+        if let Some(given) = value(lookup, name)
+            && !supported.iter().any(|known| known.eq_ignore_ascii_case(&given))
+        {
+            return Err(ConfigError(format!(
+                "{name}={given} is not supported; remove it or use {}",
+                supported.join(", ")
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn versions(lookup: Lookup<'_>) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
+    let Some(names) = value(lookup, "ssl.enabled.protocols") else {
+        return Ok(vec![&TLS13, &TLS12]);
+    };
+    let mut versions = Vec::new();
+    for name in list(&names) {
+        match name {
+            "TLSv1.3" => versions.push(&TLS13),
+            "TLSv1.2" => versions.push(&TLS12),
+            // Old configurations list these, and current JVMs leave them off too.
+            "TLSv1.1" | "TLSv1" | "SSLv3" | "SSLv2Hello" => {
+                tracing::warn!("ssl.enabled.protocols lists {name}, which is obsolete and stays disabled");
+            }
+            _ => return Err(ConfigError(format!("ssl.enabled.protocols lists {name:?}; use TLSv1.2 or TLSv1.3"))),
+        }
+    }
+    if versions.is_empty() {
+        return Err(ConfigError("ssl.enabled.protocols must list TLSv1.2 or TLSv1.3".into()));
+    }
+    Ok(versions)
+}
+
+/// In order of preference.
+fn cipher_suites(lookup: Lookup<'_>) -> Result<Vec<SupportedCipherSuite>, ConfigError> {
+    let mut supported = ring::ALL_CIPHER_SUITES.to_vec();
+    let Some(names) = value(lookup, "ssl.cipher.suites") else {
+        // AES-128 is the fastest on processors with AES instructions.
+        supported.sort_by_key(|suite| !standard_name(suite).contains("AES_128"));
+        return Ok(supported);
+    };
+    let mut chosen = Vec::new();
+    for name in list(&names) {
+        match supported.iter().find(|suite| standard_name(suite) == name) {
+            Some(suite) => chosen.push(*suite),
+            None => tracing::warn!("ssl.cipher.suites lists {name:?}, which is not supported and stays disabled"),
+        }
+    }
+    if chosen.is_empty() {
+        let names: Vec<_> = supported.iter().map(standard_name).collect();
+        return Err(ConfigError(format!(
+            "ssl.cipher.suites lists no supported suite; choose from {}",
+            names.join(", ")
+        )));
+    }
+    Ok(chosen)
+}
+
+/// The name in IANA's registry, which Java uses.
+fn standard_name(suite: &SupportedCipherSuite) -> String {
+    suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
+}

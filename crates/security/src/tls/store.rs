@@ -1,0 +1,204 @@
+//! Decodes key stores and trust stores. The content decides the format, because `.jks` files are often PKCS12.
+
+use std::sync::Arc;
+
+use jks::decoder::Decoder;
+use p12_keystore::Pkcs12Archive;
+use ring::digest;
+use rustls::RootCertStore;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+use super::certificate;
+use super::error::explain;
+use super::pem::Pem;
+use super::settings::Settings;
+
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
+const DER_SEQUENCE: u8 = 0x30;
+
+type Chain = Vec<CertificateDer<'static>>;
+
+/// The private key and certificate chain in a key store.
+pub(super) fn identity(bytes: &[u8], settings: &Settings) -> Result<Arc<CertifiedKey>, String> {
+    let password = Password { setting: "ssl.keystore.password", value: settings.key_store_password.as_deref() };
+    let key_password = settings.key_password.as_deref();
+    let (key, chain) = match Store::decode(bytes, password)? {
+        Store::Pem(pem) => (pem.private_key(key_password)?, pem.certificates()?),
+        Store::Certificate(_) => (None, Vec::new()),
+        Store::Pkcs12(archive) => pkcs12_identity(&archive, password, key_password)?,
+        Store::Jks(entries) => jks_identity(&entries, password, key_password)?,
+    };
+    let key = key.ok_or("it holds no private key; a key store needs the key and its certificate chain")?;
+    if chain.is_empty() {
+        return Err("it holds no certificate; a key store needs the key and its certificate chain".into());
+    }
+    let key = settings.provider.key_provider.load_private_key(key).map_err(
+        |_| "the private key is not supported; use RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519",
+    )?;
+    let identity = CertifiedKey::new(chain, key);
+    identity.keys_match().map_err(|error| explain(&error))?;
+    Ok(Arc::new(identity))
+}
+
+/// The certificates that a trust store trusts. As in Java, a key entry's own certificate is among them.
+pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<(RootCertStore, Chain), String> {
+    let password = Password { setting: "ssl.truststore.password", value: settings.trust_store_password.as_deref() };
+    let certificates: Chain = match Store::decode(bytes, password)? {
+        Store::Pem(pem) => pem.certificates()?,
+        Store::Certificate(certificate) => vec![certificate],
+        // OpenSSL does not mark certificates as trusted, as keytool does.
+        Store::Pkcs12(archive) => (archive.certs.iter())
+            .filter(|bag| archive.keys.is_empty() || bag.trusted || bag.local_key_id.is_some())
+            .map(|bag| bag.cert.as_der().to_vec().into())
+            .collect(),
+        Store::Jks(entries) => (entries.iter())
+            .filter_map(|entry| match entry {
+                jks::Entry::TrustedCertificate(entry) => Some(&entry.certificate),
+                jks::Entry::PrivateKey(entry) => entry.certificate_chain.first(),
+            })
+            .map(|certificate| certificate.content.clone().into())
+            .collect(),
+    };
+    if certificates.is_empty() {
+        return Err("it holds no certificate".into());
+    }
+    let mut roots = RootCertStore::empty();
+    for (index, certificate) in certificates.iter().enumerate() {
+        roots.add(certificate.clone()).map_err(|error| format!("entry {}: {}", index + 1, explain(&error)))?;
+    }
+    Ok((roots, certificates))
+}
+
+enum Store {
+    Pem(Pem),
+    /// One certificate in DER form, as `keytool -exportcert` writes it.
+    Certificate(CertificateDer<'static>),
+    Pkcs12(Pkcs12Archive),
+    Jks(Vec<jks::Entry>),
+}
+
+impl Store {
+    fn decode(bytes: &[u8], password: Password<'_>) -> Result<Self, String> {
+        if bytes.is_empty() {
+            Err("it is empty".into())
+        } else if bytes.starts_with(&JKS_MAGIC) {
+            decode_jks(bytes, password).map(Self::Jks)
+        } else if bytes.starts_with(&JCEKS_MAGIC) {
+            Err("JCEKS is not supported; convert it with `keytool -importkeystore -srckeystore old.jceks \
+                 -srcstoretype JCEKS -destkeystore new.p12 -deststoretype PKCS12`"
+                .into())
+        } else if let Some(pem) = Pem::parse(bytes) {
+            pem.map(Self::Pem)
+        } else if certificate::parse(bytes).is_some() {
+            Ok(Self::Certificate(bytes.to_vec().into()))
+        } else if bytes[0] == DER_SEQUENCE {
+            decode_pkcs12(bytes, password).map(Self::Pkcs12)
+        } else {
+            Err("it is not in PEM, PKCS12 or JKS format".into())
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Password<'a> {
+    setting: &'static str,
+    value: Option<&'a str>,
+}
+
+impl Password<'_> {
+    fn refused(self) -> String {
+        match self.value {
+            Some(_) => format!("{} is wrong, or the file is damaged", self.setting),
+            None => format!("it has a password, and {} is not set", self.setting),
+        }
+    }
+}
+
+fn decode_pkcs12(bytes: &[u8], password: Password<'_>) -> Result<Pkcs12Archive, String> {
+    use p12_keystore::error::Error;
+    Pkcs12Archive::from_pkcs12(bytes, password.value.unwrap_or_default()).map_err(|error| match error {
+        Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => password.refused(),
+        other => format!(
+            "it cannot be read as PKCS12 ({other}); if the file is intact, rewrite it with `keytool -importkeystore \
+             -srckeystore old.p12 -destkeystore new.p12`"
+        ),
+    })
+}
+
+fn pkcs12_identity(
+    archive: &Pkcs12Archive,
+    password: Password<'_>,
+    key_password: Option<&str>,
+) -> Result<(Option<PrivateKeyDer<'static>>, Chain), String> {
+    let Some(key) = first_key(archive.keys.iter()) else {
+        return Ok((None, Vec::new()));
+    };
+    if key_password.is_some() && password.value.is_some() && key_password != password.value {
+        return Err("ssl.key.password is wrong: this PKCS12 store's key has the store's password".into());
+    }
+    let key_id = key.local_key_id.as_ref().map(|id| &id.0);
+    let leaf = archive.certs.iter().find(|bag| bag.local_key_id.as_ref() == key_id);
+    // Bags have no order, so the chain follows the issuers' names.
+    let mut chain: Vec<_> = leaf.map(|bag| &bag.cert).into_iter().collect();
+    while let Some(last) = chain.last().filter(|last| last.issuer() != last.subject())
+        && let Some(issuer) =
+            archive.certs.iter().find(|bag| bag.cert.subject() == last.issuer() && !chain.contains(&&bag.cert))
+    {
+        chain.push(&issuer.cert);
+    }
+    let chain = chain.iter().map(|certificate| certificate.as_der().to_vec().into()).collect();
+    Ok((Some(PrivateKeyDer::Pkcs8(key.key.as_der().to_vec().into())), chain))
+}
+
+/// As in Java, a store is read without its integrity check if no password is given.
+fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, String> {
+    const DAMAGED: &str = "the JKS store is damaged";
+    let (mut content, stored_digest) = bytes.split_last_chunk::<{ digest::SHA1_OUTPUT_LEN }>().ok_or(DAMAGED)?;
+    // The library would check the digest only after it has allocated by the lengths in a damaged file.
+    if let Some(value) = password.value {
+        let input = [&utf16(value), jks::common::WHITENER_MESSAGE, content].concat();
+        if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref() != stored_digest {
+            return Err(password.refused());
+        }
+    }
+    let mut decoder = Decoder::new(&mut content);
+    let mut read_entries = || -> jks::Result<_> {
+        let (_magic, version, count) = (decoder.read_u32()?, decoder.read_u32()?, decoder.read_u32()?);
+        (0..count).map(|_| Ok(decoder.read_entry(version)?.1)).collect()
+    };
+    read_entries().map_err(|error| format!("{DAMAGED} ({error})"))
+}
+
+fn jks_identity(
+    entries: &[jks::Entry],
+    password: Password<'_>,
+    key_password: Option<&str>,
+) -> Result<(Option<PrivateKeyDer<'static>>, Chain), String> {
+    let keys = entries.iter().filter_map(|entry| match entry {
+        jks::Entry::PrivateKey(entry) => Some(entry),
+        jks::Entry::TrustedCertificate(_) => None,
+    });
+    let Some(entry) = first_key(keys) else {
+        return Ok((None, Vec::new()));
+    };
+    let store_password = password.value.ok_or_else(|| password.refused())?;
+    let key =
+        jks::keyprotector::decrypt(&entry.private_key, &utf16(key_password.unwrap_or(store_password)), <[u8]>::to_vec)
+            .map_err(|_| Password { setting: "ssl.key.password", value: key_password }.refused())?;
+    let chain = entry.certificate_chain.iter().map(|certificate| certificate.content.clone().into()).collect();
+    Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain))
+}
+
+fn first_key<T>(mut keys: impl Iterator<Item = T>) -> Option<T> {
+    let first = keys.next();
+    if keys.next().is_some() {
+        tracing::warn!("the key store holds several private keys; only the first is used");
+    }
+    first
+}
+
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}

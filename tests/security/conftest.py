@@ -1,0 +1,23 @@
+"""Fixtures that the security tests share."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from harness import certificates
+from harness.processes import Broker
+
+
+@pytest.fixture(scope="session")
+def authority() -> certificates.Authority:
+    return certificates.shared()
+
+
+@pytest.fixture
+def nodes() -> Iterator[list[Broker]]:
+    """Nodes added to this list are killed after the test. Their logs show if it fails."""
+    started: list[Broker] = []
+    yield started
+    for node in started:
+        node.kill()
+        print(f"--- the end of {node.log_file}:", *node.log_text().splitlines()[-40:], sep="\n")
