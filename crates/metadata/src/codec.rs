@@ -9,6 +9,7 @@
 //!
 //! Decoding bounds every length by the bytes that are there before it allocates, and never panics.
 
+mod security;
 mod wire;
 
 use vltava_types::{ErrorCode, MetadataOffset, TopicPartition};
@@ -117,6 +118,11 @@ wire_frames! {
         13 => NoOp {},
         // The first release would apply any level of type 12 and keep running. It stops at this type.
         14 => FeatureLevel { name, level },
+        15 => Acl { 0: acl },
+        16 => RemoveAcl { 0: acl },
+        17 => ScramCredential { user, mechanism, credential },
+        18 => InitialUsersStored {},
+        19 => ClientQuotas { entity, values },
     }
 }
 
@@ -133,6 +139,11 @@ wire_frames! {
         9 => AlterPartitionReassignments { partitions, allow_replication_factor_change },
         10 => AllocateProducerIds { broker_id, broker_epoch },
         11 => UnregisterBroker { broker_id },
+        12 => CreateAcls { 0: acls },
+        13 => DeleteAcls { 0: filters },
+        14 => AlterScramCredentials { 0: alterations },
+        15 => StoreInitialUsers { 0: credentials },
+        16 => AlterClientQuotas { alterations, validate_only },
     }
 }
 
@@ -149,6 +160,11 @@ wire_frames! {
         9 => AlterPartitionReassignments { 0: partitions },
         10 => AllocateProducerIds { 0: result },
         11 => UnregisterBroker { 0: result },
+        12 => CreateAcls { 0: result },
+        13 => DeleteAcls { 0: result },
+        14 => AlterScramCredentials { 0: result },
+        15 => StoreInitialUsers { 0: result },
+        16 => AlterClientQuotas { 0: result },
     }
 }
 

@@ -19,6 +19,7 @@ mod placement;
 mod producer_ids;
 mod reassignment;
 mod requests;
+pub mod security;
 mod sessions;
 mod topics;
 
@@ -32,8 +33,8 @@ pub use configs::check_topic_operations;
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ConfigOperation,
     ControllerError, ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics,
-    CreatedTopic, CreatedTopicDetail, DeletedTopics, ElectionType, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock,
-    Reassignment, RegisterBroker, TopicSelector,
+    CreatedTopic, CreatedTopicDetail, Decided, DeletedTopics, ElectionType, Heartbeat, HeartbeatReply, LogEnd,
+    ProducerIdBlock, Reassignment, RegisterBroker, TopicSelector, UserResults,
 };
 pub use topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 
@@ -169,6 +170,18 @@ impl Controller {
             Request::UnregisterBroker { broker_id } => {
                 self.unregister_broker(image, *broker_id).map(Response::UnregisterBroker)
             }
+            Request::CreateAcls(acls) => decided(image, Self::create_acls(image, acls)).map(Response::CreateAcls),
+            Request::DeleteAcls(filters) => decided(image, Self::delete_acls(image, filters)).map(Response::DeleteAcls),
+            Request::AlterScramCredentials(alterations) => {
+                decided(image, Self::alter_scram_credentials(image, alterations)).map(Response::AlterScramCredentials)
+            }
+            Request::StoreInitialUsers(credentials) => {
+                decided(image, Self::store_initial_users(image, credentials)).map(Response::StoreInitialUsers)
+            }
+            Request::AlterClientQuotas { alterations, validate_only } => {
+                decided(image, Self::alter_client_quotas(image, alterations, *validate_only))
+                    .map(Response::AlterClientQuotas)
+            }
         }
     }
 
@@ -210,6 +223,13 @@ impl Controller {
 impl<T> Decision<T> {
     fn map<U>(self, into: impl FnOnce(T) -> U) -> Decision<U> {
         Decision { records: self.records, response: into(self.response) }
+    }
+}
+
+fn decided<T>(image: &ClusterImage, outcome: Result<Decision<T>, ControllerError>) -> Decision<Decided<T>> {
+    match outcome {
+        Ok(decision) => decision.map(|response| Ok((image.offset, response))),
+        Err(error) => Decision { records: vec![], response: Err(error) },
     }
 }
 
@@ -319,7 +339,7 @@ mod tests {
             let mut controller = Controller::new(ControllerConfig::default());
             let mut image = small_cluster(&mut controller);
             for entropy in requests.iter().chain([&noise]) {
-                for kind in 0..11 {
+                for kind in 0..16 {
                     let entropy = [&[kind], entropy.as_slice()].concat();
                     let decision = controller.handle(&image, &sample_request(&entropy), 0);
                     image.replay_all(&decision.records);

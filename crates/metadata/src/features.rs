@@ -29,11 +29,14 @@ pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =
 /// Level 1 enables the consumer rebalance protocol (KIP-848).
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0, max_level: 1 };
 
+/// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
+pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables transactions; unlike in Kafka, level 0 has none. Level 2 adds the protocol of KIP-890.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min_level: 0, max_level: 2 };
 
 /// Every feature of this release, ordered by name.
-pub const ALL: &[Feature] = &[ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, TRANSACTION_VERSION];
+pub const ALL: &[Feature] = &[ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, SECURITY_VERSION, TRANSACTION_VERSION];
 
 impl Feature {
     /// The finalized level, or 0 if there is none.

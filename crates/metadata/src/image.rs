@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use vltava_acl::AclSet;
 use vltava_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, MetadataOffset, PartitionEpoch, PartitionIndex, ProducerId, TopicId,
     TopicPartition,
 };
 
+use crate::quotas::ClientQuotas;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
+use crate::scram::ScramCredentials;
 
 /// Everything the quorum has agreed on. Cloning is cheap: large parts are shared and copied on write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +30,9 @@ pub struct ClusterImage {
     pub next_producer_id: ProducerId,
     /// The largest broker epoch ever given out, also to brokers since unregistered.
     pub last_broker_epoch: BrokerEpoch,
+    pub acls: Arc<AclSet>,
+    pub scram_credentials: Arc<ScramCredentials>,
+    pub client_quotas: Arc<ClientQuotas>,
 }
 
 /// A registered node.
@@ -101,6 +107,19 @@ impl ClusterImage {
                 Arc::make_mut(&mut self.features).insert(name.clone(), *level);
             }
             MetadataRecord::NoOp => {}
+            MetadataRecord::Acl(acl) => {
+                Arc::make_mut(&mut self.acls).insert(acl.clone());
+            }
+            MetadataRecord::RemoveAcl(acl) => {
+                Arc::make_mut(&mut self.acls).remove(acl);
+            }
+            MetadataRecord::ScramCredential { user, mechanism, credential } => {
+                Arc::make_mut(&mut self.scram_credentials).set(user, *mechanism, credential.as_ref());
+            }
+            MetadataRecord::InitialUsersStored => Arc::make_mut(&mut self.scram_credentials).mark_initial_users(),
+            MetadataRecord::ClientQuotas { entity, values } => {
+                Arc::make_mut(&mut self.client_quotas).set(entity, values);
+            }
         }
     }
 
@@ -145,6 +164,19 @@ impl ClusterImage {
                 broker_epoch: BrokerEpoch::NONE,
                 next: self.next_producer_id,
             });
+        }
+        records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
+        if self.scram_credentials.has_initial_users() {
+            records.push(MetadataRecord::InitialUsersStored);
+        }
+        for user in self.scram_credentials.users() {
+            for (mechanism, credential) in self.scram_credentials.of_user(user) {
+                let (user, credential) = (user.to_owned(), Some(credential.clone()));
+                records.push(MetadataRecord::ScramCredential { user, mechanism, credential });
+            }
+        }
+        for (entity, values) in self.client_quotas.iter() {
+            records.push(MetadataRecord::ClientQuotas { entity: entity.clone(), values: values.clone() });
         }
         records
     }

@@ -9,7 +9,9 @@ pub mod configs;
 pub mod controller;
 pub mod features;
 mod image;
+pub mod quotas;
 mod record;
+pub mod scram;
 
 pub use image::{BrokerImage, ClusterImage, ConfigImage, PartitionImage, TopicImage};
 pub use record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};

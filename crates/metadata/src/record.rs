@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use vltava_acl::AclBinding;
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId,
 };
+
+use crate::quotas::{QuotaEntity, QuotaValues};
+use crate::scram::{ScramCredential, ScramMechanism};
 
 /// One change to the cluster's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +45,16 @@ pub enum MetadataRecord {
     FeatureLevel { name: String, level: i16 },
     /// Written by a controller as the first entry of its term; carries nothing.
     NoOp,
+    /// An ACL was created. This record and those below it need `security.version` 1.
+    Acl(AclBinding),
+    /// An ACL was deleted.
+    RemoveAcl(AclBinding),
+    /// A SCRAM credential was set, or deleted if `credential` is `None`.
+    ScramCredential { user: String, mechanism: ScramMechanism, credential: Option<ScramCredential> },
+    /// The initial SCRAM users were stored, and are never stored again.
+    InitialUsersStored,
+    /// Replaces all quotas of an entity. No values remove the entity.
+    ClientQuotas { entity: QuotaEntity, values: QuotaValues },
 }
 
 /// A node as it registered with the controller.

@@ -50,12 +50,19 @@ impl Default for Member {
 }
 
 /// The application data of one log entry: encoded metadata records, decided by the controller of one term.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct RecordSet {
     /// The term in which the records were decided. An entry that ends up in the log of another term is void: it was
     /// decided on a state that another controller may have changed since (trap 14).
     pub term: u64,
     pub records: Bytes,
+}
+
+/// Omits the records, which may hold SCRAM keys.
+impl fmt::Debug for RecordSet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
 }
 
 impl fmt::Display for RecordSet {

@@ -8,6 +8,7 @@ use vltava_types::{
 };
 
 use super::DecodeError;
+use crate::quotas::QuotaValue;
 
 /// A value with a binary form.
 pub(super) trait Wire: Sized {
@@ -125,7 +126,7 @@ macro_rules! wire_number {
     )*};
 }
 
-wire_number!(u8, u16, u32, i16, i32, i64);
+wire_number!(u8, u16, u32, i16, i32, i64, f64);
 
 macro_rules! wire_newtype {
     ($($name:ident),*) => {$(
@@ -147,7 +148,7 @@ macro_rules! wire_newtype {
 }
 
 wire_newtype!(Offset, BrokerId, BrokerEpoch, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, MetadataOffset);
-wire_newtype!(TopicId, DirectoryId, IncarnationId);
+wire_newtype!(TopicId, DirectoryId, IncarnationId, QuotaValue);
 
 impl Wire for Uuid {
     fn write(&self, out: &mut Vec<u8>) {
@@ -299,6 +300,23 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     #[cfg(test)]
     fn sample(entropy: &mut Entropy<'_>) -> Self {
         (A::sample(entropy), B::sample(entropy))
+    }
+}
+
+impl<A: Wire, B: Wire, C: Wire> Wire for (A, B, C) {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+        self.1.write(out);
+        self.2.write(out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok((A::read(input)?, B::read(input)?, C::read(input)?))
+    }
+
+    #[cfg(test)]
+    fn sample(entropy: &mut Entropy<'_>) -> Self {
+        (A::sample(entropy), B::sample(entropy), C::sample(entropy))
     }
 }
 

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use vltava_acl::{AclBinding, AclFilter};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch,
     PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
 
+use super::security::{QuotaAlteration, ScramAlteration};
 use crate::record::{ConfigResource, Endpoint};
+use crate::scram::{ScramCredential, ScramMechanism};
 
 /// An error with the text that a client sees.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +33,11 @@ pub enum ControllerRequest {
     AlterPartitionReassignments { partitions: Vec<Reassignment>, allow_replication_factor_change: bool },
     AllocateProducerIds { broker_id: BrokerId, broker_epoch: BrokerEpoch },
     UnregisterBroker { broker_id: BrokerId },
+    CreateAcls(Vec<AclBinding>),
+    DeleteAcls(Vec<AclFilter>),
+    AlterScramCredentials(Vec<ScramAlteration>),
+    StoreInitialUsers(Vec<(String, ScramMechanism, ScramCredential)>),
+    AlterClientQuotas { alterations: Vec<QuotaAlteration>, validate_only: bool },
 }
 
 /// Answers to [`ControllerRequest`]. The outer error of a call means that nothing of it was decided.
@@ -47,7 +55,23 @@ pub enum ControllerResponse {
     AlterPartitionReassignments(Vec<(TopicPartition, Result<(), ControllerError>)>),
     AllocateProducerIds(Result<ProducerIdBlock, ControllerError>),
     UnregisterBroker(Result<(), ControllerError>),
+    /// One result for each ACL.
+    CreateAcls(Decided<Vec<Result<(), ControllerError>>>),
+    /// The ACLs that each filter deleted.
+    DeleteAcls(Decided<Vec<Vec<AclBinding>>>),
+    AlterScramCredentials(Decided<UserResults>),
+    /// False if the cluster had stored its initial users before.
+    StoreInitialUsers(Decided<bool>),
+    /// One result for each alteration.
+    AlterClientQuotas(Decided<Vec<Result<(), ControllerError>>>),
 }
+
+/// An answer with the offset of the image that it was decided on, or the error that failed the whole request. An older
+/// image may agree with the answer by chance, and then change again.
+pub type Decided<T> = Result<(MetadataOffset, T), ControllerError>;
+
+/// Each SCRAM user of a request with its outcome, ordered by name.
+pub type UserResults = Vec<(String, Result<(), ControllerError>)>;
 
 /// Each partition of an AlterPartition request with its outcome.
 pub type AlteredPartitions = Vec<(TopicPartition, Result<AlteredPartition, ErrorCode>)>;

@@ -1,0 +1,80 @@
+//! CreateAcls and DeleteAcls.
+
+use std::collections::BTreeSet;
+
+use vltava_acl::{AclBinding, AclFilter, PatternFilter};
+use vltava_types::ErrorCode;
+
+use super::{
+    MAX_CHANGES_PER_REQUEST, MAX_FILTERS_PER_REQUEST, check_capacity, check_count, check_enabled, check_length,
+};
+use crate::controller::draft::error;
+use crate::controller::{Controller, ControllerError, Decision};
+use crate::image::ClusterImage;
+use crate::record::MetadataRecord;
+
+impl Controller {
+    /// One result for each ACL. Creating an ACL that exists succeeds.
+    pub(in crate::controller) fn create_acls(
+        image: &ClusterImage,
+        acls: &[AclBinding],
+    ) -> Result<Decision<Vec<Result<(), ControllerError>>>, ControllerError> {
+        check_enabled(image)?;
+        check_count(acls.len(), MAX_CHANGES_PER_REQUEST, "ACLs")?;
+        let mut created = BTreeSet::new();
+        let results = acls.iter().map(|acl| {
+            check(acl)?;
+            if !image.acls.contains(acl) && !created.contains(acl) {
+                check_capacity(image.acls.len() + created.len(), "ACLs")?;
+                created.insert(acl);
+            }
+            Ok(())
+        });
+        let response = results.collect();
+        Ok(Decision { records: created.into_iter().cloned().map(MetadataRecord::Acl).collect(), response })
+    }
+
+    /// The ACLs that each filter matches. An ACL is listed for every filter that matches it.
+    pub(in crate::controller) fn delete_acls(
+        image: &ClusterImage,
+        filters: &[AclFilter],
+    ) -> Result<Decision<Vec<Vec<AclBinding>>>, ControllerError> {
+        check_enabled(image)?;
+        check_count(filters.len(), MAX_FILTERS_PER_REQUEST, "filters")?;
+        let mut response: Vec<Vec<AclBinding>> = vec![];
+        let mut remaining = MAX_CHANGES_PER_REQUEST;
+        let sorted: Vec<_> = image.acls.iter().collect();
+        for filter in filters {
+            let matches = candidates(&sorted, filter).iter().copied().filter(|acl| filter.matches(acl));
+            let matches: Vec<_> = matches.take(remaining + 1).cloned().collect();
+            remaining = remaining.checked_sub(matches.len()).ok_or_else(|| {
+                let message =
+                    format!("Cannot remove more than {MAX_CHANGES_PER_REQUEST} acls in a single delete operation.");
+                error(ErrorCode::InvalidRequest, message)
+            })?;
+            response.push(matches);
+        }
+        let removed: BTreeSet<_> = response.iter().flatten().collect();
+        Ok(Decision { records: removed.into_iter().cloned().map(MetadataRecord::RemoveAcl).collect(), response })
+    }
+}
+
+/// The part of `sorted` that a filter can match. Most filters name one resource.
+fn candidates<'a>(sorted: &'a [&'a AclBinding], filter: &AclFilter) -> &'a [&'a AclBinding] {
+    let (Some(resource_type), Some(name), PatternFilter::Any | PatternFilter::Only(_)) =
+        (filter.resource_type, &filter.resource_name, filter.pattern_type)
+    else {
+        return sorted;
+    };
+    let start = sorted.partition_point(|acl| (acl.resource_type, &acl.resource_name) < (resource_type, name));
+    let end = sorted.partition_point(|acl| (acl.resource_type, &acl.resource_name) <= (resource_type, name));
+    &sorted[start..end]
+}
+
+fn check(acl: &AclBinding) -> Result<(), ControllerError> {
+    let code = ErrorCode::InvalidRequest;
+    check_length(&acl.resource_name, "resource name", code)?;
+    check_length(&acl.principal, "principal", code)?;
+    check_length(&acl.host, "host", code)?;
+    acl.validate().map_err(|invalid| error(code, invalid.to_string()))
+}

@@ -1,0 +1,96 @@
+//! AlterClientQuotas.
+
+use std::collections::BTreeMap;
+
+use vltava_types::ErrorCode;
+
+use super::{MAX_CHANGES_PER_REQUEST, check_capacity, check_count, check_enabled, check_length};
+use crate::controller::draft::error;
+use crate::controller::{Controller, ControllerError, Decision};
+use crate::image::ClusterImage;
+use crate::quotas::{QuotaEntity, QuotaKey, QuotaValue};
+use crate::record::MetadataRecord;
+
+/// Kafka stores byte rates as 64-bit integers.
+const MAX_BYTE_RATE: f64 = 9_223_372_036_854_775_807.0;
+
+/// Changes some quotas of one entity, all or none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuotaAlteration {
+    pub entity: QuotaEntity,
+    /// `None` removes a quota.
+    pub changes: BTreeMap<QuotaKey, Option<QuotaValue>>,
+}
+
+impl Controller {
+    /// One result for each alteration.
+    pub(in crate::controller) fn alter_client_quotas(
+        image: &ClusterImage,
+        alterations: &[QuotaAlteration],
+        validate_only: bool,
+    ) -> Result<Decision<Vec<Result<(), ControllerError>>>, ControllerError> {
+        check_enabled(image)?;
+        check_count(alterations.len(), MAX_CHANGES_PER_REQUEST, "quota entities")?;
+        let mut image = image.clone();
+        let mut records = vec![];
+        let results = alterations.iter().map(|alteration| {
+            if let Some(record) = alteration.decide(&image)? {
+                image.replay(&record);
+                records.push(record);
+            }
+            Ok(())
+        });
+        let response = results.collect();
+        Ok(Decision { records: if validate_only { vec![] } else { records }, response })
+    }
+}
+
+impl QuotaAlteration {
+    /// `None` if nothing changes.
+    fn decide(&self, image: &ClusterImage) -> Result<Option<MetadataRecord>, ControllerError> {
+        check_entity(&self.entity)?;
+        let before = image.client_quotas.get(&self.entity).cloned().unwrap_or_default();
+        let mut values = before.clone();
+        for (key, value) in &self.changes {
+            match value {
+                Some(value) => values.insert(*key, check_value(*key, *value)?),
+                None => values.remove(key),
+            };
+        }
+        if values == before {
+            return Ok(None);
+        }
+        if before.is_empty() {
+            check_capacity(image.client_quotas.iter().len(), "quota entities")?;
+        }
+        Ok(Some(MetadataRecord::ClientQuotas { entity: self.entity.clone(), values }))
+    }
+}
+
+fn check_entity(entity: &QuotaEntity) -> Result<(), ControllerError> {
+    let code = ErrorCode::InvalidRequest;
+    if entity.parts().next().is_none() {
+        return Err(error(code, "Invalid empty client quota entity"));
+    }
+    entity.parts().try_for_each(|(kind, name)| match name {
+        Some("") => Err(error(code, format!("Empty {kind} not supported"))),
+        Some(name) => check_length(name, kind, code),
+        None => Ok(()),
+    })
+}
+
+fn check_value(key: QuotaKey, value: QuotaValue) -> Result<QuotaValue, ControllerError> {
+    let is_byte_rate = key != QuotaKey::RequestPercentage;
+    let message = if value.0 <= 0.0 {
+        format!("Quota {key} must be greater than 0")
+    } else if is_byte_rate && value.0 > MAX_BYTE_RATE {
+        format!("Proposed value for {key} is too large for a LONG.")
+    } else if !value.0.is_finite() {
+        format!("Quota {key} must be a finite number")
+    } else if is_byte_rate && (value.0.fract() > 1e-6 || value.0 < 1.0) {
+        format!("{key} cannot be a fractional value.")
+    } else {
+        return Ok(value);
+    };
+    Err(error(ErrorCode::InvalidRequest, message))
+}
