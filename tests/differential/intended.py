@@ -76,6 +76,10 @@ REQUESTS: list[Intended] = [
         reason="These features version Kafka's own metadata log, or group types that are not implemented.",
     ),
     Intended(
+        subject="ApiVersions", path=r"\w+Features\[security\.version\]", kafka="absent",
+        reason="Kafka's metadata.version covers the records of ACLs, SCRAM credentials and quotas.",
+    ),
+    Intended(
         subject="CreateTopics|DescribeConfigs", path=r".*Configs\[vltava\.[a-z.]+\]", kafka="absent",
         reason="Vltava has topic configs of its own.",
     ),

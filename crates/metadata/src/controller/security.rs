@@ -13,6 +13,7 @@ use super::draft::error;
 use crate::features::SECURITY_VERSION;
 use crate::image::ClusterImage;
 
+pub use acls::check_acl;
 pub use quotas::QuotaAlteration;
 pub use scram::ScramAlteration;
 

@@ -23,7 +23,7 @@ impl Controller {
         check_count(acls.len(), MAX_CHANGES_PER_REQUEST, "ACLs")?;
         let mut created = BTreeSet::new();
         let results = acls.iter().map(|acl| {
-            check(acl)?;
+            check_acl(acl)?;
             if !image.acls.contains(acl) && !created.contains(acl) {
                 check_capacity(image.acls.len() + created.len(), "ACLs")?;
                 created.insert(acl);
@@ -71,7 +71,8 @@ fn candidates<'a>(sorted: &'a [&'a AclBinding], filter: &AclFilter) -> &'a [&'a 
     &sorted[start..end]
 }
 
-fn check(acl: &AclBinding) -> Result<(), ControllerError> {
+/// Fails if an ACL may not be created in any cluster.
+pub fn check_acl(acl: &AclBinding) -> Result<(), ControllerError> {
     let code = ErrorCode::InvalidRequest;
     check_length(&acl.resource_name, "resource name", code)?;
     check_length(&acl.principal, "principal", code)?;

@@ -46,14 +46,20 @@ impl Controller {
 }
 
 impl QuotaAlteration {
+    /// Fails if the alteration is not valid in any cluster.
+    pub fn check(&self) -> Result<(), ControllerError> {
+        check_entity(&self.entity)?;
+        self.changes.iter().try_for_each(|(key, value)| value.map_or(Ok(()), |value| check_value(*key, value)))
+    }
+
     /// `None` if nothing changes.
     fn decide(&self, image: &ClusterImage) -> Result<Option<MetadataRecord>, ControllerError> {
-        check_entity(&self.entity)?;
+        self.check()?;
         let before = image.client_quotas.get(&self.entity).cloned().unwrap_or_default();
         let mut values = before.clone();
         for (key, value) in &self.changes {
             match value {
-                Some(value) => values.insert(*key, check_value(*key, *value)?),
+                Some(value) => values.insert(*key, *value),
                 None => values.remove(key),
             };
         }
@@ -79,7 +85,7 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), ControllerError> {
     })
 }
 
-fn check_value(key: QuotaKey, value: QuotaValue) -> Result<QuotaValue, ControllerError> {
+fn check_value(key: QuotaKey, value: QuotaValue) -> Result<(), ControllerError> {
     let is_byte_rate = key != QuotaKey::RequestPercentage;
     let message = if value.0 <= 0.0 {
         format!("Quota {key} must be greater than 0")
@@ -90,7 +96,7 @@ fn check_value(key: QuotaKey, value: QuotaValue) -> Result<QuotaValue, Controlle
     } else if is_byte_rate && (value.0.fract() > 1e-6 || value.0 < 1.0) {
         format!("{key} cannot be a fractional value.")
     } else {
-        return Ok(value);
+        return Ok(());
     };
     Err(error(ErrorCode::InvalidRequest, message))
 }
