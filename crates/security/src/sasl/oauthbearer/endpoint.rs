@@ -1,0 +1,120 @@
+//! A document at an `http`, `https` or `file` URL, read with limits on size and time.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::{Request, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use vltava_host::{net, task};
+
+use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
+use crate::sasl::settings::{self, ConfigError, MAX_DOCUMENT_BYTES, Setting, Settings};
+use crate::tls::Connector;
+
+pub(super) enum Endpoint {
+    File(PathBuf),
+    Http(HttpEndpoint),
+}
+
+pub(super) struct HttpEndpoint {
+    uri: Uri,
+    tls: Option<Connector>,
+    /// For the whole request.
+    timeout: Duration,
+}
+
+impl Endpoint {
+    pub fn new(url: &Setting, settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
+        if let Some(path) = url.value.strip_prefix("file://").or_else(|| url.value.strip_prefix("file:")) {
+            return Ok(Self::File(path.into()));
+        }
+        let invalid = || url.error("expected a URL that begins with https://, http:// or file:");
+        let uri: Uri = url.value.parse().map_err(|_| invalid())?;
+        if uri.authority().ok_or_else(invalid)?.as_str().contains('@') {
+            return Err(url.error("a user or password in the URL is not supported"));
+        }
+        let tls = match uri.scheme_str() {
+            Some("http") => None,
+            Some("https") => Some(connector(url, jaas)?),
+            _ => return Err(invalid()),
+        };
+        let timeout = settings.millis("sasl.login.connect.timeout.ms", 5000)?
+            + settings.millis("sasl.login.read.timeout.ms", 5000)?;
+        Ok(Self::Http(HttpEndpoint { uri, tls, timeout }))
+    }
+
+    pub async fn read(&self) -> Result<Bytes, String> {
+        match self {
+            Self::File(path) => {
+                let file = path.clone();
+                let text = task::blocking(move || settings::read_text(&file)).await;
+                text.map(Bytes::from).map_err(|problem| format!("{}: {problem}", path.display()))
+            }
+            Self::Http(http) => match http.send(Request::builder(), Bytes::new()).await? {
+                (StatusCode::OK, body) => Ok(body),
+                (status, _) => Err(format!("{} answered {status}", http.name())),
+            },
+        }
+    }
+}
+
+impl HttpEndpoint {
+    pub async fn post_form(&self, authorization: &str, form: &str) -> Result<(StatusCode, Bytes), String> {
+        let request = Request::builder()
+            .method("POST")
+            .header(AUTHORIZATION, authorization)
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        self.send(request, Bytes::copy_from_slice(form.as_bytes())).await
+    }
+
+    /// The URL without its query, which may hold a secret.
+    pub fn name(&self) -> String {
+        format!("{}://{}{}", self.uri.scheme_str().unwrap_or_default(), self.authority(), self.uri.path())
+    }
+
+    fn authority(&self) -> &str {
+        self.uri.authority().map_or("", |authority| authority.as_str())
+    }
+
+    /// Follows no redirect.
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<(StatusCode, Bytes), String> {
+        let sent = async {
+            let target = self.uri.path_and_query().map_or("/", |target| target.as_str());
+            let request = request.uri(target).header(HOST, self.authority()).header(ACCEPT, "application/json");
+            let request = request.header("user-agent", "vltava").body(Full::new(body))?;
+            let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
+            let port = self.uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+            let stream = net::connect(host, port).await?;
+            let Some(tls) = &self.tls else { return exchange(stream, request).await };
+            exchange(tls.connect(host, stream).await?, request).await
+        };
+        match tokio::time::timeout(self.timeout, Box::pin(sent)).await {
+            Ok(answered) => answered.map_err(|error| format!("{}: {error}", self.name())),
+            Err(_) => Err(format!("{} did not answer within {} ms", self.name(), self.timeout.as_millis())),
+        }
+    }
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // The connection ends when this future drops `sender`. Its errors also reach the response.
+    let response = async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        Ok((head.status, Limited::new(body, MAX_DOCUMENT_BYTES).collect().await?.to_bytes()))
+    };
+    tokio::join!(response, connection).0
+}
+
+/// As in Kafka, only the `ssl.` options of the JAAS entry apply. Without them, the system's authorities are trusted.
+fn connector(url: &Setting, jaas: Option<&JaasContext>) -> Result<Connector, ConfigError> {
+    let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
+    Connector::new(&|name| module?.option(name).map(str::to_owned))
+        .map_err(|error| url.error(format!("{error} (the ssl. options of the JAAS entry apply to this URL)")))
+}

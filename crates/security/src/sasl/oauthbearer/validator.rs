@@ -1,0 +1,191 @@
+//! The server's decision about a token.
+
+use jsonwebtoken::Validation;
+use jsonwebtoken::errors::ErrorKind;
+use serde_json::Value;
+use tracing::warn;
+use vltava_host::clock;
+use vltava_types::TimestampMs;
+
+use crate::Principal;
+use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
+use crate::sasl::oauthbearer::key_set::KeyCache;
+use crate::sasl::oauthbearer::{Claims, MAX_TOKEN_BYTES, ring_provider, time_claim, unverified_part};
+use crate::sasl::server::Login;
+use crate::sasl::settings::{self, ConfigError, Setting, Settings};
+
+const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+const ALLOW_UNSIGNED: &str = "vltava.sasl.oauthbearer.allow.unsigned.tokens";
+const HANDLER_CLASS: &str = "sasl.server.callback.handler.class";
+
+pub(in crate::sasl) struct Validator {
+    trust: Trust,
+    subject_claim: String,
+    clock_skew_ms: i64,
+}
+
+enum Trust {
+    Issuer(Box<Issuer>),
+    /// Kafka's default validator, for development: anyone can claim any name.
+    Unsigned {
+        scope_claim: String,
+        required_scopes: Vec<String>,
+    },
+}
+
+struct Issuer {
+    name: String,
+    audiences: Vec<String>,
+    keys: KeyCache,
+}
+
+impl Validator {
+    pub fn new(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
+        let validators = ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
+        settings.class("sasl.oauthbearer.jwt.validator.class", &validators)?;
+        match (settings.get(JWKS_URL), settings.flag(ALLOW_UNSIGNED)?) {
+            (Some(url), false) => Self::signed(&url, settings, jaas),
+            (None, true) => Self::unsigned(settings, jaas),
+            (Some(url), true) => Err(url.error(format!("{ALLOW_UNSIGNED} is true too; remove one of them"))),
+            (None, false) => Err(ConfigError::new(
+                JWKS_URL,
+                format!(
+                    "OAUTHBEARER needs the issuer's keys from this URL; for development only, {ALLOW_UNSIGNED}=true \
+                     accepts unsigned tokens, with which anyone can claim any name"
+                ),
+            )),
+        }
+    }
+
+    pub async fn prefetch_keys(&self) {
+        if let Trust::Issuer(issuer) = &self.trust {
+            issuer.keys.fetch().await;
+        }
+    }
+
+    /// An error is the reason for the server's log. It quotes nothing from a token whose signature was not verified.
+    pub async fn validate(&self, token: &str) -> Result<Login, String> {
+        if token.len() > MAX_TOKEN_BYTES {
+            return Err(format!("the token is longer than {MAX_TOKEN_BYTES} bytes"));
+        }
+        let claims = match &self.trust {
+            Trust::Issuer(issuer) => issuer.verify(token).await?,
+            Trust::Unsigned { scope_claim, required_scopes } => unsigned_claims(token, scope_claim, required_scopes)?,
+        };
+        self.login(&claims, clock::now())
+    }
+
+    fn signed(url: &Setting, settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
+        let handlers = [
+            "oauthbearer.OAuthBearerValidatorCallbackHandler",
+            "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+        ];
+        settings.class(HANDLER_CLASS, &handlers)?;
+        let required =
+            |name| ConfigError::new(name, "OAUTHBEARER needs it, or tokens for other services would be valid");
+        let name = settings.text(ISSUER).ok_or_else(|| required(ISSUER))?;
+        let audiences: Vec<_> =
+            settings::items(&settings.text(AUDIENCE).unwrap_or_default()).map(str::to_owned).collect();
+        if audiences.is_empty() {
+            return Err(required(AUDIENCE));
+        }
+        ring_provider::install();
+        let skew_seconds = settings.number("sasl.oauthbearer.clock.skew.seconds", 30, 0..=i32::MAX as u64)?;
+        Ok(Self {
+            trust: Trust::Issuer(Box::new(Issuer { name, audiences, keys: KeyCache::new(url, settings, jaas)? })),
+            subject_claim: settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
+            clock_skew_ms: skew_seconds.cast_signed() * 1000,
+        })
+    }
+
+    fn unsigned(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
+        settings
+            .class(HANDLER_CLASS, &["oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"])?;
+        if let Some(unused) = settings.get(ISSUER).or_else(|| settings.get(AUDIENCE)) {
+            return Err(unused.error(format!("it cannot be enforced while {ALLOW_UNSIGNED} is true")));
+        }
+        warn!("{ALLOW_UNSIGNED} is true: anyone can log in with OAUTHBEARER under any name");
+        let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
+        let option = |name, default| module.and_then(|module| module.option(name)).unwrap_or(default).trim();
+        let skew = "unsecuredValidatorAllowableClockSkewMs";
+        let skew_ms: u32 = option(skew, "0").parse().map_err(|_| ConfigError::new(skew, "expected a number"))?;
+        let required_scopes = option("unsecuredValidatorRequiredScope", "").split_whitespace().map(str::to_owned);
+        Ok(Self {
+            trust: Trust::Unsigned {
+                scope_claim: option("unsecuredValidatorScopeClaimName", "scope").to_owned(),
+                required_scopes: required_scopes.collect(),
+            },
+            subject_claim: option("unsecuredValidatorPrincipalClaimName", "sub").to_owned(),
+            clock_skew_ms: skew_ms.into(),
+        })
+    }
+
+    fn login(&self, claims: &Claims, now: TimestampMs) -> Result<Login, String> {
+        let expiry = time_claim(claims, "exp").ok_or("the token has no numeric claim exp")?;
+        let tolerated_until = TimestampMs(expiry.0.saturating_add(self.clock_skew_ms));
+        if tolerated_until <= now {
+            return Err("the token has expired".to_owned());
+        }
+        let has_begun = |start: TimestampMs| start.0.saturating_sub(self.clock_skew_ms) <= now.0;
+        if claims.contains_key("nbf") && !time_claim(claims, "nbf").is_some_and(has_begun) {
+            return Err("the token is not valid yet".to_owned());
+        }
+        let subject = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
+        let subject = subject
+            .filter(|subject| !subject.is_empty())
+            .ok_or_else(|| format!("the token has no claim {} with a name", self.subject_claim))?;
+        // A token that only the tolerance admits would otherwise get a session that has already ended.
+        let expires_at = if now < expiry { expiry } else { tolerated_until };
+        Ok(Login { principal: Principal::user(subject), expires_at: Some(expires_at) })
+    }
+}
+
+impl Issuer {
+    /// Checks the signature, the issuer and the audience.
+    async fn verify(&self, token: &str) -> Result<Claims, String> {
+        let header =
+            jsonwebtoken::decode_header(token).map_err(|_| "the token is not a JWT with a supported signature")?;
+        if header.crit.is_some() {
+            return Err("the token requires an extension of JWS".to_owned());
+        }
+        let mut validation = Validation::new(header.alg);
+        validation.set_required_spec_claims(&["iss", "aud"]);
+        validation.set_issuer(&[&self.name]);
+        validation.set_audience(&self.audiences);
+        // `Validator::login` checks the times, by the host's clock.
+        validation.validate_exp = false;
+        let keys = self.keys.for_token(&header).await;
+        let mut reason = "the issuer's key set has no key for the token's key id and algorithm";
+        for key in keys.candidates(&header) {
+            let error = match jsonwebtoken::decode(token, key, &validation) {
+                Ok(verified) => return Ok(verified.claims),
+                Err(error) => error,
+            };
+            reason = match error.kind() {
+                ErrorKind::InvalidIssuer => return Err(format!("the token's issuer differs from {ISSUER}")),
+                ErrorKind::InvalidAudience => return Err(format!("the token's audience is not in {AUDIENCE}")),
+                ErrorKind::MissingRequiredClaim(name) => return Err(format!("the token has no valid claim {name}")),
+                ErrorKind::InvalidSignature => "the token's signature is wrong",
+                _ => "the token is malformed",
+            };
+        }
+        Err(reason.to_owned())
+    }
+}
+
+fn unsigned_claims(token: &str, scope_claim: &str, required_scopes: &[String]) -> Result<Claims, String> {
+    let is_unsigned = |header: &Claims| header.get("alg").is_some_and(|algorithm| algorithm == "none");
+    let claims = unverified_part(token, 0).filter(is_unsigned).and_then(|_| unverified_part(token, 1));
+    let claims = claims.ok_or("the token is not an unsigned JWT")?;
+    let scopes: Vec<&str> = match claims.get(scope_claim) {
+        Some(Value::String(scopes)) => scopes.split_whitespace().collect(),
+        Some(Value::Array(scopes)) => scopes.iter().filter_map(Value::as_str).collect(),
+        _ => Vec::new(),
+    };
+    match required_scopes.iter().find(|required| !scopes.contains(&required.as_str())) {
+        Some(missing) => Err(format!("the token lacks the scope {missing}")),
+        None => Ok(claims),
+    }
+}
