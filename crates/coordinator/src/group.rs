@@ -40,7 +40,7 @@ use classic::ClassicGroup;
 pub use classic::GroupState;
 use consumer::ConsumerGroups;
 pub use consumer::{
-    Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, Topics,
+    Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
     is_valid_pattern,
 };
 use offsets::{CommitKind, PendingPolicy};

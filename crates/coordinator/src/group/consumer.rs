@@ -35,7 +35,9 @@ use super::{Decision, GroupCoordinator};
 use crate::core::{LogRecord, Now};
 use crate::records::MAX_STRING_LENGTH;
 pub use assignors::Assignor;
-pub use config::{ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, Topics};
+pub use config::{
+    ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
+};
 use draft::Draft;
 pub use patterns::is_valid_pattern;
 use state::ConsumerGroup;
@@ -134,12 +136,14 @@ impl GroupCoordinator {
             timings: cluster.timings(group_id),
             timers: &mut self.timers,
             now,
+            describable: None,
             are_topics_checked: was_checked,
             needs_new_epoch: false,
         };
         let response = edit(&mut draft)?;
+        let are_patterns_checked = draft.can_resolve_patterns() || draft.group.patterns.is_empty();
         let Cow::Owned(group) = draft.group else {
-            if draft.are_topics_checked && !was_checked {
+            if draft.are_topics_checked && are_patterns_checked && !was_checked {
                 consumers.checked_versions.insert(group_id.to_owned(), cluster.topics_version);
             }
             return Ok((Vec::new(), response));

@@ -12,7 +12,7 @@ use super::consumer::ConsumerGroups;
 use super::offsets::{CommitKind, PendingPolicy};
 use super::{
     Caller, ClusterSource, ConsumerGroupConfig, GroupCompletion, GroupConfig, GroupCoordinator, GroupEvent,
-    GroupResponse,
+    GroupResponse, TopicFilter,
 };
 use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::RecordError;
@@ -55,6 +55,15 @@ pub enum ServiceEvent {
     ConsumerGroupDescribe {
         token: Token,
         group_ids: Vec<String>,
+    },
+    /// [`ServiceEvent::ConsumerGroupHeartbeat`] on a cluster with an authorizer.
+    FilteredConsumerGroupHeartbeat {
+        token: Token,
+        caller: Caller,
+        request: ConsumerGroupHeartbeatRequest,
+        new_member: Uuid,
+        /// Limits the topics that the group's patterns match.
+        describable: TopicFilter,
     },
 }
 
@@ -106,9 +115,13 @@ impl Coordinator for GroupService {
                 widen(self.0.offset_fetch(token, request, PendingPolicy::Report))
             }
             ServiceEvent::ConsumerGroupHeartbeat { token, caller, request, new_member } => {
-                let (decision, response) = self.0.consumer_group_heartbeat(&caller, &request, new_member, now);
-                let completion = ServiceCompletion::Answer(token, ServiceResponse::ConsumerGroupHeartbeat(response));
-                Decision { completion: Some(completion), ..widen(decision) }
+                answer_heartbeat(token, self.0.consumer_group_heartbeat(&caller, &request, new_member, None, now))
+            }
+            ServiceEvent::FilteredConsumerGroupHeartbeat { token, caller, request, new_member, describable } => {
+                answer_heartbeat(
+                    token,
+                    self.0.consumer_group_heartbeat(&caller, &request, new_member, Some(describable), now),
+                )
             }
             ServiceEvent::ConsumerGroupDescribe { token, group_ids } => {
                 let groups = group_ids.iter().map(|group_id| self.0.describe_consumer_group(group_id));
@@ -139,6 +152,14 @@ impl Coordinator for GroupService {
     fn unload(&mut self) -> Vec<Reply<ServiceResponse>> {
         widen_replies(self.0.unload())
     }
+}
+
+fn answer_heartbeat(
+    token: Token,
+    (decision, response): (Decision<GroupCoordinator>, ConsumerGroupHeartbeatResponse),
+) -> Decision<GroupService> {
+    let completion = ServiceCompletion::Answer(token, ServiceResponse::ConsumerGroupHeartbeat(response));
+    Decision { completion: Some(completion), ..widen(decision) }
 }
 
 fn widen(decision: Decision<GroupCoordinator>) -> Decision<GroupService> {

@@ -17,6 +17,8 @@ pub struct ConsumerGroupConfig {
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
+    /// Patterns are then resolved only by heartbeats that bring a [`TopicFilter`].
+    pub has_authorizer: bool,
 }
 
 impl Default for ConsumerGroupConfig {
@@ -25,6 +27,7 @@ impl Default for ConsumerGroupConfig {
             max_size: i32::MAX as usize,
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration_policy: MigrationPolicy { upgrade: true, downgrade: true },
+            has_authorizer: false,
         }
     }
 }
@@ -53,6 +56,9 @@ impl Default for GroupTimings {
     }
 }
 
+/// Whether the sender of a heartbeat may describe the topic of this name.
+pub type TopicFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
 /// Returns the newest snapshot.
 pub type ClusterSource = Arc<dyn Fn() -> Arc<ClusterSnapshot> + Send + Sync>;
 
@@ -61,7 +67,7 @@ pub type ClusterSource = Arc<dyn Fn() -> Arc<ClusterSnapshot> + Send + Sync>;
 #[non_exhaustive]
 pub struct ClusterSnapshot {
     pub topics: Arc<Topics>,
-    /// Must change whenever `topics` does.
+    /// Must change whenever `topics` or the ACLs do.
     pub topics_version: i64,
     pub default_timings: GroupTimings,
     /// Of the groups that have configs.

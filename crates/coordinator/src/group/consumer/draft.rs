@@ -8,7 +8,7 @@ use vltava_types::{ErrorCode, TimestampMs};
 
 use super::assignors::Subscriber;
 use super::state::{ConsumerGroup, INITIAL_EPOCH, Member};
-use super::{ConsumerGroupConfig, GroupError, GroupTimings, Topics, patterns, reconcile};
+use super::{ConsumerGroupConfig, GroupError, GroupTimings, TopicFilter, Topics, patterns, reconcile};
 use crate::core::Now;
 use crate::group::timers::{Timer, Timers};
 use crate::records::consumer_group::{GroupMetadata, MemberMetadata, Partitions, ResolvedPattern, TargetMetadata};
@@ -23,6 +23,8 @@ pub(super) struct Draft<'a> {
     pub timings: GroupTimings,
     pub timers: &'a mut Timers,
     pub now: Now,
+    /// Of the member whose heartbeat this is, if there is an authorizer.
+    pub describable: Option<TopicFilter>,
     /// The resolved patterns and the topics hash agree with `topics`.
     pub are_topics_checked: bool,
     /// Members, subscriptions or the assignor have changed.
@@ -141,6 +143,11 @@ impl Draft<'_> {
         self.needs_new_epoch = false;
     }
 
+    /// With an authorizer, an event without a principal must not add topics to a pattern.
+    pub fn can_resolve_patterns(&self) -> bool {
+        !self.config.has_authorizer || self.describable.is_some()
+    }
+
     fn resolve_patterns(&self) -> BTreeMap<String, Arc<ResolvedPattern>> {
         let used: BTreeSet<&String> = self.group.members.values().map(|member| &member.metadata.pattern).collect();
         let used = used.into_iter().filter(|pattern| !pattern.is_empty());
@@ -149,10 +156,17 @@ impl Draft<'_> {
 
     fn resolve_pattern(&self, pattern: &str) -> Arc<ResolvedPattern> {
         let stored = self.group.patterns.get(pattern);
-        if let Some(stored) = stored.filter(|_| self.are_topics_checked) {
+        // Members may have different permissions. The first result for a version stands, so that they do not take turns.
+        let is_settled = |stored: &ResolvedPattern| self.config.has_authorizer && stored.version == self.topics_version;
+        if let Some(stored) =
+            stored.filter(|stored| self.are_topics_checked || !self.can_resolve_patterns() || is_settled(stored))
+        {
             return Arc::clone(stored);
         }
-        let topics = patterns::matching_topics(pattern, self.topics);
+        let mut topics = patterns::matching_topics(pattern, self.topics);
+        if self.config.has_authorizer {
+            topics.retain(|topic| self.describable.as_ref().is_some_and(|describable| describable(topic)));
+        }
         match stored {
             Some(stored) if stored.topics == topics => Arc::clone(stored),
             _ => Arc::new(ResolvedPattern { topics, version: self.topics_version, timestamp: self.now.wall_clock }),

@@ -10,7 +10,7 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, TopicId, Uuid};
 
 use super::draft::Draft;
-use super::{ConsumerGroupConfig, GroupError, MAX_RECORD_BYTES, patterns};
+use super::{ConsumerGroupConfig, GroupError, MAX_RECORD_BYTES, TopicFilter, patterns};
 use crate::core::Now;
 use crate::group::{Caller, Decision, GroupCoordinator};
 use crate::records::MAX_STRING_LENGTH;
@@ -31,14 +31,16 @@ impl GroupCoordinator {
         caller: &Caller,
         request: &Request,
         new_member: Uuid,
+        describable: Option<TopicFilter>,
         now: Now,
     ) -> (Decision, Response) {
-        let (decision, response) = self.try_heartbeat(caller, request, new_member, now).unwrap_or_else(|error| {
-            (
-                Decision::nothing(),
-                make!(Response { error_code: error.code.code(), error_message: Some(error.message.into()) }),
-            )
-        });
+        let (decision, response) =
+            self.try_heartbeat(caller, request, new_member, describable, now).unwrap_or_else(|error| {
+                (
+                    Decision::nothing(),
+                    make!(Response { error_code: error.code.code(), error_message: Some(error.message.into()) }),
+                )
+            });
         (Decision { key: Some(request.group_id.as_str().to_owned()), ..decision }, response)
     }
 
@@ -47,6 +49,7 @@ impl GroupCoordinator {
         caller: &Caller,
         request: &Request,
         new_member: Uuid,
+        describable: Option<TopicFilter>,
         now: Now,
     ) -> Result<(Decision, Response), GroupError> {
         validate(request, caller.version).map_err(|message| GroupError::new(ErrorCode::InvalidRequest, message))?;
@@ -60,12 +63,14 @@ impl GroupCoordinator {
             }
             (Err(error), _) => return Err(error),
         };
-        let (records, response) =
-            self.edit_consumer_group(group_id, new_group, now, |draft| match request.member_epoch {
+        let (records, response) = self.edit_consumer_group(group_id, new_group, now, |draft| {
+            draft.describable = describable;
+            match request.member_epoch {
                 LEAVE_EPOCH | STATIC_LEAVE_EPOCH => draft.leave(request),
                 _ if request.member_id.is_empty() => draft.heartbeat(&new_member.to_string(), caller, request),
                 _ => draft.heartbeat(&request.member_id, caller, request),
-            })?;
+            }
+        })?;
         let mut decision = Decision { records, ..Decision::nothing() };
         self.retire_classic_group(group_id, now, &mut decision);
         Ok((decision, response))

@@ -1,5 +1,6 @@
 //! A coordinator on a log in memory, for the tests of consumer groups. Topic names are one letter, which is also the id.
 
+mod authorization;
 mod properties;
 mod record_bytes;
 mod script;
