@@ -1,16 +1,29 @@
 //! Log lines on standard error: for people on a terminal, JSON otherwise.
 
+pub mod audit;
+
 use std::io::IsTerminal as _;
 
+use tracing::Level;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use vltava_security::AUDIT;
+
+use audit::AuditLayer;
 
 /// `VLTAVA_LOG` or `RUST_LOG` selects levels (`info` by default), `VLTAVA_LOG_FORMAT` may force `human` or `json`.
 pub fn init() {
-    let filter = std::env::var("VLTAVA_LOG")
+    let directives = std::env::var("VLTAVA_LOG")
         .or_else(|_| std::env::var("RUST_LOG"))
         .ok()
-        .and_then(|directives| EnvFilter::try_new(directives).ok())
-        .unwrap_or_else(|| EnvFilter::new("info,openraft=warn"));
+        .filter(|directives| EnvFilter::try_new(directives).is_ok())
+        .unwrap_or_else(|| "info,openraft=warn".to_owned());
+    // The levels apply to standard error. An audit log file gets its events regardless.
+    let is_hidden = directives.parse::<Targets>().is_ok_and(|targets| !targets.would_enable(AUDIT, &Level::INFO));
+    let audit = AuditLayer::new(!is_hidden);
+    let filter = EnvFilter::new(directives).add_directive(format!("{AUDIT}=info").parse().expect("a valid directive"));
     let is_terminal = std::io::stderr().is_terminal();
     let human = match std::env::var("VLTAVA_LOG_FORMAT").as_deref() {
         Ok("human") => true,
@@ -19,8 +32,8 @@ pub fn init() {
     };
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     if human {
-        builder.with_ansi(is_terminal).init();
+        builder.with_ansi(is_terminal).finish().with(audit).init();
     } else {
-        builder.json().flatten_event(true).init();
+        builder.json().flatten_event(true).finish().with(audit).init();
     }
 }

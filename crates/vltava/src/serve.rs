@@ -21,6 +21,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
         end_with(parent)?;
     }
     let read = settings::read(arguments)?;
+    crate::logging::audit::open_file(&read.config)?;
     announce(&read.config);
     // Half of them for logs that are in use, the others for connections.
     tracing::info!("may have {} files and connections open", vltava_host::fs::raise_max_open_files());

@@ -533,6 +533,17 @@ const GENERAL: &[ConfigDef] = &[
     string("vltava.http.listener", "localhost:9644", Medium)
         .honoured()
         .says("Where /livez, /readyz and /metrics are served, as host:port. Empty disables them."),
+    unset_string("vltava.audit.log.file", Medium)
+        .honoured()
+        .says("The file that gets the audit log, as JSON lines. Without one, audit events go to standard error."),
+    long("vltava.audit.log.max.bytes", "104857600", Low)
+        .at_least(65536)
+        .honoured()
+        .says("The audit log file is rotated before it exceeds this size."),
+    int("vltava.audit.log.max.files", "10", Low)
+        .at_least(2)
+        .honoured()
+        .says("How many audit log files are kept, including the current one."),
     long("vltava.metadata.reserve.bytes", "16777216", Medium)
         .at_least(0)
         .honoured()
