@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use vltava_coordinator::Outcome;
 use vltava_coordinator::group::ServiceEvent::{self, Classic};
 use vltava_coordinator::group::{
-    Caller, CommittedOffsets, GroupEvent, GroupResponse, GroupService, ServiceResponse, TopicExists,
+    Caller, CommittedOffsets, GroupEvent, GroupResponse, GroupService, ServiceResponse, TopicExists, TopicFilter,
 };
 use vltava_host::{random, task};
 use vltava_metadata::ClusterImage;
@@ -108,9 +108,24 @@ impl GroupCoordinators {
         caller: Caller,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Outcome<ConsumerGroupHeartbeatResponse> {
+        self.filtered_consumer_group_heartbeat(caller, request, None).await
+    }
+
+    /// With an authorizer, `describable` limits the topics that the group's patterns match.
+    pub(crate) async fn filtered_consumer_group_heartbeat(
+        &self,
+        caller: Caller,
+        request: ConsumerGroupHeartbeatRequest,
+        describable: Option<TopicFilter>,
+    ) -> Outcome<ConsumerGroupHeartbeatResponse> {
         let new_member = Uuid::from_random(random::bytes());
         let shard = self.shards.shard_of(&request.group_id)?;
-        let event = move |token| ServiceEvent::ConsumerGroupHeartbeat { token, caller, request, new_member };
+        let event = move |token| match describable {
+            Some(describable) => {
+                ServiceEvent::FilteredConsumerGroupHeartbeat { token, caller, request, new_member, describable }
+            }
+            None => ServiceEvent::ConsumerGroupHeartbeat { token, caller, request, new_member },
+        };
         // Extends sessions like a classic heartbeat. Any change needs a committed record, which a replaced leader cannot write.
         let outcome = shard.ask_even_if_replaced(event).await;
         expect_response!(outcome, ServiceResponse::ConsumerGroupHeartbeat(response) => response)

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
+use vltava_acl::Authorizer;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
@@ -60,6 +61,10 @@ pub struct Broker {
     pub group_lags: GroupLags,
     pub topic_creation: TopicCreation,
     pub metrics: Metrics,
+    /// `None` allows everything.
+    authorizer: Option<Authorizer>,
+    /// Whether administrative changes go to the audit log.
+    is_audited: bool,
     fenced_lately: FencedLately,
     fetch_sessions: Mutex<FetchSessions>,
     producer_ids: ProducerIds,
@@ -73,7 +78,10 @@ impl Broker {
     /// A broker over replicas that are open; [`server::Server::open`] lets clients in. Must be called on a runtime.
     #[must_use]
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Arc<Self> {
+        let authorizer = api::access::configured_authorizer(&config);
         let broker = Arc::new_cyclic(|broker| Self {
+            is_audited: authorizer.is_some() || config.values().text("vltava.audit.log.file").is_some(),
+            authorizer,
             node_id: config.node_id,
             groups: GroupCoordinators::start(&config, &replicas, controller.images()),
             transactions: TransactionCoordinators::start(broker.clone(), &config, &replicas),

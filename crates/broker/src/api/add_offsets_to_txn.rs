@@ -1,14 +1,24 @@
 //! AddOffsetsToTxn: adds a group's partition of `__consumer_offsets` to a transaction.
 
+use vltava_acl::{Operation, Resource};
 use vltava_coordinator::partition_for;
 use vltava_protocol::make;
 use vltava_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use vltava_types::{ErrorCode, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
 use crate::api::find_coordinator::image_with_topic;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 use crate::transactions::{check_enabled, downgrade_fenced};
+
+pub const ACCESS: Access<AddOffsetsToTxnRequest> = Access::checked(
+    |context, request| {
+        context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
+        context.authorize(Operation::Read, Resource::group(&request.group_id))
+    },
+    |_, _, error| make!(AddOffsetsToTxnResponse { error_code: error.code() }),
+);
 
 pub async fn handle(context: &RequestContext<'_>, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let error = add(context, &request).await.err().unwrap_or(ErrorCode::None);

@@ -1,5 +1,8 @@
 //! AddPartitionsToTxn. Producers send versions 0 to 3. Later versions batch transactions and can verify without adding.
 
+use std::collections::BTreeMap;
+
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_coordinator::transaction::Partitions;
 use vltava_protocol::make;
 use vltava_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
@@ -10,10 +13,21 @@ use vltava_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnRes
 use vltava_types::{ErrorCode, PartitionIndex, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
 use crate::topic_creation::is_internal;
 use crate::transactions::{check_enabled, downgrade_fenced};
 
-pub async fn handle(context: &RequestContext<'_>, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
+/// The later versions are for brokers, which have already authorized the producer.
+pub const ACCESS: Access<AddPartitionsToTxnRequest> = Access::checked(
+    |context, _| match context.version {
+        ..4 => Ok(()),
+        4.. => context.authorize(Operation::ClusterAction, Resource::CLUSTER),
+    },
+    |_, _, error| make!(AddPartitionsToTxnResponse { error_code: error.code() }),
+)
+.and_per_resource(&[(Operation::Write, ResourceType::TransactionalId), (Operation::Write, ResourceType::Topic)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
     if context.version < 4 {
         let transaction = make!(AddPartitionsToTxnTransaction {
             transactional_id: request.v3_and_below_transactional_id,
@@ -34,7 +48,7 @@ pub async fn handle(context: &RequestContext<'_>, request: AddPartitionsToTxnReq
 
 /// Adds all partitions or none.
 async fn add(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let mut partitions = Partitions::new();
@@ -42,8 +56,18 @@ async fn add(
         let indexes = topic.partitions.iter().copied().map(PartitionIndex);
         partitions.entry(topic.name.as_str().to_owned()).or_default().extend(indexes);
     }
-    let outcome = ask_coordinator(context, transaction, partitions.clone()).await;
-    let error_of = |topic: &str, index| match check_partition(context, topic, index).as_ref().and(outcome.as_ref()) {
+    let id = Resource::transactional_id(&transaction.transactional_id);
+    let id_allowed = if context.version < 4 { context.authorize(Operation::Write, id) } else { Ok(()) };
+    let denied = denied_topics(context, id_allowed, &partitions);
+    let outcome = if id_allowed.is_ok() && denied.is_empty() {
+        ask_coordinator(context, transaction, partitions.clone()).await
+    } else {
+        Err(ErrorCode::OperationNotAttempted)
+    };
+    let check = |topic: &str, index| {
+        denied.get(topic).map_or_else(|| check_partition(context, topic, index), |error| Err(*error))
+    };
+    let error_of = |topic: &str, index| match check(topic, index).as_ref().and(outcome.as_ref()) {
         Ok(missing) if missing.get(topic).is_some_and(|set| set.contains(&index)) => ErrorCode::TransactionAbortable,
         Ok(_) => ErrorCode::None,
         Err(error) => downgrade_fenced(*error, context.version < 2),
@@ -56,6 +80,19 @@ async fn add(
         make!(AddPartitionsToTxnTopicResult { name: topic.as_str().into(), results_by_partition: results.collect() })
     });
     topics.collect()
+}
+
+/// The authorization error of each topic that has one.
+fn denied_topics<'a>(
+    context: &AccessContext<'_>,
+    id_allowed: Result<(), ErrorCode>,
+    partitions: &'a Partitions,
+) -> BTreeMap<&'a str, ErrorCode> {
+    if context.version >= 4 {
+        return BTreeMap::new();
+    }
+    let authorize = |topic| id_allowed.and_then(|()| context.authorize(Operation::Write, Resource::topic(topic)));
+    partitions.keys().filter_map(|topic| Some((topic.as_str(), authorize(topic).err()?))).collect()
 }
 
 /// Returns the partitions that are not in the transaction afterwards.

@@ -7,11 +7,14 @@ use vltava_protocol::messages::alter_configs_response::AlterConfigsResourceRespo
 use vltava_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::RequestContext;
-use crate::api::config_resources::{Alteration, alter, check_distinct};
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::changes;
+use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
 use crate::api::refused::{refuse, told};
 
-pub async fn handle(context: &RequestContext<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub const ACCESS: Access<AlterConfigsRequest> = Access::per_resource(ALTER_PERMISSIONS).audited(changes::alter_configs);
+
+pub async fn handle(context: &AccessContext<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let alterations = request.resources.iter().map(|resource| Alteration {
         type_code: resource.resource_type,
         name: &resource.resource_name,

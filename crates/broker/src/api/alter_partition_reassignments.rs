@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_acl::Operation;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse, Reassignment};
 use vltava_protocol::make;
 use vltava_protocol::messages::alter_partition_reassignments_response::{
@@ -11,7 +12,12 @@ use vltava_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartiti
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
+use crate::api::access::Access;
+use crate::api::audit::changes;
+use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
+
+pub const ACCESS: Access<AlterPartitionReassignmentsRequest> =
+    Access::cluster(Operation::Alter, deny).audited(changes::alter_partition_reassignments);
 
 pub async fn handle(
     context: &RequestContext<'_>,
@@ -82,4 +88,16 @@ fn wanted(context: &RequestContext<'_>, request: &AlterPartitionReassignmentsReq
         }
     }
     wanted
+}
+
+fn deny(_: i16, request: AlterPartitionReassignmentsRequest, error: ErrorCode) -> AlterPartitionReassignmentsResponse {
+    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let responses = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            let (partition_index, error_message) = (asked.partition_index, error_message.clone());
+            make!(ReassignablePartitionResponse { partition_index, error_code, error_message })
+        });
+        make!(ReassignableTopicResponse { partitions: partitions.collect(), name: topic.name })
+    });
+    make!(AlterPartitionReassignmentsResponse { responses: responses.collect(), error_code, error_message })
 }

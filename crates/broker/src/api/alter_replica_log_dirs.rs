@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use vltava_acl::Operation;
 use vltava_protocol::make;
 use vltava_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -10,7 +11,12 @@ use vltava_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsR
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
+use crate::api::audit::changes;
 use crate::api::routing::by_topic;
+
+pub const ACCESS: Access<AlterReplicaLogDirsRequest> =
+    Access::cluster(Operation::Alter, deny).audited(changes::alter_replica_log_dirs);
 
 /// Answers once the moves have begun. DescribeLogDirs shows them, as future replicas, until they are done.
 pub async fn handle(context: &RequestContext<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
@@ -35,4 +41,14 @@ fn alter(context: &RequestContext<'_>, path: &str, topic: &str, partition: i32) 
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     context.broker.replicas.alter_log_dir(partition, Path::new(path))
+}
+
+fn deny(_: i16, request: AlterReplicaLogDirsRequest, error: ErrorCode) -> AlterReplicaLogDirsResponse {
+    let results = request.dirs.into_iter().flat_map(|dir| dir.topics).map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|partition_index| {
+            make!(AlterReplicaLogDirPartitionResult { partition_index, error_code: error.code() })
+        });
+        make!(AlterReplicaLogDirTopicResult { topic_name: topic.name, partitions: partitions.collect() })
+    });
+    make!(AlterReplicaLogDirsResponse { results: results.collect() })
 }

@@ -9,7 +9,10 @@ use vltava_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
+use crate::api::access::Access;
 use crate::api::{RequestContext, is_served};
+
+pub const ACCESS: Access<ApiVersionsRequest> = Access::everyone();
 
 pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let names_itself_properly =

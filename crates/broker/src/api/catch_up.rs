@@ -3,18 +3,21 @@
 //! Such a client is right, and one that does not retry would fail for nothing: kafka-python 2.0.2 loses its record,
 //! administration with kafkajs and franz-go breaks off. So requests to leaders wait a moment for this broker to catch
 //! up, and are refused only then. Consumers' fetches need no such patience: all consumers retry them.
+//! Nothing waits for a denied topic, because the delay would reveal whether it exists.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_acl::{Operation, Resource};
 use vltava_metadata::{ClusterImage, TopicImage};
 use vltava_protocol::messages::{ListOffsetsRequest, ProduceRequest, WireId as _};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
 use crate::api::RequestContext;
+use crate::api::access::AccessContext;
 
 /// Later requests of the connection wait as well, so this is short: some times what a follower of the quorum lags.
 const PATIENCE: Duration = Duration::from_millis(300);
@@ -33,7 +36,7 @@ impl Patience {
 }
 
 /// The image to serve a Produce request with.
-pub async fn image_for_produce(context: &RequestContext<'_>, request: &ProduceRequest) -> Arc<ClusterImage> {
+pub async fn image_for_produce(context: &AccessContext<'_>, request: &ProduceRequest) -> Arc<ClusterImage> {
     let broker = context.broker;
     let is_ready = |image: &ClusterImage| {
         request.topic_data.iter().all(|data| {
@@ -41,20 +44,23 @@ pub async fn image_for_produce(context: &RequestContext<'_>, request: &ProduceRe
                 13.. => image.topic(TopicId::from_wire(data.topic_id)),
                 _ => image.topic_by_name(&data.name),
             };
+            let name = topic.map(|topic| topic.name.as_str()).or((context.version < 13).then_some(data.name.as_str()));
             is_caught_up(broker, topic.map(Arc::as_ref), data.partition_data.iter().map(|partition| partition.index))
+                || name.is_some_and(|name| !context.allows(Operation::Write, Resource::topic(name)))
         })
     };
     wait_until(context, is_ready).await
 }
 
 /// The image to serve a ListOffsets request with.
-pub async fn image_for_list_offsets(context: &RequestContext<'_>, request: &ListOffsetsRequest) -> Arc<ClusterImage> {
+pub async fn image_for_list_offsets(context: &AccessContext<'_>, request: &ListOffsetsRequest) -> Arc<ClusterImage> {
     let broker = context.broker;
     let is_ready = |image: &ClusterImage| {
         request.topics.iter().all(|asked| {
             let topic = image.topic_by_name(&asked.name);
             let partitions = asked.partitions.iter().map(|partition| partition.partition_index);
             is_caught_up(broker, topic.map(Arc::as_ref), partitions)
+                || !context.allows(Operation::Describe, Resource::topic(&asked.name))
         })
     };
     wait_until(context, is_ready).await

@@ -1,6 +1,7 @@
 //! What configs belong to, as requests name it.
 
 use tokio::time::{Duration, Instant};
+use vltava_acl::{self as acl, Operation, Resource};
 use vltava_metadata::configs::Configs;
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,
@@ -9,9 +10,17 @@ use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
+use crate::api::access::AccessContext;
 use crate::api::create_topics::duplicates;
-use crate::api::refused::{mismatched, refuse, unanswered};
+use crate::api::refused::{denied, mismatched, refuse, unanswered};
 use crate::topic_creation::is_valid_name;
+
+/// What both APIs that alter configs check.
+pub const ALTER_PERMISSIONS: &[(Operation, acl::ResourceType)] = &[
+    (Operation::AlterConfigs, acl::ResourceType::Topic),
+    (Operation::AlterConfigs, acl::ResourceType::Group),
+    (Operation::AlterConfigs, acl::ResourceType::Cluster),
+];
 
 /// Kafka's `ConfigResource.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +55,22 @@ impl ResourceType {
             Self::Group => 32,
         }
     }
+}
+
+/// Authorizes access to a resource's configs. An unknown type passes, since it names nothing and is rejected next.
+pub fn authorize_configs(
+    context: &AccessContext<'_>,
+    operation: Operation,
+    type_code: i8,
+    name: &str,
+) -> Result<(), ControllerError> {
+    let resource = match ResourceType::from_code(type_code) {
+        Some(ResourceType::Topic) => Resource::topic(name),
+        Some(ResourceType::Group) => Resource::group(name),
+        Some(ResourceType::Broker | ResourceType::BrokerLogger | ResourceType::ClientMetrics) => Resource::CLUSTER,
+        None => return Ok(()),
+    };
+    context.authorize(operation, resource).map_err(denied)
 }
 
 /// Configs as this broker resolves them in the request's image.
@@ -102,9 +127,10 @@ pub struct Alteration<'a> {
 
 impl Alteration<'_> {
     /// As in Kafka, invalid operations are reported before a missing topic.
-    fn resolve(self, image: &ClusterImage) -> Result<(ConfigResource, Vec<ConfigOperation>), ControllerError> {
+    fn resolve(self, context: &AccessContext<'_>) -> Result<(ConfigResource, Vec<ConfigOperation>), ControllerError> {
         let operations = self.operations?;
-        let resource = alterable(image, self.type_code, self.name);
+        authorize_configs(context, Operation::AlterConfigs, self.type_code, self.name)?;
+        let resource = alterable(&context.image, self.type_code, self.name);
         if resource.as_ref().is_err_and(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
             check_topic_operations(&operations)?;
         }
@@ -122,7 +148,7 @@ pub fn check_distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Co
 
 /// Has the controller decide what is in order, and answers for each alteration in turn.
 pub async fn alter(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     alterations: Vec<Alteration<'_>>,
     replace_all: bool,
     validate_only: bool,
@@ -135,7 +161,7 @@ pub async fn alter(
         let place = if repeated.contains(&(alteration.type_code, alteration.name)) {
             Err(refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
-            alteration.resolve(&context.image).and_then(|(resource, operations)| {
+            alteration.resolve(context).and_then(|(resource, operations)| {
                 if let ConfigResource::Group(group_id) = &resource {
                     configs(context)
                         .check_group_bounds(group_id, &operations, replace_all)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{
     ControllerError, ControllerRequest, ControllerResponse, CreatePartitionsTopic as Expansion,
@@ -13,18 +14,28 @@ use vltava_protocol::messages::{CreatePartitionsRequest, CreatePartitionsRespons
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::changes;
 use crate::api::create_topics::duplicates;
-use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
+use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
 
-pub async fn handle(context: &RequestContext<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+pub const ACCESS: Access<CreatePartitionsRequest> =
+    Access::per_resource(&[(Operation::Alter, ResourceType::Topic)]).audited(changes::create_partitions);
+
+pub async fn handle(context: &AccessContext<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let timeout = ControllerTimeout::start(request.timeout_ms);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
     let mut outcomes: BTreeMap<String, Result<(), ControllerError>> = duplicates
         .iter()
         .map(|name| ((*name).to_owned(), Err(refuse(ErrorCode::InvalidRequest, "Duplicate topic name."))))
         .collect();
-    let wanted: Vec<Expansion> =
-        request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())).map(to_expand).collect();
+    let mut wanted = vec![];
+    for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
+        match context.authorize(Operation::Alter, Resource::topic(&topic.name)) {
+            Ok(()) => wanted.push(to_expand(topic)),
+            Err(error) => _ = outcomes.insert(topic.name.to_string(), Err(denied(error))),
+        }
+    }
     if !wanted.is_empty() {
         outcomes.extend(expand(context, &wanted, request.validate_only, timeout).await);
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_host::random;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{
@@ -13,14 +14,22 @@ use vltava_protocol::messages::create_topics_response::{CreatableTopicConfigs, C
 use vltava_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, WireId as _};
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 
-use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::changes;
 use crate::api::config_resources::configs;
 use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
 
-pub async fn handle(context: &RequestContext<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub const ACCESS: Access<CreateTopicsRequest> = Access::per_resource(&[
+    (Operation::Create, ResourceType::Cluster),
+    (Operation::Create, ResourceType::Topic),
+    (Operation::DescribeConfigs, ResourceType::Topic),
+])
+.audited(changes::create_topics);
+
+pub async fn handle(context: &AccessContext<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let timeout = ControllerTimeout::start(request.timeout_ms);
     let outcomes = create(context, &request, timeout).await;
     if !request.validate_only {
@@ -34,7 +43,7 @@ pub async fn handle(context: &RequestContext<'_>, request: CreateTopicsRequest) 
 }
 
 async fn create(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     request: &CreateTopicsRequest,
     timeout: ControllerTimeout,
 ) -> BTreeMap<String, Outcome> {
@@ -47,7 +56,7 @@ async fn create(
             outcomes.insert(topic.name.to_string(), Err(refused));
             continue;
         }
-        match to_create(topic) {
+        match to_create(context, topic) {
             Ok(topic) => wanted.push(topic),
             Err(refused) => _ = outcomes.insert(topic.name.to_string(), Err(refused)),
         }
@@ -75,6 +84,14 @@ async fn create(
     outcomes
 }
 
+/// Create on the cluster covers every topic.
+pub fn authorize_creation(context: &AccessContext<'_>, topic: &str) -> Result<(), ErrorCode> {
+    if context.allows(Operation::Create, Resource::CLUSTER) {
+        return Ok(());
+    }
+    context.authorize(Operation::Create, Resource::topic(topic))
+}
+
 /// Names that appear more than once.
 pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
@@ -82,11 +99,12 @@ pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> 
 }
 
 /// What the controller is asked for, as far as the request itself is in order.
-fn to_create(topic: &CreatableTopic) -> Result<CreateTopic, ControllerError> {
+fn to_create(context: &AccessContext<'_>, topic: &CreatableTopic) -> Result<CreateTopic, ControllerError> {
     if topic.name.as_str() == CLUSTER_METADATA_TOPIC {
         let message = format!("Creation of internal topic {CLUSTER_METADATA_TOPIC} is prohibited.");
         return Err(refuse(ErrorCode::InvalidRequest, message));
     }
+    authorize_creation(context, &topic.name).map_err(|error| refuse(error, "Authorization failed."))?;
     if !topic.assignments.is_empty() && topic.replication_factor != -1 {
         let message = "A manual partition assignment was specified, but replication factor was not set to -1.";
         return Err(refuse(ErrorCode::InvalidRequest, message));
@@ -123,14 +141,16 @@ fn to_create(topic: &CreatableTopic) -> Result<CreateTopic, ControllerError> {
     })
 }
 
-fn describe(context: &RequestContext<'_>, name: &str, outcome: &Outcome) -> CreatableTopicResult {
+fn describe(context: &AccessContext<'_>, name: &str, outcome: &Outcome) -> CreatableTopicResult {
     let (error_code, error_message) = told(outcome);
     let mut result = make!(CreatableTopicResult { name: name.into(), error_code, error_message });
     let Ok((topic, detail)) = outcome else { return result };
     if context.version >= 7 {
         result.topic_id = detail.topic_id.to_wire();
     }
-    if context.version >= 5 {
+    if context.version >= 5 && !context.allows(Operation::DescribeConfigs, Resource::topic(name)) {
+        result.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+    } else if context.version >= 5 {
         result.num_partitions = detail.partition_count;
         result.replication_factor = detail.replication_factor;
         let entries = configs(context).describe_topic_with(&topic.configs).into_iter().map(|entry| {

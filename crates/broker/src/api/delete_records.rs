@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_host::task;
 use vltava_protocol::make;
 use vltava_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
@@ -13,6 +14,8 @@ use vltava_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::changes;
 use crate::api::config_resources::configs;
 use crate::api::refused::{MIN_COMMIT_TIMEOUT, timeout};
 use crate::api::routing::by_topic;
@@ -22,15 +25,22 @@ use crate::topic_creation::is_internal;
 /// Where a deletion ends if all that may be read is to go.
 const HIGH_WATERMARK: i64 = -1;
 
-pub async fn handle(context: &RequestContext<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub const ACCESS: Access<DeleteRecordsRequest> =
+    Access::per_resource(&[(Operation::Delete, ResourceType::Topic)]).audited(changes::delete_records);
+
+pub async fn handle(context: &AccessContext<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = Instant::now() + timeout(request.timeout_ms);
     let entries = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index, asked.offset))
     });
     let topics = by_topic(entries).into_iter().map(|(name, offsets)| async move {
+        let allowed = context.authorize(Operation::Delete, Resource::topic(name));
         let partitions = offsets.into_iter().map(|(index, offset)| async move {
             let index = PartitionIndex(index);
-            let outcome = delete(context, name, index, offset, deadline).await;
+            let outcome = match allowed {
+                Ok(()) => delete(context, name, index, offset, deadline).await,
+                Err(denied) => Err(denied),
+            };
             let (low_watermark, error) = match outcome {
                 Ok(low_watermark) => (low_watermark.value(), ErrorCode::None),
                 Err(error) => (-1, error),

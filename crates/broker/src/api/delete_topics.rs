@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{
     ControllerError, ControllerRequest, ControllerResponse, DeletedTopics, TopicSelector,
@@ -15,17 +16,33 @@ use vltava_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, WireI
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::api::RequestContext;
-use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::changes;
+use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
 
-pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub const ACCESS: Access<DeleteTopicsRequest> = Access::per_resource(&[
+    (Operation::Delete, ResourceType::Cluster),
+    (Operation::Delete, ResourceType::Topic),
+    (Operation::Describe, ResourceType::Topic),
+])
+.audited(changes::delete_topics);
+
+pub async fn handle(context: &AccessContext<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let timeout = ControllerTimeout::start(request.timeout_ms);
     let mut results = vec![];
     let mut wanted = vec![];
     let mut selected = Selected::new();
-    for ((name, topic_id), count) in selections(&context.image, &request) {
+    for ((name, topic_id), count) in selections(context, &request) {
         match select(context, name.as_deref(), topic_id, count > 1, &mut selected) {
             Ok(selector) => wanted.push(selector),
-            Err(refused) => results.push(describe::<()>(context, name.as_deref(), topic_id, &Err(refused))),
+            Err(refused) => {
+                // A caller that gave an id learns the name only if it may describe the topic.
+                let known = context.image.topic_name(topic_id).filter(|name| {
+                    refused.code == ErrorCode::TopicAuthorizationFailed
+                        && context.allows(Operation::Describe, Resource::topic(name))
+                });
+                results.push(describe::<()>(context, name.as_deref().or(known), topic_id, &Err(refused)));
+            }
         }
     }
     if wanted.is_empty() {
@@ -63,7 +80,10 @@ pub async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) 
 type Selected = BTreeMap<TopicId, Option<String>>;
 
 /// Name and id of each topic, as given, and how often. A topic given once by name and once by id has one entry with both.
-fn selections(image: &ClusterImage, request: &DeleteTopicsRequest) -> BTreeMap<(Option<String>, TopicId), usize> {
+fn selections(
+    context: &AccessContext<'_>,
+    request: &DeleteTopicsRequest,
+) -> BTreeMap<(Option<String>, TopicId), usize> {
     let named = request.topic_names.iter().map(|name| (Some(name.to_string()), TopicId::ZERO));
     let selected = request.topics.iter().map(|topic| {
         let name = topic.name.as_ref().map(ToString::to_string);
@@ -73,7 +93,14 @@ fn selections(image: &ClusterImage, request: &DeleteTopicsRequest) -> BTreeMap<(
     for selection in named.chain(selected) {
         *counts.entry(selection).or_default() += 1;
     }
-    for topic in request.topics.iter().filter_map(|topic| image.topic(TopicId::from_wire(topic.topic_id))) {
+    let identified = request.topics.iter().filter_map(|topic| context.image.topic(TopicId::from_wire(topic.topic_id)));
+    let may_delete = |name: &str| {
+        may_delete_all(context)
+            || [Operation::Describe, Operation::Delete]
+                .into_iter()
+                .all(|operation| context.allows(operation, Resource::topic(name)))
+    };
+    for topic in identified.filter(|topic| may_delete(&topic.name)) {
         let by_name = (Some(topic.name.clone()), TopicId::ZERO);
         if counts.contains_key(&by_name) && counts.remove(&(None, topic.topic_id)).is_some() {
             counts.remove(&by_name);
@@ -85,7 +112,7 @@ fn selections(image: &ClusterImage, request: &DeleteTopicsRequest) -> BTreeMap<(
 
 /// Says which topic is meant. One that the request names more than once is not deleted.
 fn select(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     name: Option<&str>,
     topic_id: TopicId,
     is_repeated: bool,
@@ -103,15 +130,44 @@ fn select(
             return Err(refuse(ErrorCode::InvalidRequest, "Neither topic name nor id were specified."));
         }
         _ if is_repeated => return Err(refuse(ErrorCode::InvalidRequest, "Duplicate topic name or id.")),
-        (Some(name), true) => match context.image.topic_by_name(name) {
-            Some(topic) => topic.topic_id,
-            // The controller may have heard of it already.
-            None => return Ok(TopicSelector::Name(name.to_owned())),
-        },
-        (None, false) => topic_id,
+        (Some(name), true) => {
+            authorize_by_name(context, name)?;
+            match context.image.topic_by_name(name) {
+                Some(topic) => topic.topic_id,
+                // The controller may have heard of it already.
+                None => return Ok(TopicSelector::Name(name.to_owned())),
+            }
+        }
+        (None, false) => authorize_by_id(context, topic_id).map(|()| topic_id)?,
     };
     selected.insert(topic_id, name.map(str::to_owned));
     Ok(TopicSelector::Id(topic_id))
+}
+
+fn may_delete_all(context: &AccessContext<'_>) -> bool {
+    context.allows(Operation::Delete, Resource::CLUSTER)
+}
+
+/// A caller that may describe a topic learns that it is missing, even if it may not delete it.
+fn authorize_by_name(context: &AccessContext<'_>, name: &str) -> Result<(), ControllerError> {
+    if may_delete_all(context) {
+        return Ok(());
+    }
+    context.authorize(Operation::Describe, Resource::topic(name)).map_err(denied)?;
+    context.authorize(Operation::Delete, Resource::topic(name)).map_err(|error| match context.image.topic_id(name) {
+        Some(_) => denied(error),
+        None => refuse(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition."),
+    })
+}
+
+/// An id that this broker does not know cannot be authorized, so it must not reach the controller, which may know it.
+fn authorize_by_id(context: &AccessContext<'_>, topic_id: TopicId) -> Result<(), ControllerError> {
+    if may_delete_all(context) {
+        return Ok(());
+    }
+    let name = context.image.topic_name(topic_id);
+    let name = name.ok_or_else(|| refuse(ErrorCode::UnknownTopicId, "This server does not host this topic ID."))?;
+    context.authorize(Operation::Delete, Resource::topic(name)).map_err(denied)
 }
 
 /// Who gave a name is not told of an id.

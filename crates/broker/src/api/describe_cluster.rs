@@ -1,19 +1,23 @@
 //! DescribeCluster: the brokers as this listener's clients reach them (KIP-700).
 
+use vltava_acl::{Operation, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use vltava_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::RequestContext;
-use crate::api::authorized_operations::ALL_CLUSTER_OPERATIONS;
+use crate::api::access::{Access, AccessContext};
 use crate::api::metadata::controller_id;
 
 /// Kafka's `EndpointType` (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub async fn handle(context: &RequestContext<'_>, request: DescribeClusterRequest) -> DescribeClusterResponse {
+/// Only the authorized operations need a permission.
+pub const ACCESS: Access<DescribeClusterRequest> =
+    Access::per_resource(&[(Operation::Describe, ResourceType::Cluster)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: DescribeClusterRequest) -> DescribeClusterResponse {
     if context.version >= 1 && request.endpoint_type != BROKERS {
         return refuse(request.endpoint_type);
     }
@@ -38,7 +42,7 @@ pub async fn handle(context: &RequestContext<'_>, request: DescribeClusterReques
         brokers,
     });
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = ALL_CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = context.cluster_authorized_operations();
     }
     response
 }

@@ -1,5 +1,6 @@
 //! DescribeConfigs: the values in force, where each comes from, and what it would be otherwise.
 
+use vltava_acl::{self as acl, Operation};
 use vltava_metadata::configs::{ConfigEntry, ConfigSource, ConfigType};
 use vltava_metadata::controller::ControllerError;
 use vltava_metadata::{ConfigImage, ConfigResource};
@@ -12,13 +13,20 @@ use vltava_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse}
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::config_resources::{ResourceType, broker_id, configs, topic_resource};
+use crate::api::access::{Access, AccessContext};
+use crate::api::config_resources::{ResourceType, authorize_configs, broker_id, configs, topic_resource};
 use crate::api::refused::{refuse, told};
 
 /// Kafka's `ConfigSource` of client metrics subscriptions.
 const CLIENT_METRICS_SOURCE: i8 = 7;
 
-pub async fn handle(context: &RequestContext<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
+    (Operation::DescribeConfigs, acl::ResourceType::Topic),
+    (Operation::DescribeConfigs, acl::ResourceType::Group),
+    (Operation::DescribeConfigs, acl::ResourceType::Cluster),
+]);
+
+pub async fn handle(context: &AccessContext<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|resource| {
         let entries = entries(context, resource);
         let (error_code, error_message) = told(&entries);
@@ -46,10 +54,11 @@ pub async fn handle(context: &RequestContext<'_>, request: DescribeConfigsReques
 }
 
 fn entries(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<ConfigEntry>, ControllerError> {
     let name = resource.resource_name.as_str();
+    authorize_configs(context, Operation::DescribeConfigs, resource.resource_type, name)?;
     let refuse = |message: String| Err(refuse(ErrorCode::InvalidRequest, message));
     let own_id = context.broker.node_id;
     match ResourceType::from_code(resource.resource_type) {

@@ -1,16 +1,21 @@
 //! DescribeGroups: the state and members of groups.
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_groups_response::DescribedGroup;
 use vltava_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use vltava_types::ErrorCode;
 
-use super::RequestContext;
-use super::authorized_operations::ALL_GROUP_OPERATIONS;
+use super::access::{Access, AccessContext};
 
-pub async fn handle(context: &RequestContext<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let group_ids = request.groups.iter().map(|group_id| group_id.as_str().to_owned()).collect();
-    let parts = context.broker.groups.describe_groups(context.version, group_ids).await;
+pub const ACCESS: Access<DescribeGroupsRequest> = Access::per_resource(&[(Operation::Describe, ResourceType::Group)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    let group_ids = request.groups.iter().map(|group_id| group_id.as_str().to_owned());
+    let (allowed, denied): (_, Vec<_>) =
+        group_ids.partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
+    let mut parts = context.broker.groups.describe_groups(context.version, allowed).await;
+    parts.push((denied, Err(ErrorCode::GroupAuthorizationFailed)));
     let mut groups = Vec::new();
     for (group_ids, outcome) in parts {
         match outcome {
@@ -24,7 +29,7 @@ pub async fn handle(context: &RequestContext<'_>, request: DescribeGroupsRequest
     }
     if context.version >= 3 && request.include_authorized_operations {
         for group in groups.iter_mut().filter(|group| group.error_code == ErrorCode::None.code()) {
-            group.authorized_operations = ALL_GROUP_OPERATIONS;
+            group.authorized_operations = context.authorized_operations(Resource::group(&group.group_id));
         }
     }
     make!(DescribeGroupsResponse { groups })

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_acl::Operation;
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -10,10 +11,16 @@ use vltava_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse}
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
 use crate::replica_manager::LogDirStatus;
 
 /// Topic and index of the partitions asked for; `None` asks for all.
 type Wanted = Option<BTreeSet<(String, i32)>>;
+
+pub const ACCESS: Access<DescribeLogDirsRequest> = Access::cluster(Operation::Describe, |version, _, error| {
+    // Before version 3 an empty list stands for this error.
+    make!(DescribeLogDirsResponse { error_code: if version >= 3 { error.code() } else { 0 } })
+});
 
 pub async fn handle(context: &RequestContext<'_>, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted: Wanted = request.topics.as_ref().map(|topics| {

@@ -1,5 +1,6 @@
 //! DescribeProducers: which idempotent producers a replica remembers (KIP-664).
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use vltava_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
@@ -7,19 +8,34 @@ use vltava_replication::ActiveProducer;
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
 use crate::api::routing::hosted_partition_by_name;
 use crate::topic_creation::is_valid_name;
 
-pub async fn handle(context: &RequestContext<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub const ACCESS: Access<DescribeProducersRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partition_indexes.iter().map(|index| describe(context, &topic.name, *index)).collect();
+        let checked = check_topic(context, &topic.name);
+        let partitions = topic
+            .partition_indexes
+            .iter()
+            .map(|&index| describe(index, checked.and_then(|()| active_producers(context, &topic.name, index))));
+        let partitions = partitions.collect();
         make!(TopicResponse { name: topic.name, partitions })
     });
     make!(DescribeProducersResponse { topics: topics.collect() })
 }
 
-fn describe(context: &RequestContext<'_>, topic: &str, partition_index: i32) -> PartitionResponse {
-    match active_producers(context, topic, partition_index) {
+fn check_topic(context: &AccessContext<'_>, topic: &str) -> Result<(), ErrorCode> {
+    if !is_valid_name(topic) {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    context.authorize(Operation::Read, Resource::topic(topic))
+}
+
+fn describe(partition_index: i32, producers: Result<Vec<ActiveProducer>, ErrorCode>) -> PartitionResponse {
+    match producers {
         Ok(producers) => {
             make!(PartitionResponse { partition_index, active_producers: producers.iter().map(state).collect() })
         }
@@ -32,9 +48,6 @@ fn active_producers(
     topic: &str,
     partition: i32,
 ) -> Result<Vec<ActiveProducer>, ErrorCode> {
-    if !is_valid_name(topic) {
-        return Err(ErrorCode::InvalidTopicException);
-    }
     hosted_partition_by_name(context.broker, &context.image, topic, partition)?.active_producers()
 }
 

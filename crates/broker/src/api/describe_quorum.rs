@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_acl::Operation;
 use vltava_metadata::ClusterImage;
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
@@ -11,11 +12,15 @@ use vltava_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, W
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
 use crate::controller::{QuorumStatus, ReplicaStatus};
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 /// The request carries no timeout. An election takes less than this.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub const ACCESS: Access<DescribeQuorumRequest> =
+    Access::cluster(Operation::Describe, |_, _, error| make!(DescribeQuorumResponse { error_code: error.code() }));
 
 pub async fn handle(context: &RequestContext<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let controller = &context.broker.controller;

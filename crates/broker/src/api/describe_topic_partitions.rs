@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::{ClusterImage, PartitionImage, TopicImage};
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_topic_partitions_response::{
@@ -10,15 +11,17 @@ use vltava_protocol::messages::describe_topic_partitions_response::{
 use vltava_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, WireId as _};
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
-use crate::api::RequestContext;
-use crate::api::authorized_operations::ALL_TOPIC_OPERATIONS;
+use crate::api::access::{Access, AccessContext};
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// `max.request.partition.size.limit`.
 const MAX_PARTITIONS: i32 = 2000;
 
+pub const ACCESS: Access<DescribeTopicPartitionsRequest> =
+    Access::per_resource(&[(Operation::Describe, ResourceType::Topic)]);
+
 pub async fn handle(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = &context.image;
@@ -35,6 +38,11 @@ pub async fn handle(
     }
     let limit = request.response_partition_limit.clamp(1, MAX_PARTITIONS).unsigned_abs() as usize;
     let names = wanted(image, &request, cursor.map(|(name, _)| name));
+    let (names, denied): (Vec<&str>, Vec<&str>) = if request.topics.is_empty() {
+        (names.into_iter().filter(|name| context.allows(Operation::Describe, Resource::topic(name))).collect(), vec![])
+    } else {
+        names.into_iter().partition(|name| context.authorize(Operation::Describe, Resource::topic(name)).is_ok())
+    };
 
     let mut remaining = limit;
     let mut topics = vec![];
@@ -67,6 +75,16 @@ pub async fn handle(
             break;
         }
     }
+    for topic in &mut topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic.topic_authorized_operations = context.authorized_operations(Resource::topic(name));
+    }
+    let error_code = ErrorCode::TopicAuthorizationFailed.code();
+    topics.extend(
+        denied
+            .into_iter()
+            .map(|name| make!(DescribeTopicPartitionsResponseTopic { error_code, name: Some(name.into()) })),
+    );
     make!(DescribeTopicPartitionsResponse { topics, next_cursor })
 }
 
@@ -89,7 +107,6 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(name.into()),
         is_internal: is_internal(name),
-        topic_authorized_operations: ALL_TOPIC_OPERATIONS,
     })
 }
 
@@ -102,7 +119,6 @@ fn describe_topic(
         topic_id: topic.topic_id.to_wire(),
         is_internal: is_internal(&topic.name),
         partitions,
-        topic_authorized_operations: ALL_TOPIC_OPERATIONS,
     })
 }
 

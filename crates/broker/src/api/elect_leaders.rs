@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_acl::Operation;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse, ElectionType};
 use vltava_protocol::make;
@@ -11,21 +12,34 @@ use vltava_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
+use crate::api::access::Access;
+use crate::api::audit::changes;
+use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
 
 /// By topic and partition.
 type Outcomes = BTreeMap<String, BTreeMap<i32, Result<(), ControllerError>>>;
 
+pub const ACCESS: Access<ElectLeadersRequest> =
+    Access::cluster(Operation::Alter, |version, request, error| respond(version, &request, &Err(denied(error))))
+        .audited(changes::elect_leaders);
+
 pub async fn handle(context: &RequestContext<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let elected = elect(context, &request).await;
+    respond(context.version, &request, &elect(context, &request).await)
+}
+
+fn respond(
+    version: i16,
+    request: &ElectLeadersRequest,
+    elected: &Result<Outcomes, ControllerError>,
+) -> ElectLeadersResponse {
     let unknown = Err(refuse(ErrorCode::UnknownTopicOrPartition, "No such topic or partition."));
     let describe = |topic: &str, indexes: &[i32]| {
         let results = indexes.iter().map(|&partition_id| {
-            let (error_code, error_message) = match &elected {
+            let (error_code, error_message) = match elected {
                 Ok(outcomes) => {
                     told(outcomes.get(topic).and_then(|topic| topic.get(&partition_id)).unwrap_or(&unknown))
                 }
-                Err(_) => told(&elected),
+                Err(_) => told(elected),
             };
             make!(PartitionResult { partition_id, error_code, error_message })
         });
@@ -39,8 +53,8 @@ pub async fn handle(context: &RequestContext<'_>, request: ElectLeadersRequest) 
         }
     };
     let mut response = make!(ElectLeadersResponse { replica_election_results });
-    if context.version >= 1 {
-        response.error_code = told(&elected).0;
+    if version >= 1 {
+        response.error_code = told(elected).0;
     }
     response
 }

@@ -1,11 +1,18 @@
 //! EndTxn: commits or aborts a transaction. From version 5 on it also bumps the producer's epoch (KIP-890).
 
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
 use vltava_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use vltava_types::{ErrorCode, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
 use crate::transactions::{check_enabled, downgrade_fenced};
+
+pub const ACCESS: Access<EndTxnRequest> = Access::checked(
+    |context, request| context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id)),
+    |_, _, error| make!(EndTxnResponse { error_code: error.code() }),
+);
 
 pub async fn handle(context: &RequestContext<'_>, request: EndTxnRequest) -> EndTxnResponse {
     match end(context, &request).await {

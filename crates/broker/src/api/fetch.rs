@@ -9,6 +9,7 @@ use std::time::Duration;
 use ::bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_host::{clock, random};
 use vltava_protocol::fetch_frame::{Part, encode_fetch_response};
 use vltava_protocol::frame::Header;
@@ -17,9 +18,11 @@ use vltava_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use vltava_protocol::messages::{FetchRequest, FetchResponse, WireId as _};
+use vltava_security::Principal;
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
+use crate::api::access::{Access, AccessContext};
 use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
@@ -31,8 +34,11 @@ use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResul
 /// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
 const FUTURE_REPLICA: i32 = -3;
 
+/// Every request of a session authorizes all of the session's partitions again.
+pub const ACCESS: Access<FetchRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
+
 /// Answers a request. Long runs of records are not copied into the answer.
-pub async fn answer(context: &RequestContext<'_>, header: &Header, request: FetchRequest) -> Result<Answer, Refusal> {
+pub async fn answer(context: &AccessContext<'_>, header: &Header, request: FetchRequest) -> Result<Answer, Refusal> {
     let Fetched { response, records } = handle(context, request).await;
     let lengths: Vec<usize> = records.iter().map(Piece::len).collect();
     let parts = encode_fetch_response(header.version, header.correlation_id, &response, &lengths)?;
@@ -56,7 +62,7 @@ impl From<FetchResponse> for Fetched {
     }
 }
 
-async fn handle(context: &RequestContext<'_>, request: FetchRequest) -> Fetched {
+async fn handle(context: &AccessContext<'_>, request: FetchRequest) -> Fetched {
     if !is_consumer(context.version, &request) {
         return refuse_replica(context, request).into();
     }
@@ -66,17 +72,47 @@ async fn handle(context: &RequestContext<'_>, request: FetchRequest) -> Fetched 
         Err(error) => return refuse_partitions(request, error).into(),
     };
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let session = session_request(context.version, request);
+    let session = session_request(context.principal, context.version, request);
     let plan = match context.broker.fetch_sessions.lock().begin(session, clock::now()) {
         Ok(plan) => plan,
         Err(error) => return make!(FetchResponse { error_code: error.code() }).into(),
     };
     let mut targets: Vec<Target> = plan.partitions.iter().map(|(key, at)| Target::new(context, key, *at)).collect();
+    authorize(context, &plan, &mut targets);
     if let Some(client_rack) = &limits.client_rack {
         targets.iter_mut().for_each(|target| target.choose_replica(context, client_rack));
     }
     read_until(context.broker, &mut targets, &limits, deadline).await;
+    if context.broker.authorizer.is_some() {
+        // The client chooses how long it waits, so a permission may have been revoked since.
+        let image = context.broker.image();
+        if !Arc::ptr_eq(&image.acls, &context.image.acls) {
+            authorize(&context.with(&RequestContext { image, ..**context }), &plan, &mut targets);
+        }
+    }
     respond(context, &limits, &plan, &targets)
+}
+
+/// Replaces whatever was found of a denied topic by the error. Adjacent partitions of a topic share one decision.
+fn authorize(context: &AccessContext<'_>, plan: &Plan, targets: &mut [Target]) {
+    if context.broker.authorizer.is_none() {
+        return;
+    }
+    let mut last: Option<(&TopicKey, Result<(), ErrorCode>)> = None;
+    for ((key, _), target) in plan.partitions.iter().zip(targets) {
+        let decide = || {
+            let name = match &key.topic {
+                TopicKey::Id(id) => context.image.topic_name(*id).ok_or(ErrorCode::UnknownTopicId)?,
+                TopicKey::Name(name) => name,
+            };
+            context.authorize(Operation::Read, Resource::topic(name))
+        };
+        let allowed = last.filter(|(topic, _)| **topic == key.topic).map_or_else(decide, |(_, allowed)| allowed);
+        last = Some((&key.topic, allowed));
+        if let Err(error) = allowed {
+            (target.partition, target.preferred_replica, target.result) = (None, None, Err(error));
+        }
+    }
 }
 
 fn is_consumer(version: i16, request: &FetchRequest) -> bool {
@@ -136,7 +172,7 @@ fn bytes(number: i32) -> usize {
     usize::try_from(number).unwrap_or(0)
 }
 
-fn session_request(version: i16, request: FetchRequest) -> SessionRequest {
+fn session_request(principal: &Principal, version: i16, request: FetchRequest) -> SessionRequest {
     // Names are copied: a session must not hold on to the buffer that its request came in.
     let uses_topic_ids = version >= 13;
     let key = |name: &str, id| {
@@ -159,6 +195,7 @@ fn session_request(version: i16, request: FetchRequest) -> SessionRequest {
         topic.partitions.iter().map(move |p| PartitionKey { topic: topic_key.clone(), partition: *p })
     });
     SessionRequest {
+        principal: principal.clone(),
         session_id: request.session_id,
         // Before version 7 there were no sessions.
         session_epoch: if version >= 7 { request.session_epoch } else { -1 },
@@ -322,9 +359,8 @@ async fn read_all(broker: &Broker, targets: &mut [Target], limits: &Limits, need
 }
 
 fn is_enough(broker: &Broker, targets: &[Target], limits: &Limits) -> bool {
-    // Clients go on asking for a deleted topic for a while, and wait for the others as ever.
-    let is_gone =
-        |target: &Target| matches!(target.result, Err(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition));
+    // Clients go on asking for a deleted or denied topic for a while, and wait for the others as ever.
+    let is_gone = |target: &Target| target.result.as_ref().is_err_and(|error| is_unknown_or_denied(*error));
     let must_be_told = |target: &Target| match &target.result {
         Ok(result) => result.diverging.is_some() || target.preferred_replica.is_some(),
         Err(_) => !is_gone(target),
@@ -444,11 +480,17 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
         high_watermark: -1,
         last_stable_offset: -1,
         log_start_offset: -1,
-        // As in Kafka: empty for an unknown partition, null for a failed read.
-        aborted_transactions: matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
-            .then(Vec::new),
+        // As in Kafka: empty for an unknown or denied partition, null for a failed read.
+        aborted_transactions: is_unknown_or_denied(error).then(Vec::new),
         records: Some(Bytes::new()),
     })
+}
+
+const fn is_unknown_or_denied(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAuthorizationFailed
+    )
 }
 
 fn node_endpoints(context: &RequestContext<'_>, hints: &LeaderHints) -> Vec<NodeEndpoint> {

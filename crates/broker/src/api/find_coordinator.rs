@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::{Duration, Instant};
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_coordinator::partition_for;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_protocol::make;
@@ -13,6 +14,7 @@ use vltava_types::{BrokerId, ErrorCode};
 
 use super::RequestContext;
 use super::routing::presumed_fenced;
+use crate::api::access::{Access, AccessContext};
 use crate::topic_creation::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::transactions::{DISABLED_MESSAGE, check_enabled};
 
@@ -25,16 +27,24 @@ const SHARE: i8 = 2;
 /// waited for their whole backoff.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn handle(context: &RequestContext<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+pub const ACCESS: Access<FindCoordinatorRequest> = Access::per_resource(&[
+    (Operation::Describe, ResourceType::Group),
+    (Operation::Describe, ResourceType::TransactionalId),
+    (Operation::ClusterAction, ResourceType::Cluster),
+]);
+
+pub async fn handle(context: &AccessContext<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     let topic = topic_of(context, request.key_type);
+    let keys = if context.version < 4 { std::slice::from_ref(&request.key) } else { &request.coordinator_keys };
+    let allowed: Vec<_> = keys.iter().map(|key| authorize(context, request.key_type, key)).collect();
     let image = match topic {
-        Ok(topic) => image_with_topic(context, topic).await,
-        Err(_) => Arc::clone(&context.image),
+        Ok(topic) if allowed.iter().any(Result::is_ok) => image_with_topic(context, topic).await,
+        _ => Arc::clone(&context.image),
     };
-    let message = (request.key_type == TRANSACTION && topic.is_err()).then_some(DISABLED_MESSAGE);
-    let find = |key: &str| find(context, &image, topic?, key);
+    let message = |error| (request.key_type == TRANSACTION && topic == Err(error)).then_some(DISABLED_MESSAGE);
+    let find = |index: usize| allowed[index].and_then(|()| find(context, &image, topic?, &keys[index]));
     if context.version < 4 {
-        return match find(&request.key) {
+        return match find(0) {
             Ok((node_id, endpoint)) => make!(FindCoordinatorResponse {
                 node_id: node_id.value(),
                 host: endpoint.host.as_str().into(),
@@ -43,13 +53,13 @@ pub async fn handle(context: &RequestContext<'_>, request: FindCoordinatorReques
             }),
             Err(error) => make!(FindCoordinatorResponse {
                 error_code: error.code(),
-                error_message: Some(message.unwrap_or(error.name()).into()),
+                error_message: Some(message(error).unwrap_or(error.name()).into()),
                 node_id: BrokerId::NONE.value(),
                 port: -1,
             }),
         };
     }
-    let coordinators = request.coordinator_keys.into_iter().map(|key| match find(&key) {
+    let coordinators = keys.iter().cloned().enumerate().map(|(index, key)| match find(index) {
         Ok((node_id, endpoint)) => make!(Coordinator {
             key,
             node_id: node_id.value(),
@@ -57,11 +67,20 @@ pub async fn handle(context: &RequestContext<'_>, request: FindCoordinatorReques
             port: endpoint.port.into(),
         }),
         Err(error) => {
-            let (error_code, error_message) = (error.code(), Some(message.unwrap_or_default().into()));
+            let (error_code, error_message) = (error.code(), Some(message(error).unwrap_or_default().into()));
             make!(Coordinator { key, error_code, error_message, node_id: BrokerId::NONE.value(), port: -1 })
         }
     });
     make!(FindCoordinatorResponse { coordinators: coordinators.collect() })
+}
+
+fn authorize(context: &AccessContext<'_>, key_type: i8, key: &str) -> Result<(), ErrorCode> {
+    match key_type {
+        GROUP => context.authorize(Operation::Describe, Resource::group(key)),
+        TRANSACTION => context.authorize(Operation::Describe, Resource::transactional_id(key)),
+        SHARE if context.version >= 6 => context.authorize(Operation::ClusterAction, Resource::CLUSTER),
+        _ => Err(ErrorCode::InvalidRequest),
+    }
 }
 
 fn topic_of(context: &RequestContext<'_>, key_type: i8) -> Result<&'static str, ErrorCode> {

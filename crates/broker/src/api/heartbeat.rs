@@ -1,11 +1,18 @@
 //! Heartbeat: a member is alive, and learns whether a rebalance is under way.
 
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
 use vltava_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
+use super::access::Access;
 use super::routing::presumed_fenced;
+
+pub const ACCESS: Access<HeartbeatRequest> = Access::checked(
+    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
+    |_, _, error| make!(HeartbeatResponse { error_code: error.code() }),
+);
 
 pub async fn handle(context: &RequestContext<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
     let outcome = context.broker.groups.heartbeat(request).await;

@@ -7,15 +7,19 @@ use vltava_protocol::messages::incremental_alter_configs_response::AlterConfigsR
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::RequestContext;
-use crate::api::config_resources::{Alteration, alter, check_distinct};
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::changes;
+use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
 use crate::api::refused::{refuse, told};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
 
+pub const ACCESS: Access<IncrementalAlterConfigsRequest> =
+    Access::per_resource(ALTER_PERMISSIONS).audited(changes::incremental_alter_configs);
+
 pub async fn handle(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let alterations = request.resources.iter().map(|resource| Alteration {

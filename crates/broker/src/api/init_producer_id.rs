@@ -1,11 +1,17 @@
 //! InitProducerId: identities for idempotent and transactional producers.
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use vltava_types::{ErrorCode, ProducerEpoch, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
 use crate::transactions::{check_enabled, downgrade_fenced};
+
+pub const ACCESS: Access<InitProducerIdRequest> = Access::checked(authorize, |_, _, error| {
+    make!(InitProducerIdResponse { error_code: error.code(), producer_id: -1, producer_epoch: -1 })
+});
 
 pub async fn handle(context: &RequestContext<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let (error, producer) = match initialize(context, &request).await {
@@ -17,6 +23,15 @@ pub async fn handle(context: &RequestContext<'_>, request: InitProducerIdRequest
         producer_id: producer.id.value(),
         producer_epoch: producer.epoch.value(),
     })
+}
+
+fn authorize(context: &AccessContext<'_>, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
+    match &request.transactional_id {
+        Some(id) => context.authorize(Operation::Write, Resource::transactional_id(id)),
+        // Whoever may write to some topic may do so idempotently (KIP-679).
+        None if context.allows_any(Operation::Write, ResourceType::Topic) => Ok(()),
+        None => context.authorize(Operation::IdempotentWrite, Resource::CLUSTER),
+    }
 }
 
 async fn initialize(

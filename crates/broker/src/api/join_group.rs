@@ -1,11 +1,20 @@
 //! JoinGroup: enters a group or its next generation; answered when the join phase ends.
 
+use vltava_acl::{Operation, Resource};
 use vltava_coordinator::group::Caller;
 use vltava_protocol::make;
 use vltava_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
+use super::access::Access;
+
+pub const ACCESS: Access<JoinGroupRequest> = Access::checked(
+    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
+    |version, _, error| {
+        make!(JoinGroupResponse { error_code: error.code(), protocol_name: (version < 7).then(Default::default) })
+    },
+);
 
 pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest) -> JoinGroupResponse {
     if context.version == 0 {

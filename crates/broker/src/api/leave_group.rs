@@ -1,11 +1,18 @@
 //! LeaveGroup: members go, by themselves or at an administrator's wish.
 
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
 use vltava_protocol::messages::leave_group_request::MemberIdentity;
 use vltava_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
+use super::access::Access;
+
+pub const ACCESS: Access<LeaveGroupRequest> = Access::checked(
+    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
+    |_, _, error| make!(LeaveGroupResponse { error_code: error.code() }),
+);
 
 pub async fn handle(context: &RequestContext<'_>, mut request: LeaveGroupRequest) -> LeaveGroupResponse {
     if context.version < 3 {

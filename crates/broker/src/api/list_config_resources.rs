@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use vltava_acl::Operation;
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_config_resources_response::ConfigResource as Listed;
@@ -9,7 +10,12 @@ use vltava_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesR
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
 use crate::api::config_resources::ResourceType;
+
+pub const ACCESS: Access<ListConfigResourcesRequest> = Access::cluster(Operation::DescribeConfigs, |_, _, error| {
+    make!(ListConfigResourcesResponse { error_code: error.code() })
+});
 
 pub async fn handle(context: &RequestContext<'_>, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let Some(types) = wanted(context.version, &request.resource_types) else {

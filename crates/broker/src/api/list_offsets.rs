@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use vltava_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use vltava_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
+use crate::api::access::{Access, AccessContext};
 use crate::api::routing::{by_topic, hosted_partition_by_name, isolation, strict_epoch_of_client};
 use crate::api::{RequestContext, catch_up};
 use crate::partition::Isolation;
@@ -33,10 +35,13 @@ impl Found {
     const NOTHING: Self = Self { offset: Offset(-1), timestamp: TimestampMs::NONE, leader_epoch: LeaderEpoch::NONE };
 }
 
+pub const ACCESS: Access<ListOffsetsRequest> = Access::per_resource(&[(Operation::Describe, ResourceType::Topic)]);
+
 /// Whoever asks is a consumer: offsets above the high watermark are for replicas, which do not ask here.
-pub async fn handle(context: &RequestContext<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle(context: &AccessContext<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = catch_up::image_for_list_offsets(context, &request).await;
-    let context = &RequestContext { image, ..*context };
+    let caught_up = RequestContext { image, ..**context };
+    let context = &context.with(&caught_up);
     let repeated = repeated_partitions(&request);
     let entries = request
         .topics
@@ -45,9 +50,10 @@ pub async fn handle(context: &RequestContext<'_>, request: ListOffsetsRequest) -
     let wanted = by_topic(entries);
     let mut topics = Vec::with_capacity(wanted.len());
     for (name, entries) in wanted {
+        let allowed = context.authorize(Operation::Describe, Resource::topic(name));
         let mut partitions = Vec::with_capacity(entries.len());
         for (index, asked) in entries {
-            let found = match isolation(request.isolation_level) {
+            let found = match allowed.and(isolation(request.isolation_level)) {
                 Ok(_) if repeated.contains(&(name, index)) => Err(ErrorCode::InvalidRequest),
                 Ok(isolation) => find(context, name, asked, isolation).await,
                 Err(error) => Err(error),

@@ -1,14 +1,19 @@
 //! ListPartitionReassignments: the moves under way (KIP-455).
 
+use vltava_acl::Operation;
 use vltava_metadata::TopicImage;
 use vltava_protocol::make;
 use vltava_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use vltava_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-use vltava_types::{BrokerId, PartitionIndex};
+use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
+use crate::api::refused::{denied, told};
+
+pub const ACCESS: Access<ListPartitionReassignmentsRequest> = Access::cluster(Operation::Describe, deny);
 
 pub async fn handle(
     context: &RequestContext<'_>,
@@ -45,4 +50,14 @@ fn describe(topic: &TopicImage, is_wanted: impl Fn(PartitionIndex) -> bool) -> O
         .collect();
     let is_moving = !partitions.is_empty();
     is_moving.then(|| make!(OngoingTopicReassignment { name: topic.name.as_str().into(), partitions }))
+}
+
+fn deny(_: i16, request: ListPartitionReassignmentsRequest, error: ErrorCode) -> ListPartitionReassignmentsResponse {
+    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let topics = request.topics.into_iter().flatten().map(|topic| {
+        let indexes = topic.partition_indexes.into_iter();
+        let partitions = indexes.map(|partition_index| make!(OngoingPartitionReassignment { partition_index }));
+        make!(OngoingTopicReassignment { name: topic.name, partitions: partitions.collect() })
+    });
+    make!(ListPartitionReassignmentsResponse { error_code, error_message, topics: topics.collect() })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::{ClusterImage, PartitionImage, TopicImage};
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_response::{
@@ -15,7 +16,9 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 
 use crate::Broker;
 use crate::api::RequestContext;
-use crate::api::authorized_operations::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS};
+use crate::api::access::{Access, AccessContext};
+use crate::api::audit::{self, Change};
+use crate::api::create_topics::authorize_creation;
 use crate::api::routing::presumed_fenced;
 use crate::topic_creation::{is_internal, is_valid_name};
 
@@ -25,19 +28,29 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// No more topics are created for one request; the client asks again for the rest.
 const MAX_CREATED_AT_ONCE: usize = 200;
 
-pub async fn handle(context: &RequestContext<'_>, request: MetadataRequest) -> MetadataResponse {
-    let wanted = match wanted_topics(context.version, &request) {
+pub const ACCESS: Access<MetadataRequest> = Access::per_resource(&[
+    (Operation::Describe, ResourceType::Topic),
+    (Operation::Create, ResourceType::Topic),
+    (Operation::Create, ResourceType::Cluster),
+    (Operation::Describe, ResourceType::Cluster),
+]);
+
+pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> MetadataResponse {
+    let mut wanted = match wanted_topics(context.version, &request) {
         Ok(wanted) => wanted,
         Err(refused) => return refused,
     };
+    let may_create = request.allow_auto_topic_creation && context.broker.config.topics.auto_create;
+    let denied = take_denied(context, &mut wanted, may_create);
     let mut image = Arc::clone(&context.image);
     let mut refused = BTreeMap::new();
-    if request.allow_auto_topic_creation && context.broker.config.topics.auto_create {
+    if may_create {
         let missing = missing_names(&image, &wanted);
         if !missing.is_empty() {
             let deadline = Instant::now() + CREATION_TIMEOUT;
             refused = context.broker.topic_creation.create(context.broker, &missing, deadline).await;
             image = context.broker.image();
+            audit_creation(context, &image, &missing, &refused);
         }
     }
 
@@ -45,15 +58,22 @@ pub async fn handle(context: &RequestContext<'_>, request: MetadataRequest) -> M
     let view =
         View { broker, image: &image, listener, version: context.version, hidden: presumed_fenced(broker, &image) };
     let mut topics: Vec<MetadataResponseTopic> = match wanted {
-        Wanted::All => image.topic_ids.values().filter_map(|id| image.topic(*id)).map(|t| view.topic(t)).collect(),
+        Wanted::All => {
+            let visible =
+                image.topic_ids.iter().filter(|(name, _)| context.allows(Operation::Describe, Resource::topic(name)));
+            visible.filter_map(|(_, id)| image.topic(*id)).map(|topic| view.topic(topic)).collect()
+        }
         Wanted::Named(names) => names.iter().map(|name| view.topic_by_name(name, &refused)).collect(),
         Wanted::Identified(ids) => ids.iter().map(|id| view.topic_by_id(*id)).collect(),
     };
     if context.version >= 8 && request.include_topic_authorized_operations {
-        for topic in topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::None.code()) {
-            topic.topic_authorized_operations = ALL_TOPIC_OPERATIONS;
+        for topic in &mut topics {
+            if let Some(name) = &topic.name {
+                topic.topic_authorized_operations = context.authorized_operations(Resource::topic(name));
+            }
         }
     }
+    topics.extend(denied);
     let mut response = make!(MetadataResponse {
         brokers: view.brokers(),
         controller_id: controller_id(context, &image).value(),
@@ -63,7 +83,7 @@ pub async fn handle(context: &RequestContext<'_>, request: MetadataRequest) -> M
         response.cluster_id = Some(image.cluster_id.as_str().into());
     }
     if (8..=10).contains(&context.version) && request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = ALL_CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = context.cluster_authorized_operations();
     }
     response
 }
@@ -102,6 +122,43 @@ fn wanted_topics(version: i16, request: &MetadataRequest) -> Result<Wanted, Meta
     let mut seen = BTreeSet::new();
     let names = topics.iter().map(|topic| topic.name.as_deref().unwrap_or_default());
     Ok(Wanted::Named(names.filter(|name| seen.insert(*name)).map(str::to_owned).collect()))
+}
+
+/// Removes the topics that the caller may not describe, or would create and may not, and returns their errors.
+fn take_denied(context: &AccessContext<'_>, wanted: &mut Wanted, may_create: bool) -> Vec<MetadataResponseTopic> {
+    let is_describable = |name: &str| context.authorize(Operation::Describe, Resource::topic(name)).is_ok();
+    let would_create = |name: &str| may_create && context.image.topic_id(name).is_none();
+    let error_code = ErrorCode::TopicAuthorizationFailed.code();
+    match wanted {
+        Wanted::All => vec![],
+        Wanted::Named(names) => {
+            let is_allowed =
+                |name: &str| is_describable(name) && (!would_create(name) || authorize_creation(context, name).is_ok());
+            let denied = names.extract_if(.., |name| !is_allowed(name));
+            denied.map(|name| make!(MetadataResponseTopic { error_code, name: Some(name.into()) })).collect()
+        }
+        Wanted::Identified(ids) => {
+            let denied =
+                ids.extract_if(.., |id| context.image.topic_name(*id).is_some_and(|name| !is_describable(name)));
+            denied.map(|id| make!(MetadataResponseTopic { error_code, name: None, topic_id: id.to_wire() })).collect()
+        }
+    }
+}
+
+fn audit_creation(
+    context: &AccessContext<'_>,
+    image: &ClusterImage,
+    names: &BTreeSet<String>,
+    refused: &BTreeMap<String, ErrorCode>,
+) {
+    for name in names {
+        let missing = refused.get(name).copied().unwrap_or(ErrorCode::RequestTimedOut);
+        let error_code = image.topic_id(name).map_or(missing, |_| ErrorCode::None).code();
+        audit::record_change(
+            context,
+            &Change { description: format!("create topic {name} automatically"), error_code },
+        );
+    }
 }
 
 fn missing_names(image: &ClusterImage, wanted: &Wanted) -> BTreeSet<String> {

@@ -2,15 +2,17 @@
 //!
 //! To add an API: write `pub async fn handle(context: &RequestContext<'_>, request: XRequest) -> XResponse` in a file
 //! of its own, declare the file here, and name it in [`handlers!`]. What is not named there is neither advertised
-//! nor accepted.
+//! nor accepted. The file must also declare what it authorizes, as `pub const ACCESS: Access<XRequest>`. A handler
+//! that checks single resources takes an `AccessContext` instead. Both types are in `access.rs`.
 
+pub(crate) mod access;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
-mod authorized_operations;
+mod audit;
 mod catch_up;
 mod config_resources;
 mod consumer_group_describe;
@@ -57,7 +59,7 @@ mod update_features;
 mod write_txn_markers;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Buf as _, Bytes};
 use futures::future::BoxFuture;
@@ -65,6 +67,7 @@ use vltava_metadata::ClusterImage;
 use vltava_protocol::frame::{self, FrameError, Header};
 use vltava_protocol::messages::{EncodeError, KafkaRequest as _, KafkaResponse};
 use vltava_protocol::versions::ApiKey;
+use vltava_security::Principal;
 use vltava_storage::FileRegion;
 
 use crate::Broker;
@@ -152,12 +155,19 @@ macro_rules! handlers {
         /// The keys of the APIs that answer one request with one response.
         const HANDLED: &[i16] = &[$(vltava_protocol::messages::$request::API_KEY.value(),)*];
 
-        async fn handle(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
+        async fn handle(
+            principal: &Principal,
+            context: &RequestContext<'_>,
+            header: &Header,
+            body: Bytes,
+        ) -> Result<Answer, Refusal> {
             match header.api.code() {
                 $(key if key == vltava_protocol::messages::$request::API_KEY.value() => {
                     let request: vltava_protocol::messages::$request = frame::decode_body(header, body)?;
+                    let context = &$module::ACCESS.context(context, header.api, principal);
+                    let handler = |request| $module::handle(context, request);
                     // Boxed, so that a connection is as large as the request under way and not as the largest of all.
-                    let response = Box::pin($module::handle(context, request)).await;
+                    let response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
                     respond(header, &response)
                 })*
                 _ => Err(Refusal::NotServed { name: header.api.name() }),
@@ -213,18 +223,37 @@ handlers! {
     WriteTxnMarkersRequest => write_txn_markers,
 }
 
-/// Begins a request, in the order of its connection.
+/// As [`dispatch_as`], for `User:ANONYMOUS`.
 pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
+    static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
+    dispatch_as(&ANONYMOUS, context, header, body).await
+}
+
+/// Authorizes and begins a request of the connection's principal, in the order of its connection.
+pub async fn dispatch_as(
+    principal: &Principal,
+    context: &RequestContext<'_>,
+    header: &Header,
+    body: Bytes,
+) -> Result<Answer, Refusal> {
     if header.api == ApiKey::Produce {
-        let request = frame::decode_body(header, body)?;
-        let image = catch_up::image_for_produce(context, &request).await;
-        return produce::begin(&RequestContext { image, ..*context }, header, request).await;
+        let context = produce::ACCESS.context(context, header.api, principal);
+        let request = match produce::ACCESS.admit(&context, frame::decode_body(header, body)?) {
+            Ok(request) => request,
+            Err(denied) => return respond(header, &denied),
+        };
+        let image = catch_up::image_for_produce(&context, &request).await;
+        return produce::begin(&context.with(&RequestContext { image, ..*context }), header, request).await;
     }
     if header.api == ApiKey::Fetch {
-        let request = frame::decode_body(header, body)?;
-        return Box::pin(fetch::answer(context, header, request)).await;
+        let context = fetch::ACCESS.context(context, header.api, principal);
+        let request = match fetch::ACCESS.admit(&context, frame::decode_body(header, body)?) {
+            Ok(request) => request,
+            Err(denied) => return respond(header, &denied),
+        };
+        return Box::pin(fetch::answer(&context, header, request)).await;
     }
-    handle(context, header, body).await
+    handle(principal, context, header, body).await
 }
 
 /// Whether requests of this key are served.

@@ -1,30 +1,36 @@
 //! OffsetCommit: stores how far a group has come.
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_coordinator::Outcome;
-use vltava_metadata::ClusterImage;
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use vltava_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use vltava_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, WireId};
 use vltava_types::{ErrorCode, PartitionIndex, TopicId};
 
-use super::RequestContext;
+use super::access::{Access, AccessContext};
 use super::join_group::caller;
 
-pub async fn handle(context: &RequestContext<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
+    |context, request: &OffsetCommitRequest| context.authorize(Operation::Read, Resource::group(&request.group_id)),
+    |_, request, error| deny(&request, error),
+)
+.and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
     commit_existing(context, request, |request| context.broker.groups.offset_commit(caller(context), request)).await
 }
 
-/// Passes the partitions that exist to `commit`, and answers the others with an error.
+/// Passes the partitions that are authorized and exist to `commit`, and answers the others with an error.
 pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitResponse>>>(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     mut request: OffsetCommitRequest,
     commit: impl FnOnce(OffsetCommitRequest) -> F,
 ) -> OffsetCommitResponse {
     let mut topics = Vec::new();
     let mut valid = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
-        match resolve(&context.image, context.version, &mut topic) {
+        match resolve(context, &mut topic) {
             Err(error) => topics.push(with_error(&topic, &topic.partitions, error)),
             Ok(()) => {
                 let topic_id = TopicId::from_wire(topic.topic_id);
@@ -65,12 +71,20 @@ pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitRespo
     make!(OffsetCommitResponse { topics })
 }
 
-/// Gives a topic both its name and its id, whichever the client's version speaks of.
-fn resolve(image: &ClusterImage, version: i16, topic: &mut OffsetCommitRequestTopic) -> Result<(), ErrorCode> {
-    if version >= 10 {
+pub(super) fn deny(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
+    let topics = request.topics.iter().map(|topic| with_error(topic, &topic.partitions, error));
+    make!(OffsetCommitResponse { topics: topics.collect() })
+}
+
+/// Authorizes a topic and gives it both its name and its id, whichever the client's version speaks of.
+fn resolve(context: &AccessContext<'_>, topic: &mut OffsetCommitRequestTopic) -> Result<(), ErrorCode> {
+    let image = &context.image;
+    if context.version >= 10 {
         let known = image.topic(TopicId::from_wire(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)?;
+        context.authorize(Operation::Read, Resource::topic(&known.name))?;
         topic.name = known.name.as_str().into();
     } else {
+        context.authorize(Operation::Read, Resource::topic(&topic.name))?;
         let known = image.topic_by_name(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         topic.topic_id = known.topic_id.to_wire();
     }

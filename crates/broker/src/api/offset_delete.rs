@@ -1,17 +1,30 @@
 //! OffsetDelete: drops offsets of topics that a group is no longer subscribed to (KIP-496).
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use vltava_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use vltava_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use vltava_types::{ErrorCode, PartitionIndex};
 
-use super::RequestContext;
+use super::access::{Access, AccessContext};
+use super::audit::changes;
 
-pub async fn handle(context: &RequestContext<'_>, mut request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    let mut unknown = Vec::new();
+pub const ACCESS: Access<OffsetDeleteRequest> = Access::checked(
+    |context, request: &OffsetDeleteRequest| context.authorize(Operation::Delete, Resource::group(&request.group_id)),
+    |_, _, error| make!(OffsetDeleteResponse { error_code: error.code() }),
+)
+.and_per_resource(&[(Operation::Read, ResourceType::Topic)])
+.audited(changes::offset_delete);
+
+pub async fn handle(context: &AccessContext<'_>, mut request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let mut refused = Vec::new();
     let mut valid = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
+        if let Err(denied) = context.authorize(Operation::Read, Resource::topic(&topic.name)) {
+            refused.push(with_error(&topic, &topic.partitions, denied));
+            continue;
+        }
         let topic_id = context.image.topic_id(&topic.name);
         let exists = |partition: &OffsetDeleteRequestPartition| {
             let index = PartitionIndex(partition.partition_index);
@@ -19,7 +32,7 @@ pub async fn handle(context: &RequestContext<'_>, mut request: OffsetDeleteReque
         };
         let (known, others): (Vec<_>, Vec<_>) = std::mem::take(&mut topic.partitions).into_iter().partition(exists);
         if !others.is_empty() {
-            unknown.push(with_error(&topic, &others, ErrorCode::UnknownTopicOrPartition));
+            refused.push(with_error(&topic, &others, ErrorCode::UnknownTopicOrPartition));
         }
         topic.partitions = known;
         if !topic.partitions.is_empty() {
@@ -30,7 +43,7 @@ pub async fn handle(context: &RequestContext<'_>, mut request: OffsetDeleteReque
     let outcome = context.broker.groups.offset_delete(request).await;
     let mut response = outcome.unwrap_or_else(|error| make!(OffsetDeleteResponse { error_code: error.code() }));
     if response.error_code == ErrorCode::None.code() {
-        for mut topic in unknown {
+        for mut topic in refused {
             match response.topics.iter_mut().find(|other| other.name == topic.name) {
                 Some(other) => other.partitions.append(&mut topic.partitions),
                 None => response.topics.push(topic),

@@ -1,6 +1,7 @@
 //! OffsetFetch: how far groups have come. From version 8 on for several groups at once.
 
 use futures::future::join_all;
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::ClusterImage;
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -11,9 +12,12 @@ use vltava_protocol::messages::offset_fetch_response::{
 use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, WireId};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
-use super::RequestContext;
+use super::access::{Access, AccessContext};
 
-pub async fn handle(context: &RequestContext<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub const ACCESS: Access<OffsetFetchRequest> =
+    Access::per_resource(&[(Operation::Describe, ResourceType::Group), (Operation::Describe, ResourceType::Topic)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
     if context.version >= 8 {
         let groups = join_all(request.groups.into_iter().map(|group| fetch(context, group, require_stable))).await;
@@ -47,16 +51,23 @@ fn single_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
 }
 
 async fn fetch(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     mut request: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
+    if let Err(denied) = context.authorize(Operation::Describe, Resource::group(&request.group_id)) {
+        return group_error(context.version, &request, denied);
+    }
     let asked = request.clone();
-    let mut unknown = Vec::new();
+    let mut refused = Vec::new();
     if let Some(topics) = request.topics.take() {
-        let (known, others) = resolve(&context.image, context.version, topics);
-        request.topics = Some(known);
-        unknown = others;
+        let (known, unknown) = resolve(&context.image, context.version, topics);
+        let (allowed, denied): (_, Vec<_>) = known
+            .into_iter()
+            .partition(|topic| context.authorize(Operation::Describe, Resource::topic(&topic.name)).is_ok());
+        request.topics = Some(allowed);
+        refused.extend(unknown.iter().map(|topic| with_error(topic, ErrorCode::UnknownTopicId)));
+        refused.extend(denied.iter().map(|topic| with_error(topic, ErrorCode::TopicAuthorizationFailed)));
     }
     let groups = &context.broker.groups;
     let outcome =
@@ -64,10 +75,13 @@ async fn fetch(
     match outcome {
         Err(error) => group_error(context.version, &asked, error),
         Ok(mut group) => {
+            if asked.topics.is_none() {
+                group.topics.retain(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name)));
+            }
             if context.version >= 10 && asked.topics.is_none() {
                 group.topics.retain_mut(|topic| fill_in_topic_id(&context.image, topic));
             }
-            group.topics.extend(unknown.iter().map(|topic| with_error(topic, ErrorCode::UnknownTopicId)));
+            group.topics.extend(refused);
             group
         }
     }

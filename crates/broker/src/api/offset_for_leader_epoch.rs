@@ -1,5 +1,6 @@
 //! OffsetForLeaderEpoch: where the records of an epoch end, so that a consumer notices a truncation (KIP-320).
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use vltava_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
@@ -7,21 +8,28 @@ use vltava_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoc
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::api::RequestContext;
+use crate::api::access::{Access, AccessContext};
 use crate::api::routing::{hosted_partition_by_name, strict_epoch_of_client};
 
-pub async fn handle(
-    context: &RequestContext<'_>,
-    request: OffsetForLeaderEpochRequest,
-) -> OffsetForLeaderEpochResponse {
+/// ClusterAction covers every topic.
+pub const ACCESS: Access<OffsetForLeaderEpochRequest> = Access::per_resource(&[
+    (Operation::ClusterAction, ResourceType::Cluster),
+    (Operation::Describe, ResourceType::Topic),
+]);
+
+pub async fn handle(context: &AccessContext<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    let may_see_all = context.allows(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| answer(context, &topic.topic, asked)).collect();
+        let allowed =
+            if may_see_all { Ok(()) } else { context.authorize(Operation::Describe, Resource::topic(&topic.topic)) };
+        let end = |asked| allowed.and_then(|()| end_offset(context, &topic.topic, asked));
+        let partitions = topic.partitions.iter().map(|asked| answer(asked, end(asked))).collect();
         make!(OffsetForLeaderTopicResult { topic: topic.topic, partitions })
     });
     make!(OffsetForLeaderEpochResponse { topics: topics.collect() })
 }
 
-fn answer(context: &RequestContext<'_>, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
-    let end = end_offset(context, topic, asked);
+fn answer(asked: &OffsetForLeaderPartition, end: Result<Option<(LeaderEpoch, Offset)>, ErrorCode>) -> EpochEndOffset {
     let error = end.err().unwrap_or(ErrorCode::None);
     let (epoch, end) = end.ok().flatten().unwrap_or((LeaderEpoch::NONE, Offset(-1)));
     make!(EpochEndOffset {

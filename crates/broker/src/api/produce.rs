@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::{ClusterImage, TopicImage};
 use vltava_protocol::batch::{self, Origin, Rejection};
 use vltava_protocol::frame::{self, Header};
@@ -22,6 +23,7 @@ use vltava_protocol::messages::{ProduceRequest, ProduceResponse, StrBytes, Uuid,
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
+use crate::api::access::{Access, AccessContext};
 use crate::api::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
@@ -34,8 +36,11 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// How long a request waits for the leader's own flush after its timeout has expired.
 const LEADER_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub const ACCESS: Access<ProduceRequest> =
+    Access::per_resource(&[(Operation::Write, ResourceType::Topic), (Operation::Write, ResourceType::TransactionalId)]);
+
 /// Appends what the request brings. The answer comes later, once enough replicas have it.
-pub async fn begin(context: &RequestContext<'_>, header: &Header, request: ProduceRequest) -> Result<Answer, Refusal> {
+pub async fn begin(context: &AccessContext<'_>, header: &Header, request: ProduceRequest) -> Result<Answer, Refusal> {
     let acks = acks(request.acks);
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let topics = append_all(context, acks, &request).await;
@@ -155,17 +160,19 @@ impl From<ProduceError> for Failure {
 }
 
 async fn append_all(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     acks: Result<Acks, ErrorCode>,
     request: &ProduceRequest,
 ) -> Vec<PendingTopic> {
+    let id_allowed = transactional::authorize(context, request);
     let verification = match &request.transactional_id {
-        Some(id) if acks.is_ok() => Some(Box::pin(Verification::run(context, request, id)).await),
+        Some(id) if acks.is_ok() && id_allowed.is_ok() => Some(Box::pin(Verification::run(context, request, id)).await),
         _ => None,
     };
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data.iter().filter(|data| !data.partition_data.is_empty()) {
-        let topic = find_topic(context, data);
+        let authorize = |name: &str| context.authorize(Operation::Write, Resource::topic(name));
+        let topic = id_allowed.and_then(|()| find_topic(context, data, authorize));
         let mut partitions = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
             let written = match (acks, topic) {
@@ -184,12 +191,19 @@ async fn append_all(
     topics
 }
 
-/// By id from version 13 on, by name before.
-fn find_topic<'a>(context: &'a RequestContext<'_>, data: &TopicProduceData) -> Result<&'a TopicImage, ErrorCode> {
+/// By id from version 13 on, by name before. A name is authorized before it is looked up.
+fn find_topic<'a>(
+    context: &'a RequestContext<'_>,
+    data: &TopicProduceData,
+    authorize: impl FnOnce(&str) -> Result<(), ErrorCode>,
+) -> Result<&'a TopicImage, ErrorCode> {
     let image: &ClusterImage = &context.image;
     let topic = if context.version >= 13 {
-        image.topic(TopicId::from_wire(data.topic_id)).ok_or(ErrorCode::UnknownTopicId)?
+        let topic = image.topic(TopicId::from_wire(data.topic_id)).ok_or(ErrorCode::UnknownTopicId)?;
+        authorize(&topic.name)?;
+        topic
     } else {
+        authorize(&data.name)?;
         image.topic_by_name(&data.name).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
     if is_internal(&topic.name) && context.client_id != Some(ADMIN_CLIENT_ID) {

@@ -64,6 +64,17 @@ pub fn told<T>(outcome: &Result<T, ControllerError>) -> (i16, Option<StrBytes>) 
     }
 }
 
+/// An authorization error, with Kafka's message.
+pub fn denied(code: ErrorCode) -> ControllerError {
+    let message = match code {
+        ErrorCode::TopicAuthorizationFailed => "Topic authorization failed.",
+        ErrorCode::GroupAuthorizationFailed => "Group authorization failed.",
+        ErrorCode::ClusterAuthorizationFailed => "Cluster authorization failed.",
+        _ => "Authorization failed.",
+    };
+    refuse(code, message)
+}
+
 /// Nobody decided; the outcome is unknown.
 pub fn unanswered(code: ErrorCode) -> ControllerError {
     let message = match code {

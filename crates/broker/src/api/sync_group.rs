@@ -1,10 +1,17 @@
 //! SyncGroup: the leader hands in the assignment, and every member gets its own.
 
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
 use vltava_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
+use super::access::Access;
+
+pub const ACCESS: Access<SyncGroupRequest> = Access::checked(
+    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
+    |_, _, error| make!(SyncGroupResponse { error_code: error.code() }),
+);
 
 pub async fn handle(context: &RequestContext<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();

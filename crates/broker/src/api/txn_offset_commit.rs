@@ -1,5 +1,6 @@
 //! TxnOffsetCommit: stores offsets that take effect when the producer's transaction commits.
 
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_coordinator::{Outcome, client_error_of_failed_append};
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -12,7 +13,8 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::RequestContext;
-use super::offset_commit::commit_existing;
+use super::offset_commit::{commit_existing, deny};
+use crate::api::access::{Access, AccessContext};
 use crate::shards::log::Transaction;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 use crate::transactions;
@@ -20,7 +22,16 @@ use crate::transactions;
 /// From this version on, the request itself adds the offsets partition to the transaction (KIP-890).
 const FIRST_V2_VERSION: i16 = 5;
 
-pub async fn handle(context: &RequestContext<'_>, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+pub const ACCESS: Access<TxnOffsetCommitRequest> = Access::checked(
+    |context, request: &TxnOffsetCommitRequest| {
+        context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
+        context.authorize(Operation::Read, Resource::group(&request.group_id))
+    },
+    |_, request, error| from_offset_commit(deny(&to_offset_commit(&request), error)),
+)
+.and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
+
+pub async fn handle(context: &AccessContext<'_>, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let request = &request;
     let response = commit_existing(context, to_offset_commit(request), |offsets| async move {
         commit(context, request, offsets).await.map_err(|error| match error {

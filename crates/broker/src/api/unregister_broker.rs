@@ -1,13 +1,22 @@
 //! UnregisterBroker: forgets a broker that will not come back.
 
 use tokio::time::Instant;
+use vltava_acl::Operation;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_protocol::make;
 use vltava_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
-use crate::api::refused::{mismatched, told, unanswered};
+use crate::api::access::Access;
+use crate::api::audit::changes;
+use crate::api::refused::{denied, mismatched, told, unanswered};
+
+pub const ACCESS: Access<UnregisterBrokerRequest> = Access::cluster(Operation::Alter, |_, _, error| {
+    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    make!(UnregisterBrokerResponse { error_code, error_message })
+})
+.audited(changes::unregister_broker);
 
 pub async fn handle(context: &RequestContext<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let deadline = Instant::now() + context.broker.config.network.request_timeout;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tokio::time::{Instant, timeout_at};
+use vltava_acl::Operation;
 use vltava_metadata::controller::ControllerError;
 use vltava_metadata::features::{FeatureUpdate, UpdateFeatures};
 use vltava_protocol::make;
@@ -11,13 +12,21 @@ use vltava_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::refused::{refuse, told, unanswered};
+use crate::api::access::Access;
+use crate::api::audit::changes;
+use crate::api::refused::{denied, refuse, told, unanswered};
 
 /// Keeps the forwarded request within the size of a peer message.
 const MAX_UPDATES: usize = 100;
 
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
+
+pub const ACCESS: Access<UpdateFeaturesRequest> = Access::cluster(Operation::Alter, |_, _, error| {
+    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    make!(UpdateFeaturesResponse { error_code, error_message })
+})
+.audited(changes::update_features);
 
 pub async fn handle(context: &RequestContext<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let outcome = update(context, &request).await;

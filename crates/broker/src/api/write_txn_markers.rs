@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
 use vltava_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -11,11 +12,24 @@ use vltava_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse}
 use vltava_types::{EndTxnMarker, ErrorCode, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
+use crate::api::access::Access;
+use crate::api::audit::changes;
 use crate::api::routing::hosted_partition_by_name;
 use crate::transactions::{check_enabled, write_marker};
 
 /// Markers of one request that wait for replication at a time.
 const MAX_CONCURRENT_MARKERS: usize = 256;
+
+pub const ACCESS: Access<WriteTxnMarkersRequest> = Access::checked(
+    |context, _| {
+        if context.allows(Operation::Alter, Resource::CLUSTER) {
+            return Ok(());
+        }
+        context.authorize(Operation::ClusterAction, Resource::CLUSTER)
+    },
+    deny,
+)
+.audited(changes::write_txn_markers);
 
 pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     // By producer id, topic and partition. As in Kafka, the last result for a partition stands.
@@ -39,6 +53,16 @@ pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersReques
     }
     let markers = results.into_iter().map(|(producer_id, topics)| {
         make!(WritableTxnMarkerResult { producer_id, topics: topics.into_iter().map(topic_result).collect() })
+    });
+    make!(WriteTxnMarkersResponse { markers: markers.collect() })
+}
+
+fn deny(_: i16, request: WriteTxnMarkersRequest, error: ErrorCode) -> WriteTxnMarkersResponse {
+    let markers = request.markers.iter().map(|marker| {
+        let topics = marker.topics.iter().map(|topic| {
+            topic_result((&topic.name, topic.partition_indexes.iter().map(|index| (*index, error)).collect()))
+        });
+        make!(WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() })
     });
     make!(WriteTxnMarkersResponse { markers: markers.collect() })
 }

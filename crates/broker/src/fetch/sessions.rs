@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_security::Principal;
 use vltava_types::{ErrorCode, Offset, TimestampMs, TopicId};
 
 #[cfg(test)]
@@ -49,6 +50,8 @@ pub struct Position {
 /// The part of a Fetch request that concerns sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRequest {
+    /// A session exists only for the principal that created it.
+    pub principal: Principal,
     pub session_id: i32,
     pub session_epoch: i32,
     pub uses_topic_ids: bool,
@@ -59,6 +62,7 @@ pub struct SessionRequest {
 /// What is to be read for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
+    pub principal: Principal,
     pub kind: PlanKind,
     /// In the order to read in.
     pub partitions: Vec<(PartitionKey, Position)>,
@@ -106,6 +110,7 @@ pub struct FetchSessions {
 }
 
 struct Session {
+    owner: Principal,
     uses_topic_ids: bool,
     /// What the next request must carry.
     epoch: i32,
@@ -140,16 +145,19 @@ impl FetchSessions {
 
     /// Finds what a request asks for. Errors concern the session, not a partition.
     pub fn begin(&mut self, request: SessionRequest, now: TimestampMs) -> Result<Plan, ErrorCode> {
-        let SessionRequest { session_id, session_epoch, uses_topic_ids, partitions, forgotten } = request;
+        let SessionRequest { principal, session_id, session_epoch, uses_topic_ids, partitions, forgotten } = request;
+        let own_session = self.sessions.get_mut(&session_id).filter(|session| session.owner == principal);
         if session_epoch == INITIAL_EPOCH || session_epoch == FINAL_EPOCH {
             // A full request ends whatever session it names.
-            self.remove(session_id);
+            if own_session.is_some() {
+                self.remove(session_id);
+            }
             let wants_session = session_epoch == INITIAL_EPOCH;
             let kind = if wants_session { PlanKind::Full { uses_topic_ids } } else { PlanKind::Sessionless };
-            return Ok(Plan { kind, partitions: distinct(partitions) });
+            return Ok(Plan { principal, kind, partitions: distinct(partitions) });
         }
 
-        let session = self.sessions.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let session = own_session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != session_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
@@ -165,6 +173,7 @@ impl FetchSessions {
         }
         session.epoch = next_epoch(session.epoch);
         let plan = Plan {
+            principal,
             kind: PlanKind::Incremental { session_id, epoch: session.epoch },
             partitions: session.partitions.values().map(|p| (p.key.clone(), p.position)).collect(),
         };
@@ -175,7 +184,7 @@ impl FetchSessions {
 
         if plan.partitions.is_empty() {
             self.remove(session_id);
-            return Ok(Plan { kind: PlanKind::Sessionless, partitions: distinct(partitions) });
+            return Ok(Plan { kind: PlanKind::Sessionless, partitions: distinct(partitions), ..plan });
         }
         if self.cached_partitions > self.max_partitions {
             // The client begins again with a full request, which is answered without a session.
@@ -226,6 +235,7 @@ impl FetchSessions {
             return None;
         }
         let mut session = Session {
+            owner: plan.principal.clone(),
             uses_topic_ids,
             epoch: next_epoch(INITIAL_EPOCH),
             created: now,

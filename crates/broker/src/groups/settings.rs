@@ -1,6 +1,6 @@
 //! Builds the group coordinator's inputs from broker settings and metadata images.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -11,6 +11,7 @@ use vltava_metadata::configs::Configs;
 use vltava_metadata::features::GROUP_VERSION;
 use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
 
+use crate::api::access::configured_authorizer;
 use crate::config::{BrokerConfig, GroupSettings};
 
 /// Fails with a message for the client unless the consumer protocol (KIP-848) may be used.
@@ -42,6 +43,7 @@ pub(super) fn group_config(settings: &GroupSettings) -> GroupConfig {
 pub(super) fn consumer_group_config(config: &BrokerConfig) -> ConsumerGroupConfig {
     let values = config.values();
     let mut consumer = ConsumerGroupConfig::default();
+    consumer.has_authorizer = configured_authorizer(config).is_some();
     consumer.max_size = values.size("group.consumer.max.size");
     let policy = values.text("group.consumer.migration.policy").unwrap_or_default().to_lowercase();
     let allows = |direction: &str| policy == direction || policy == "bidirectional";
@@ -67,13 +69,19 @@ fn assignor(name: &str) -> Option<Assignor> {
 /// Builds a snapshot on the first request after each new image, and shares it among all shards.
 pub(super) fn cluster_source(config: &BrokerConfig, images: watch::Receiver<Arc<ClusterImage>>) -> ClusterSource {
     let (broker_id, properties) = (config.node_id, config.properties.clone());
-    let cache = Mutex::new((std::sync::Weak::new(), Arc::default()));
+    let cache = Mutex::new((Weak::new(), Weak::new(), Arc::default()));
     Arc::new(move || {
-        let (cached_image, cached) = &mut *cache.lock();
+        let (cached_image, cached_acls, cached) = &mut *cache.lock();
         let image = Arc::clone(&images.borrow());
         if cached_image.as_ptr() != Arc::as_ptr(&image) {
-            *cached =
-                Arc::new(snapshot(&Configs { image: &image, broker_id, properties: &properties }, Arc::as_ref(cached)));
+            let mut next =
+                snapshot(&Configs { image: &image, broker_id, properties: &properties }, Arc::as_ref(cached));
+            if cached_acls.as_ptr() != Arc::as_ptr(&image.acls) {
+                // ACLs decide which topics a pattern matches.
+                next.topics_version = image.offset.value();
+                *cached_acls = Arc::downgrade(&image.acls);
+            }
+            *cached = Arc::new(next);
             *cached_image = Arc::downgrade(&image);
         }
         Arc::clone(cached)

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::batch::BatchHeader;
 use vltava_protocol::messages::ProduceRequest;
 use vltava_types::{ErrorCode, ProducerIdAndEpoch, TopicPartition};
 
 use super::{Failure, find_topic};
-use crate::api::RequestContext;
+use crate::api::access::AccessContext;
 use crate::api::routing::hosted_partition;
 use crate::transactions::{is_coordinator_unavailable, verify_all};
 
@@ -15,6 +16,17 @@ use crate::transactions::{is_coordinator_unavailable, verify_all};
 const FIRST_ABORTABLE_VERSION: i16 = 11;
 /// The first version that adds its partitions to the transaction (KIP-890).
 const FIRST_V2_VERSION: i16 = 12;
+
+/// A request with a transactional batch needs Write on its transactional id. Without an id the append rejects the batch.
+pub(super) fn authorize(context: &AccessContext<'_>, request: &ProduceRequest) -> Result<(), ErrorCode> {
+    let Some(id) = &request.transactional_id else { return Ok(()) };
+    let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    let mut headers = partitions.filter_map(|data| BatchHeader::parse(data.records.as_deref()?).ok());
+    if headers.any(|header| header.is_transactional()) {
+        context.authorize(Operation::Write, Resource::transactional_id(id))?;
+    }
+    Ok(())
+}
 
 /// The verdicts on the partitions of a request with a transactional id.
 pub(super) struct Verification {
@@ -25,12 +37,16 @@ pub(super) struct Verification {
 }
 
 impl Verification {
-    /// Skips what the append refuses anyway: unknown partitions and malformed batches.
-    pub async fn run(context: &RequestContext<'_>, request: &ProduceRequest, transactional_id: &str) -> Self {
+    /// Skips what the append refuses anyway: denied topics, unknown partitions and malformed batches.
+    pub async fn run(context: &AccessContext<'_>, request: &ProduceRequest, transactional_id: &str) -> Self {
         let mut producer = None;
         let mut batches = Vec::new();
         for topic_data in &request.topic_data {
-            let Ok(topic) = find_topic(context, topic_data) else { continue };
+            let authorize = |name: &str| {
+                let is_allowed = context.allows(Operation::Write, Resource::topic(name));
+                is_allowed.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed)
+            };
+            let Ok(topic) = find_topic(context, topic_data, authorize) else { continue };
             for data in &topic_data.partition_data {
                 if let Ok(partition) = hosted_partition(context.broker, &context.image, topic.topic_id, data.index)
                     && let Ok(header) = BatchHeader::parse(data.records.as_deref().unwrap_or_default())

@@ -1,6 +1,7 @@
 //! Stories: one request or answer a line, what became of it after the arrow.
 
 use expect_test::{Expect, expect};
+use vltava_security::Principal;
 use vltava_types::{Offset, TimestampMs};
 
 use super::{FetchSessions, PartitionKey, PartitionNews, Plan, Position, SessionRequest, TopicKey};
@@ -65,9 +66,10 @@ fn request(text: &str) -> SessionRequest {
     let session_id = words.next().expect("a session id").parse().expect("a number");
     let session_epoch = words.next().expect("an epoch").parse().expect("a number");
     let uses_topic_ids = words.next_if_eq(&"ids").is_some();
+    let principal = Principal::user(words.next_if_eq(&"mallory").unwrap_or("alice"));
     let key = |name: &str| PartitionKey { topic: TopicKey::Name(name.to_owned()), partition: 0 };
     let mut request =
-        SessionRequest { session_id, session_epoch, uses_topic_ids, partitions: vec![], forgotten: vec![] };
+        SessionRequest { principal, session_id, session_epoch, uses_topic_ids, partitions: vec![], forgotten: vec![] };
     for word in words {
         match (word.strip_prefix('-'), word.split_once('@')) {
             (Some(forgotten), _) => request.forgotten.push(key(forgotten)),
@@ -356,4 +358,10 @@ fn partitions_are_bounded_over_all_sessions() {
 fn epochs_wrap_to_one() {
     assert_eq!(super::next_epoch(i32::MAX), 1);
     assert_eq!(super::next_epoch(0), 1);
+}
+
+#[test]
+fn a_session_can_be_neither_used_nor_closed_by_another_principal() {
+    let script = "fetch 0 0 a@0 \n answer \n fetch 1 1 mallory \n fetch 1 -1 mallory \n fetch 1 1 \n answer a:r";
+    check(10, 10, script, expect![[""]]);
 }

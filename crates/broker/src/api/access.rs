@@ -1,0 +1,225 @@
+//! What each API requires of its caller, and how a handler asks the authorizer.
+//!
+//! Every handler's file has a constant `ACCESS`, and the dispatch table does not compile without it. What concerns the
+//! whole request is checked here, so that a denied request never reaches its handler. What concerns single topics or
+//! groups is declared here and checked by the handler, which reports it per resource.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use vltava_acl::{AclSet, Authorizer, Operation, Requester, Resource, ResourceType};
+use vltava_coordinator::group::TopicFilter;
+use vltava_protocol::messages::RequestResponsePair;
+use vltava_protocol::versions::ApiKey;
+use vltava_security::Principal;
+use vltava_types::ErrorCode;
+
+use crate::api::RequestContext;
+use crate::api::audit::{self, Change, PendingChange};
+use crate::config::BrokerConfig;
+
+/// Decides whether a request may be served at all.
+type Check<R> = fn(&AccessContext<'_>, &R) -> Result<(), ErrorCode>;
+/// Builds the response to a denied request of some version.
+type Refuse<R> = fn(i16, R, ErrorCode) -> <R as RequestResponsePair>::Response;
+/// Describes what a request has changed or failed to change.
+type Describe<R> = fn(&R, &<R as RequestResponsePair>::Response) -> Vec<Change>;
+type Permissions = &'static [(Operation, ResourceType)];
+
+/// The declaration of what an API authorizes.
+pub struct Access<R: RequestResponsePair> {
+    gate: Gate<R>,
+    per_resource: Permissions,
+    changes: Option<Describe<R>>,
+}
+
+/// What the whole request needs.
+enum Gate<R: RequestResponsePair> {
+    Open,
+    Cluster(Operation, Refuse<R>),
+    Custom(Check<R>, Refuse<R>),
+}
+
+impl<R: RequestResponsePair + Clone> Access<R> {
+    /// The API needs no permission.
+    pub const fn everyone() -> Self {
+        Self { gate: Gate::Open, per_resource: &[], changes: None }
+    }
+
+    /// The request needs one operation on the cluster.
+    pub const fn cluster(operation: Operation, refuse: Refuse<R>) -> Self {
+        Self { gate: Gate::Cluster(operation, refuse), ..Self::everyone() }
+    }
+
+    /// The request needs what `check` asks the authorizer for.
+    pub const fn checked(check: Check<R>, refuse: Refuse<R>) -> Self {
+        Self { gate: Gate::Custom(check, refuse), ..Self::everyone() }
+    }
+
+    /// The handler checks these permissions for each resource.
+    pub const fn per_resource(permissions: Permissions) -> Self {
+        Self::everyone().and_per_resource(permissions)
+    }
+
+    pub const fn and_per_resource(self, per_resource: Permissions) -> Self {
+        Self { per_resource, ..self }
+    }
+
+    /// The API is administrative: its changes go to the audit log.
+    pub const fn audited(self, changes: Describe<R>) -> Self {
+        Self { changes: Some(changes), ..self }
+    }
+
+    /// The context for this API's handler. There is no other way to get one.
+    pub(super) fn context<'a>(
+        &self,
+        request: &'a RequestContext<'a>,
+        api: ApiKey,
+        principal: &'a Principal,
+    ) -> AccessContext<'a> {
+        AccessContext { request, api, principal, declared: Some(self.per_resource) }
+    }
+
+    /// Returns the request if its handler may run, and otherwise the response that denies it.
+    pub(super) fn admit(&self, context: &AccessContext<'_>, request: R) -> Result<R, R::Response> {
+        let context = AccessContext { declared: None, ..*context };
+        let (outcome, refuse) = match self.gate {
+            Gate::Open => return Ok(request),
+            Gate::Cluster(operation, refuse) => (context.authorize(operation, Resource::CLUSTER), refuse),
+            Gate::Custom(check, refuse) => (check(&context, &request), refuse),
+        };
+        match outcome {
+            Ok(()) => Ok(request),
+            Err(error) => Err(refuse(context.version, request, error)),
+        }
+    }
+
+    /// Runs `handler` unless the request is denied, and records its changes.
+    pub(super) async fn serve<F: Future<Output = R::Response>>(
+        self,
+        context: &AccessContext<'_>,
+        request: R,
+        handler: impl FnOnce(R) -> F,
+    ) -> R::Response {
+        let request = match self.admit(context, request) {
+            Ok(request) => request,
+            Err(denied) => return denied,
+        };
+        let describe = self.changes.filter(|_| context.broker.is_audited);
+        let audit = describe.map(|describe| (describe, request.clone(), PendingChange::new(context)));
+        let response = handler(request).await;
+        if let Some((describe, request, pending)) = audit {
+            pending.finish(&describe(&request, &response));
+        }
+        response
+    }
+}
+
+/// A request's context, and who sent it. Without an authorizer every check succeeds at once.
+#[derive(Clone, Copy)]
+pub struct AccessContext<'a> {
+    request: &'a RequestContext<'a>,
+    pub api: ApiKey,
+    pub principal: &'a Principal,
+    /// What the handler may ask for. `None` while the declaration itself asks.
+    declared: Option<Permissions>,
+}
+
+impl<'a> AccessContext<'a> {
+    /// The same caller, for a request that has moved on to a newer image.
+    pub const fn with(&self, request: &'a RequestContext<'a>) -> Self {
+        Self { request, ..*self }
+    }
+
+    /// Fails with the authorization error of the resource's type, and records the denial in the audit log.
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        let Some(authorizer) = self.authorizer(operation, resource.resource_type) else { return Ok(()) };
+        let decision = authorizer.decide(self.acls(), self.requester(), operation, resource);
+        if decision.is_allowed() {
+            return Ok(());
+        }
+        audit::record_denial(self, operation, resource, decision);
+        Err(match resource.resource_type {
+            ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+            ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+            ResourceType::Cluster | ResourceType::User => ErrorCode::ClusterAuthorizationFailed,
+            ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+            ResourceType::DelegationToken => ErrorCode::DelegationTokenAuthorizationFailed,
+        })
+    }
+
+    /// As [`Self::authorize`], but not recorded: for listings, and for the first of two alternatives.
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorizer(operation, resource.resource_type)
+            .is_none_or(|authorizer| authorizer.decide(self.acls(), self.requester(), operation, resource).is_allowed())
+    }
+
+    /// Whether the operation is allowed on at least one resource of the type.
+    pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
+        self.authorizer(operation, resource_type)
+            .is_none_or(|authorizer| authorizer.allows_any(self.acls(), self.requester(), operation, resource_type))
+    }
+
+    /// The value of an `authorized_operations` field.
+    pub fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        match &self.broker.authorizer {
+            Some(authorizer) => authorizer.authorized_operations(self.acls(), self.requester(), resource),
+            None => Operation::bit_field(resource.resource_type.operations().iter().copied()),
+        }
+    }
+
+    /// The value of a `cluster_authorized_operations` field, which itself needs Describe on the cluster.
+    pub fn cluster_authorized_operations(&self) -> i32 {
+        let allowed = self.authorize(Operation::Describe, Resource::CLUSTER);
+        allowed.map_or(0, |()| self.authorized_operations(Resource::CLUSTER))
+    }
+
+    /// The topics that the caller may describe, by the ACLs of the moment at which the filter is asked.
+    pub fn describable_topics(&self) -> Option<TopicFilter> {
+        self.authorizer(Operation::Describe, ResourceType::Topic)?;
+        let (broker, principal, address) = (Arc::clone(self.broker), self.principal.clone(), self.connection.peer.ip());
+        Some(Arc::new(move |topic| {
+            let (image, requester) = (broker.image(), Requester { principal: principal.as_str(), address });
+            broker.authorizer.as_ref().is_none_or(|authorizer| {
+                authorizer.decide(&image.acls, requester, Operation::Describe, Resource::topic(topic)).is_allowed()
+            })
+        }))
+    }
+
+    fn authorizer(&self, operation: Operation, resource_type: ResourceType) -> Option<&Authorizer> {
+        debug_assert!(
+            self.declared.is_none_or(|declared| declared.contains(&(operation, resource_type))),
+            "{} checks {operation} on {resource_type} without declaring it",
+            self.api.name()
+        );
+        self.broker.authorizer.as_ref()
+    }
+
+    fn acls(&self) -> &AclSet {
+        &self.image.acls
+    }
+
+    fn requester(&self) -> Requester<'_> {
+        Requester { principal: self.principal.as_str(), address: self.connection.peer.ip() }
+    }
+}
+
+impl<'a> Deref for AccessContext<'a> {
+    type Target = RequestContext<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        self.request
+    }
+}
+
+/// The authorizer that the settings ask for. Reading them has already rejected classes that are not supported.
+pub(crate) fn configured_authorizer(config: &BrokerConfig) -> Option<Authorizer> {
+    let setting = |name: &str| config.properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
+    setting("authorizer.class.name")?;
+    let super_users = setting("super.users").unwrap_or_default();
+    Some(Authorizer {
+        super_users: super_users.split(';').map(str::trim).filter(|user| !user.is_empty()).map(str::to_owned).collect(),
+        allow_everyone_if_no_acl_found: setting("allow.everyone.if.no.acl.found")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true")),
+    })
+}
