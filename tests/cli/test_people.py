@@ -123,8 +123,7 @@ def test_links_work_by_their_names(tmp_path, bootstrap):
 
 
 def test_what_is_not_built_is_refused():
-    for tool in ("kafka-acls", "kafka-delegation-tokens"):
-        assert "not built yet" in vltava(tool, "--list", code=1).stderr
+    assert "not built yet" in vltava("kafka-delegation-tokens", "--list", code=1).stderr
 
 
 def test_completions_and_man_pages(tmp_path):

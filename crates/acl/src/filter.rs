@@ -22,7 +22,7 @@ pub struct AclFilter {
 }
 
 /// How a filter's resource name is compared.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PatternFilter {
     /// Patterns of either type with exactly this name.
     #[default]

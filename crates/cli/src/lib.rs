@@ -8,11 +8,13 @@
 //!
 //! Requests go through `vltava_client`. Everything printed goes through a [`console::Console`], so that tests can read it.
 
+mod acl_names;
 pub mod connect;
 pub mod console;
 mod input;
 pub mod install_links;
 pub mod kafka;
+mod password;
 pub mod people;
 mod performance;
 mod progress;

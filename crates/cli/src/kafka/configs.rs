@@ -1,8 +1,7 @@
-//! kafka-configs: describes and alters the configs of topics, brokers, groups and client metrics.
-//!
-//! Quotas and SCRAM credentials (of users, clients and addresses) are not built yet and refused.
+//! kafka-configs: describes and alters the configs of topics, brokers, groups, client metrics, users and clients.
 
 mod changes;
+mod clients;
 mod entity;
 
 use std::fmt::Write as _;
@@ -25,26 +24,22 @@ const OPTIONS: &[OptionSpec] = &[
     flag("alter", "Alter configs."),
     flag("describe", "List configs."),
     flag("all", "With --describe: those that are not set dynamically too."),
-    value(
-        "entity-type",
-        "type",
-        "topics, brokers, broker-loggers, client-metrics or groups. (Not yet: users, clients, ips.)",
-    ),
-    value("entity-name", "name", "A topic, a broker's id, a group or a subscription."),
-    flag("entity-default", "The default of all brokers."),
+    value("entity-type", "type", "topics, brokers, broker-loggers, client-metrics, groups, users, clients or ips."),
+    value("entity-name", "name", "A topic, a broker's id, a group, a subscription, a user or a client id."),
+    flag("entity-default", "The default of all brokers, users or clients."),
     value("add-config", "k1=v1,k2=[v1,v2]", "Configs to set. Brackets hold values with commas together."),
     value("add-config-file", "file", "A properties file with configs to set."),
     value("delete-config", "k1,k2", "Configs to set back to their defaults."),
     value("topic", "topic", "The topic."),
-    value("client", "client id", "Not built yet."),
-    flag("client-defaults", "Not built yet."),
-    value("user", "user principal", "Not built yet."),
-    flag("user-defaults", "Not built yet."),
+    value("client", "client id", "The client id."),
+    flag("client-defaults", "The default of all client ids."),
+    value("user", "user principal", "The user."),
+    flag("user-defaults", "The default of all users."),
     value("broker", "broker id", "The broker."),
     flag("broker-defaults", "The default of all brokers."),
     value("broker-logger", "broker id", "The broker whose loggers are meant."),
-    flag("ip-defaults", "Not built yet."),
-    value("ip", "ip", "Not built yet."),
+    flag("ip-defaults", "Vltava's brokers have no quotas for IP addresses."),
+    value("ip", "ip", "Vltava's brokers have no quotas for IP addresses."),
     value("group", "group", "The group."),
     value("client-metrics", "name", "The subscription."),
 ];
@@ -61,6 +56,15 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Connection::new(bootstrap, options.value("command-config")?)?;
     let mut admin = super::reach(&connection, console).await?;
+    if entity.has_quotas() {
+        if options.has("alter") {
+            clients::alter(&entity, &changes, &mut admin).await?;
+            console.line(completed(&entity))?;
+        } else {
+            clients::describe(&entity, &mut admin, console).await?;
+        }
+        return Ok(0);
+    }
     let outcome = match options.has("alter") {
         true => alter(&entity, changes, &mut admin, console).await,
         false => describe(&entity, options.has("all"), &mut admin, console).await,
@@ -93,11 +97,14 @@ async fn alter(
     let name = entity.name.as_deref().unwrap_or_default();
     let kind = entity.resource_type();
     admin.alter_configs(asked(kind, name), kind, name, &changes).await?;
-    console.line(match name {
+    Ok(console.line(completed(entity))?)
+}
+
+fn completed(entity: &Entity) -> String {
+    match entity.name.as_deref().unwrap_or_default() {
         "" => format!("Completed updating default config for {} in the cluster.", entity.kind),
         name => format!("Completed updating config for {} {name}.", entity.singular()),
-    })?;
-    Ok(())
+    }
 }
 
 /// The broker that must be asked: only a broker itself knows its own configs.

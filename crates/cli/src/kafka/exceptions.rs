@@ -98,6 +98,7 @@ exceptions! {
     ThrottlingQuotaExceeded => "ThrottlingQuotaExceededException", "The throttling quota has been exceeded.";
     ResourceNotFound => "ResourceNotFoundException", "A request illegally referred to a resource that does not exist.";
     DuplicateResource => "DuplicateResourceException", "A request illegally referred to the same resource twice.";
+    UnacceptableCredential => "UnacceptableCredentialException", "Requested credential would not meet criteria for acceptability.";
     UnknownTopicId => "UnknownTopicIdException", "This server does not host this topic ID.";
     DuplicateBrokerRegistration => "DuplicateBrokerRegistrationException", "This broker ID is already in use.";
     BrokerIdNotRegistered => "BrokerIdNotRegisteredException", "The given broker ID was not registered.";

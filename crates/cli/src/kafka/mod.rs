@@ -4,6 +4,7 @@
 //! They keep Kafka's options, what is on standard output, and the exit codes: 0, or 1 for any failure. Standard error is
 //! for people and only resembles Kafka's (no stack traces).
 
+mod acls;
 mod broker_api_versions;
 mod client_settings;
 mod cluster;
@@ -152,7 +153,7 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::Storage => storage::run(arguments, console),
         Tool::ServerStart => server::start(arguments, console),
         Tool::ServerStop => server::stop(arguments, console),
-        Tool::Acls => Err(not_built(tool, "access control lists")),
+        Tool::Acls => acls::run(arguments, console).await,
         Tool::Transactions => transactions::run(arguments, console).await,
         Tool::DelegationTokens => Err(not_built(tool, "delegation tokens")),
         Tool::Features => features::run(arguments, console).await,

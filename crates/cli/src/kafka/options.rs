@@ -122,6 +122,11 @@ impl Options {
         self.given.iter().filter(move |(given, _)| *given == name).filter_map(|(_, value)| value.as_deref())
     }
 
+    /// The arguments of all uses of these options, in the order of the command line. A flag has none.
+    pub fn sequence(&self, names: &[&str]) -> Vec<Option<&str>> {
+        self.given.iter().filter(|(given, _)| names.contains(given)).map(|(_, value)| value.as_deref()).collect()
+    }
+
     /// The option's argument as a number.
     pub fn number<N: FromStr>(&self, name: &str) -> Result<Option<N>, Failure> {
         let unreadable = |text| Failure::Message(format!("Cannot parse argument '{text}' of option {name}"));

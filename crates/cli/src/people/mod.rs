@@ -1,5 +1,6 @@
 //! Commands for people: `vltava topics list` and its like. Results can be had as JSON or YAML too.
 
+mod acls;
 mod brokers;
 mod configs;
 mod consume;
@@ -9,9 +10,11 @@ mod groups;
 mod partitions;
 mod perf;
 mod produce;
+mod quotas;
 pub mod report;
 mod topics;
 mod transactions;
+mod users;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -48,6 +51,15 @@ pub enum Command {
     /// Describe, set and unset configs of topics, brokers and groups.
     #[command(subcommand)]
     Configs(configs::Command),
+    /// List, create and delete SCRAM users.
+    #[command(subcommand)]
+    Users(users::Command),
+    /// List, add, delete and explain ACLs.
+    #[command(subcommand)]
+    Acls(acls::Command),
+    /// List, set and unset quotas of users and client ids.
+    #[command(subcommand)]
+    Quotas(quotas::Command),
     /// Move partitions to other brokers.
     #[command(subcommand)]
     Reassign(partitions::ReassignCommand),
@@ -100,6 +112,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Groups(command) => groups::run(command, console).await,
         Command::Transactions(command) => transactions::run(command, console).await,
         Command::Configs(command) => configs::run(command, console).await,
+        Command::Users(command) => users::run(command, console).await,
+        Command::Acls(command) => acls::run(command, console).await,
+        Command::Quotas(command) => quotas::run(command, console).await,
         Command::Reassign(command) => partitions::reassign(command, console).await,
         Command::Elect(arguments) => partitions::elect(arguments, console).await,
         Command::Features(arguments) => features::run(arguments, console).await,

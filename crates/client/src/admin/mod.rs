@@ -3,12 +3,15 @@
 //! Answers are given as they came where each item has an outcome of its own; what failed as a whole is an error. There is
 //! one file for each subject.
 
+mod acls;
 mod cluster;
 mod features;
 mod groups;
 mod offsets;
+mod quotas;
 mod topics;
 mod transactions;
+mod users;
 
 pub use cluster::{ConfigChange, ConfigResourceType, ElectionType};
 pub use features::{FeatureLevels, Features, UpgradeType};
@@ -16,7 +19,9 @@ pub use groups::{BrokerAddress, Committed};
 pub use offsets::{
     ByPartition, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
+pub use quotas::{QuotaEntity, QuotaMatch};
 pub use transactions::{ListedTransaction, TransactionFilter};
+pub use users::{ScramChange, ScramIterations};
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -28,9 +28,16 @@ const TYPES: &[&str] = &["broker-loggers", "topics", "clients", "users", "broker
 pub struct Entity {
     pub kind: &'static str,
     pub name: Option<String>,
+    /// The other type, where users and clients are named together.
+    pub second: Option<Box<Entity>>,
 }
 
 impl Entity {
+    /// Whether its configs are quotas and credentials, which have APIs of their own.
+    pub fn has_quotas(&self) -> bool {
+        matches!(self.kind, "users" | "clients" | "ips")
+    }
+
     pub fn resource_type(&self) -> ConfigResourceType {
         match self.kind {
             "topics" => ConfigResourceType::Topic,
@@ -106,7 +113,11 @@ pub fn check(options: &Options) -> Result<Entity, Failure> {
         return refuse(message.to_owned());
     }
     if is_of_quotas(kind) || kind == "ips" {
-        return refuse(format!("configs of {kind} (quotas and SCRAM credentials) are not built yet"));
+        let mut names = options.sequence(&["entity-name", "entity-default"]);
+        for (option, _) in named.iter().chain(&defaults) {
+            names.push(options.value(option)?);
+        }
+        return quota_entity(options, &kinds, &names);
     }
     let name = match (options.value("entity-name")?, named.first(), defaults.first()) {
         (Some(name), ..) => Some(name.to_owned()),
@@ -136,16 +147,39 @@ pub fn check(options: &Options) -> Result<Entity, Failure> {
         if !is_named && kind != "brokers" {
             return refuse(format!("An entity name must be specified with --alter of {kind}"));
         }
-        if options.has("add-config") && options.has("add-config-file") {
-            return refuse("Only one of --add-config or --add-config-file must be specified".to_owned());
-        }
-        if !["add-config", "add-config-file", "delete-config"].iter().any(|name| options.has(name)) {
-            let message =
-                "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter";
-            return refuse(message.to_owned());
-        }
+        check_changes(options)?;
     }
-    Ok(Entity { kind, name })
+    Ok(Entity { kind, name, second: None })
+}
+
+/// Pairs types with names by position, as Kafka's tool does. `None` among the names is a default.
+fn quota_entity(options: &Options, kinds: &[String], names: &[Option<&str>]) -> Result<Entity, Failure> {
+    let refuse = |message: &str| Err(Failure::Message(message.to_owned()));
+    if names.len() > kinds.len() {
+        return refuse("More entity names specified than entity types");
+    }
+    if options.has("alter") {
+        if names.len() < kinds.len() {
+            return refuse("An entity name must be specified for every entity type");
+        }
+        check_changes(options)?;
+    }
+    let part = |index: usize, second| {
+        let kind = TYPES.iter().copied().find(|known| kinds.get(index).is_some_and(|kind| kind == known))?;
+        Some(Entity { kind, name: names.get(index).map(|name| name.unwrap_or_default().to_owned()), second })
+    };
+    Ok(part(0, part(1, None).map(Box::new)).expect("the first type is known"))
+}
+
+fn check_changes(options: &Options) -> Result<(), Failure> {
+    let message = if options.has("add-config") && options.has("add-config-file") {
+        "Only one of --add-config or --add-config-file must be specified"
+    } else if !["add-config", "add-config-file", "delete-config"].iter().any(|name| options.has(name)) {
+        "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Message(message.to_owned()))
 }
 
 #[cfg(test)]
@@ -191,7 +225,7 @@ mod tests {
         );
         refused(
             "--bootstrap-server a:1 --alter --user u --add-config producer_byte_rate=1",
-            expect!["configs of users (quotas and SCRAM credentials) are not built yet"],
+            expect![[r#"users Some("u")"#]],
         );
     }
 }
