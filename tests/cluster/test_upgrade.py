@@ -54,13 +54,17 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
     assert f"`vltava features upgrade --bootstrap-server {broker.address}`" in broker.log_text()
     command(broker, "features", "upgrade", "--dry-run")
     assert levels(broker) == (0, 0)
+    quota = ("quotas", "set", "--user", "alice", "producer_byte_rate=1024")
+    assert "`vltava features upgrade`" in command(broker, *quota, code=1)
     assert "version=1" in recorded(broker), "the first release must still accept the directory"
 
     command(broker, "features", "upgrade")
+    command(broker, *quota)
     wait_for("the recorded levels", lambda: {"version=2", "feature.transaction.version=2"} <= set(recorded(broker)))
     broker.kill()
     assert_whole(upgraded.start())
     assert levels(broker) == (1, 2)
+    assert "alice" in command(broker, "quotas", "list")
     assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
 
 

@@ -26,6 +26,7 @@ SPECIAL_NUMBERS = {
     "ResourceTypes": [4, 8, 16, 32],
     "ConfigOperation": [3, 4],
     "UpgradeType": [3, 4],
+    "Iterations": [4095, 16_384, 16_385],
     "FetchOffset": [4, 5],
     "Attributes": [5, 0x08, 0x10, 0x20, 0x40],
 }
@@ -82,6 +83,8 @@ def _values(field: Field, flexible: bool) -> dict[str, Maker]:
         return _constants(false=False, true=True)
     if field.type == "uint16":
         return _constants(min=0, max=65_535)
+    if field.type == "float64":
+        return _constants(**{text: float(text) for text in ("-1", "0", "0.5", "1", "1e19", "inf", "nan")})
     if field.type in NUMBERS:
         limit = 1 << (8 * NUMBERS[field.type].size - 1)
         # Whether a timeout of a millisecond or two expires is a race.

@@ -35,7 +35,7 @@ GENERATED = {
 ELEMENT_KEYS = (
     "Name", "Topic", "TopicName", "ResourceName", "GroupId", "TransactionalId", "Key", "ApiKey", "Feature", "MemberId",
     "PartitionIndex", "Partition", "PartitionId", "Index", "BaseOffset", "FirstOffset", "ProducerId", "TopicId",
-    "NodeId", "BrokerId", "ReplicaId",
+    "NodeId", "BrokerId", "ReplicaId", "User", "Mechanism", "EntityType",
 )
 
 #: Arrays of primitives that are sets.

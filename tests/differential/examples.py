@@ -76,6 +76,52 @@ def write_markers(scope: Scope) -> Message:
     return {"Markers": [producer.identity() | {"Topics": producer.topic.entry(PartitionIndexes=[0])}]}
 
 
+def acl(scope: Scope) -> Message:
+    """An ACL for a new group, under the field names of creations and of filters."""
+    fields = {"ResourceType": 3, "ResourceName": scope.name(), "PatternType": 3, "Principal": "User:a", "Host": "*"}
+    filters = {name + "Filter": value for name, value in fields.items()}
+    both = fields | filters | {"ResourcePatternType": 3, "Operation": 3, "PermissionType": 3}
+    every_entry = {"PrincipalFilter": None, "HostFilter": None, "Operation": 1, "PermissionType": 1}
+    scope.checks.append(lambda: scope.pair.call("DescribeAcls", **both | every_entry))
+    return both
+
+
+def created_acl(scope: Scope) -> Message:
+    creation = acl(scope)
+    scope.pair.call("CreateAcls", Creations=[creation])
+    return creation
+
+
+def alter_quotas(scope: Scope, key: str = "producer_byte_rate") -> Message:
+    """The entity includes a client id that nobody uses, so nothing is ever throttled."""
+    name = scope.name()
+    entity = [{"EntityType": "user", "EntityName": scope.name()}, {"EntityType": "client-id", "EntityName": name}]
+    scope.checks.append(
+        lambda: scope.pair.call("DescribeClientQuotas", Components=[{"EntityType": "client-id", "Match": name}])
+    )
+    return {"Entries": [{"Entity": entity, "Ops": [{"Key": key, "Value": 1024.0}]}]}
+
+
+def describe_quotas(scope: Scope) -> Message:
+    request = alter_quotas(scope)
+    scope.pair.require("AlterClientQuotas", **request)
+    (entry,) = request["Entries"]
+    components = [{"EntityType": part["EntityType"], "Match": part["EntityName"]} for part in entry["Entity"]]
+    return {"Components": components}
+
+
+def credential(scope: Scope) -> Message:
+    name = scope.name()
+    scope.checks.append(lambda: scope.pair.call("DescribeUserScramCredentials", Users=[{"Name": name}]))
+    return {"Name": name, "Mechanism": 1, "Iterations": 4096, "Salt": b"salt", "SaltedPassword": bytes(range(32))}
+
+
+def stored_credential(scope: Scope) -> Message:
+    upsertion = credential(scope)
+    scope.pair.require("AlterUserScramCredentials", Upsertions=[upsertion])
+    return upsertion
+
+
 EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     # Records.
     "Produce": lambda s: s.written_topic().produce(batch()),
@@ -115,6 +161,16 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "DescribeQuorum": lambda _: {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{}]}]},
     "UnregisterBroker": lambda _: {"BrokerId": 7},
     "UpdateFeatures": lambda _: {"FeatureUpdates": [{"Feature": "transaction.version", "MaxVersionLevel": 2}]},
+    # Security.
+    "CreateAcls": lambda s: {"Creations": [acl(s)]},
+    "DescribeAcls": created_acl,
+    "DeleteAcls": lambda s: {"Filters": [created_acl(s)]},
+    "AlterClientQuotas": alter_quotas,
+    "AlterClientQuotas/percentage": lambda s: alter_quotas(s, "request_percentage"),
+    "DescribeClientQuotas": describe_quotas,
+    "AlterUserScramCredentials": lambda s: {"Upsertions": [credential(s)]},
+    "AlterUserScramCredentials/delete": lambda s: {"Deletions": [stored_credential(s)]},
+    "DescribeUserScramCredentials": lambda s: {"Users": [stored_credential(s)]},
     # Groups.
     "FindCoordinator": lambda _: {"Key": "key", "CoordinatorKeys": ["key"]},
     "JoinGroup": lambda s: s.member("instance").join(),

@@ -38,7 +38,8 @@ SETTINGS = {
 #: Kafka responds to these before the broker has applied the change. Vltava must not, so only Kafka is waited for.
 CHANGES_METADATA = {
     "CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs",
-    "AlterPartitionReassignments", "ElectLeaders", "UpdateFeatures",
+    "AlterPartitionReassignments", "ElectLeaders", "UpdateFeatures", "CreateAcls", "DeleteAcls", "AlterClientQuotas",
+    "AlterUserScramCredentials",
 }
 #: Both respond to these before the transaction's markers are written.
 ENDS_TRANSACTIONS = {"EndTxn", "InitProducerId"}
@@ -48,6 +49,7 @@ LISTINGS = {
     "Metadata": ("Topics", "Name"),
     "DescribeTopicPartitions": ("Topics", "Name"),
     "DescribeLogDirs": ("Results", "Topics", "Name"),
+    "DescribeUserScramCredentials": ("Results", "User"),
     "ElectLeaders": ("ReplicaElectionResults", "Topic"),
     "ListConfigResources": ("ConfigResources", "ResourceName"),
     "ListGroups": ("Groups", "GroupId"),

@@ -21,7 +21,9 @@ Message = dict[str, Any]
 
 NUMBERS = {
     name: struct.Struct(">" + code)
-    for name, code in {"bool": "?", "int8": "b", "int16": "h", "uint16": "H", "int32": "i", "int64": "q"}.items()
+    for name, code in {
+        "bool": "?", "int8": "b", "int16": "h", "uint16": "H", "int32": "i", "int64": "q", "float64": "d",
+    }.items()
 }
 ZERO_UUID = UUID(int=0)
 

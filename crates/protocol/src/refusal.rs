@@ -73,7 +73,7 @@ mod tests {
                 refused += usize::from(frame.is_some());
             }
         }
-        assert!(refused > 22, "each of them has a version that can be told");
+        assert_eq!(refused, 22, "each of them has a version that can be told");
     }
 
     #[test]

@@ -8,20 +8,26 @@
 pub(crate) mod access;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
 mod audit;
 mod catch_up;
 mod config_resources;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_topics;
+mod describe_acls;
+mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
@@ -30,6 +36,7 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod describe_transactions;
+mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
 mod fetch;
@@ -52,6 +59,7 @@ mod offset_for_leader_epoch;
 mod produce;
 mod refused;
 pub(crate) mod routing;
+mod security_changes;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -179,17 +187,23 @@ macro_rules! handlers {
 handlers! {
     AddOffsetsToTxnRequest => add_offsets_to_txn,
     AddPartitionsToTxnRequest => add_partitions_to_txn,
+    AlterClientQuotasRequest => alter_client_quotas,
     AlterConfigsRequest => alter_configs,
     AlterPartitionReassignmentsRequest => alter_partition_reassignments,
     AlterReplicaLogDirsRequest => alter_replica_log_dirs,
+    AlterUserScramCredentialsRequest => alter_user_scram_credentials,
     ApiVersionsRequest => api_versions,
     ConsumerGroupDescribeRequest => consumer_group_describe,
     ConsumerGroupHeartbeatRequest => consumer_group_heartbeat,
+    CreateAclsRequest => create_acls,
     CreatePartitionsRequest => create_partitions,
     CreateTopicsRequest => create_topics,
+    DeleteAclsRequest => delete_acls,
     DeleteGroupsRequest => delete_groups,
     DeleteRecordsRequest => delete_records,
     DeleteTopicsRequest => delete_topics,
+    DescribeAclsRequest => describe_acls,
+    DescribeClientQuotasRequest => describe_client_quotas,
     DescribeClusterRequest => describe_cluster,
     DescribeConfigsRequest => describe_configs,
     DescribeGroupsRequest => describe_groups,
@@ -198,6 +212,7 @@ handlers! {
     DescribeQuorumRequest => describe_quorum,
     DescribeTopicPartitionsRequest => describe_topic_partitions,
     DescribeTransactionsRequest => describe_transactions,
+    DescribeUserScramCredentialsRequest => describe_user_scram_credentials,
     ElectLeadersRequest => elect_leaders,
     EndTxnRequest => end_txn,
     FindCoordinatorRequest => find_coordinator,

@@ -1,0 +1,99 @@
+//! DescribeClientQuotas: the quotas of the entities that a filter selects (KIP-546).
+
+use std::collections::BTreeMap;
+
+use vltava_acl::Operation;
+use vltava_metadata::controller::ControllerError;
+use vltava_metadata::quotas::{QuotaEntity, QuotaValues};
+use vltava_protocol::make;
+use vltava_protocol::messages::describe_client_quotas_request::ComponentData;
+use vltava_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
+use vltava_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+use vltava_types::ErrorCode;
+
+use crate::api::access::{Access, AccessContext};
+use crate::api::refused::{refuse, told};
+
+/// Kafka's entity type for connection quotas. No entity has it here.
+pub const IP: &str = "ip";
+
+const MATCH_EXACT: i8 = 0;
+const MATCH_DEFAULT: i8 = 1;
+const MATCH_SPECIFIED: i8 = 2;
+
+/// The names of an entity type that a filter selects.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    /// `None` is the default.
+    Only(Option<&'a str>),
+    Any,
+}
+
+pub const ACCESS: Access<DescribeClientQuotasRequest> =
+    Access::cluster(Operation::DescribeConfigs, |_, _, code| respond(Err(refuse(code, ""))));
+
+pub async fn handle(context: &AccessContext<'_>, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+    respond(read(&request.components).map(|filter| {
+        let quotas = context.image.client_quotas.iter();
+        quotas.filter(|(entity, _)| matches(&filter, request.strict, entity)).map(write).collect()
+    }))
+}
+
+fn respond(outcome: Result<Vec<EntryData>, ControllerError>) -> DescribeClientQuotasResponse {
+    let (error_code, error_message) = told(&outcome);
+    make!(DescribeClientQuotasResponse { error_code, error_message, entries: outcome.ok() })
+}
+
+fn read(components: &[ComponentData]) -> Result<BTreeMap<&str, Wanted<'_>>, ControllerError> {
+    let invalid = |message: &str| Err(refuse(ErrorCode::InvalidRequest, message));
+    let mut filter = BTreeMap::new();
+    for component in components {
+        let kind = component.entity_type.as_str();
+        if kind.is_empty() {
+            return invalid("Invalid empty entity type.");
+        }
+        if filter.contains_key(kind) {
+            return invalid(&format!("Entity type {kind} cannot appear more than once in the filter."));
+        }
+        if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, IP].contains(&kind) {
+            return Err(refuse(ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}")));
+        }
+        let wanted = match (component.match_type, component.match_.as_deref()) {
+            (MATCH_EXACT, name @ Some(_)) | (MATCH_DEFAULT, name @ None) => Wanted::Only(name),
+            (MATCH_SPECIFIED, None) => Wanted::Any,
+            (MATCH_EXACT, None) => return invalid("Request specified MATCH_TYPE_EXACT, but set match string to null."),
+            (MATCH_DEFAULT, Some(_)) => {
+                return invalid("Request specified MATCH_TYPE_DEFAULT, but also specified a match string.");
+            }
+            (MATCH_SPECIFIED, Some(_)) => {
+                return invalid("Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.");
+            }
+            (other, _) => return invalid(&format!("Unknown match type {other}")),
+        };
+        filter.insert(kind, wanted);
+    }
+    if filter.contains_key(IP) && filter.len() > 1 {
+        return invalid(
+            "Invalid entity filter component combination. IP filter component should not be used with user or \
+             clientId filter component.",
+        );
+    }
+    Ok(filter)
+}
+
+fn matches(filter: &BTreeMap<&str, Wanted<'_>>, is_strict: bool, entity: &QuotaEntity) -> bool {
+    let matching = entity.parts().filter(|(kind, name)| match filter.get(kind) {
+        Some(Wanted::Only(wanted)) => wanted == name,
+        Some(Wanted::Any) => true,
+        None => false,
+    });
+    matching.count() == filter.len() && (!is_strict || entity.parts().count() == filter.len())
+}
+
+fn write((entity, values): (&QuotaEntity, &QuotaValues)) -> EntryData {
+    let parts = entity.parts();
+    let parts =
+        parts.map(|(kind, name)| make!(EntityData { entity_type: kind.into(), entity_name: name.map(Into::into) }));
+    let values = values.iter().map(|(key, value)| make!(ValueData { key: key.name().into(), value: value.0 }));
+    make!(EntryData { entity: parts.collect(), values: values.collect() })
+}
