@@ -1,16 +1,20 @@
 //! From connection options to a client of the cluster.
 
+pub mod local_cluster;
+mod plaintext;
 mod refused;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_client::{Admin, ClientError, Options};
+use vltava_client::{Admin, ClientError, Options, Security, SettingError, Settings};
 use vltava_host::fs;
+use vltava_security::SecurityProtocol;
 
 use crate::console::Console;
 use crate::kafka::Failure;
 use crate::properties;
+pub use plaintext::Connection;
 pub(crate) use refused::fail_if_refused;
 
 /// Kafka's default for `default.api.timeout.ms` and `max.block.ms`.
@@ -18,18 +22,16 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where the cluster is, and how to talk to it.
 #[derive(Clone, Debug)]
-pub struct Connection {
+pub struct Target {
     /// `host:port`, separated by commas.
     pub bootstrap: String,
     pub options: Options,
     /// How long one command may take (`default.api.timeout.ms`).
     pub limit: Duration,
+    security: Security,
 }
 
-/// The only `security.protocol` so far.
-const PLAINTEXT: &str = "PLAINTEXT";
-
-impl Connection {
+impl Target {
     /// Kafka's defaults, or the settings of a file that `--command-config` names.
     pub fn new(bootstrap: &str, command_config: Option<&str>) -> Result<Self, Failure> {
         let settings = command_config.map(read_settings).transpose()?.unwrap_or_default();
@@ -40,10 +42,7 @@ impl Connection {
     /// connection another one than was asked for is refused.
     pub fn from_settings(bootstrap: &str, settings: &BTreeMap<String, String>) -> Result<Self, Failure> {
         let mut options = Options::default();
-        if let Some(protocol) = settings.get("security.protocol").filter(|protocol| *protocol != PLAINTEXT) {
-            let message = format!("security.protocol={protocol} is not supported: brokers speak PLAINTEXT only so far");
-            return Err(Failure::Message(message));
-        }
+        let security = Security::from_settings(&mut settings.iter().collect::<Settings>()).map_err(invalid)?;
         if let Some(client_id) = settings.get("client.id") {
             options.client_id.clone_from(client_id);
         }
@@ -52,12 +51,37 @@ impl Connection {
         }
         let limit = milliseconds(settings, "default.api.timeout.ms")?.unwrap_or(DEFAULT_TIMEOUT);
         check_addresses(bootstrap)?;
-        Ok(Self { bootstrap: bootstrap.to_owned(), options, limit })
+        Ok(Self { bootstrap: bootstrap.to_owned(), options, limit, security })
+    }
+
+    /// A client that has not connected yet.
+    #[must_use]
+    pub fn client(&self) -> Admin {
+        Admin::with_security(&self.bootstrap, self.options.clone(), self.security.clone(), self.limit)
+    }
+
+    #[must_use]
+    pub fn is_secured(&self) -> bool {
+        self.security.protocol() != SecurityProtocol::Plaintext
+    }
+
+    /// Why the cluster was not reached, and what to try.
+    #[must_use]
+    pub fn explain(&self, error: &ClientError) -> String {
+        let advice = match error {
+            ClientError::Authentication(cause) => return format!("cannot authenticate to {}: {cause}", self.bootstrap),
+            // Brokers close the connection of a client that skips the login.
+            ClientError::Closed if !self.security.protocol().uses_sasl() => {
+                "if the listener needs TLS or SASL, give the client's settings with --command-config"
+            }
+            _ => "is one running? try `vltava serve`",
+        };
+        format!("no broker answered at {} ({error}); {advice}", self.bootstrap)
     }
 
     /// A client that has reached the cluster. Says once on standard error that it waits, if it has to.
     pub async fn admin(&self, console: &mut Console<'_>) -> Result<Admin, ClientError> {
-        let mut admin = Admin::new(&self.bootstrap, self.options.clone(), self.limit);
+        let mut admin = self.client();
         admin
             .reach(|error| {
                 let _ = console.complain(format_args!(
@@ -76,6 +100,10 @@ pub fn read_settings(file: &str) -> Result<BTreeMap<String, String>, Failure> {
     let unreadable = |problem: String| Failure::Message(format!("cannot read {file}: {problem}"));
     let bytes = fs::read(file).map_err(|error| unreadable(error.to_string()))?;
     properties::parse_bytes(&bytes).map_err(|error| unreadable(error.to_string()))
+}
+
+fn invalid(error: SettingError) -> Failure {
+    Failure::Message(error.to_string())
 }
 
 fn milliseconds(settings: &BTreeMap<String, String>, name: &str) -> Result<Option<Duration>, Failure> {
@@ -109,12 +137,12 @@ mod tests {
 
     use expect_test::{Expect, expect};
 
-    use super::Connection;
+    use super::Target;
 
     fn check(bootstrap: &str, settings: &[(&str, &str)], expected: Expect) {
         let settings: BTreeMap<_, _> =
             settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let text = match Connection::from_settings(bootstrap, &settings) {
+        let text = match Target::from_settings(bootstrap, &settings) {
             Ok(found) => format!("{} as {} within {:?}", found.bootstrap, found.options.client_id, found.limit),
             Err(failure) => failure.to_string(),
         };
@@ -127,8 +155,10 @@ mod tests {
         check("a:1", &[("default.api.timeout.ms", "1500")], expect!["a:1 as vltava within 1.5s"]);
         check(
             "a:1",
-            &[("security.protocol", "SASL_SSL")],
-            expect!["security.protocol=SASL_SSL is not supported: brokers speak PLAINTEXT only so far"],
+            &[("security.protocol", "TLS")],
+            expect![
+                "Invalid value TLS for configuration security.protocol: String must be one of (case insensitive): SASL_SSL, PLAINTEXT, SSL, SASL_PLAINTEXT"
+            ],
         );
         check(
             "a:1",

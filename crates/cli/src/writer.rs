@@ -1,8 +1,8 @@
 //! The producer of a command that writes with or without transactions.
 
 use vltava_client::{
-    ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, TransactionConfig, TransactionError,
-    TransactionalProducer,
+    ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig,
+    TransactionError, TransactionalProducer,
 };
 
 pub enum Writer {
@@ -23,10 +23,13 @@ impl Writer {
     pub async fn start(
         config: ProducerConfig,
         transaction: Option<TransactionConfig>,
+        security: Security,
     ) -> Result<Self, TransactionError> {
         Ok(match transaction {
-            None => Self::Plain(Producer::new(config)),
-            Some(transaction) => Self::Transactional(Box::new(TransactionalProducer::init(config, transaction).await?)),
+            None => Self::Plain(Producer::with_security(config, security)),
+            Some(transaction) => Self::Transactional(Box::new(
+                TransactionalProducer::init_with_security(config, transaction, security).await?,
+            )),
         })
     }
 

@@ -18,7 +18,7 @@ use vltava_protocol::messages::{
 use vltava_types::{Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
-use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options};
+use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
 
 /// The versions sent: the newest in which topics go by name.
 const METADATA_VERSION: i16 = 12;
@@ -32,6 +32,7 @@ const INIT_PRODUCER_ID_VERSION: i16 = 4;
 pub struct Client {
     bootstrap: Vec<String>,
     options: Options,
+    security: Security,
     /// The address of each broker.
     brokers: BTreeMap<i32, String>,
     leaders: BTreeMap<(String, i32), i32>,
@@ -63,9 +64,16 @@ impl Client {
     /// A client of the cluster that `bootstrap` (`host:port`, separated by commas) belongs to. Connects when needed.
     #[must_use]
     pub fn new(bootstrap: &str, options: Options) -> Self {
+        Self::with_security(bootstrap, options, Security::default())
+    }
+
+    /// As [`Client::new`], with TLS or SASL.
+    #[must_use]
+    pub fn with_security(bootstrap: &str, options: Options, security: Security) -> Self {
         Self {
             bootstrap: bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
             options,
+            security,
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -107,21 +115,29 @@ impl Client {
         for broker in self.in_turn(self.brokers.keys().copied()) {
             match self.call_broker(broker, version, request).await {
                 Ok(response) => return Ok(response),
-                Err(error) => last_error = error,
+                Err(error) => last_error = self.note_failure(error)?,
             }
-            self.first_asked += 1;
         }
         for address in self.in_turn(self.bootstrap.iter().cloned()) {
-            match Connection::connect(&address, self.options.clone()).await {
+            match self.connect(&address).await {
                 Ok(mut connection) => match connection.call(version, request).await {
                     Ok(response) => return Ok(response),
-                    Err(error) => last_error = error,
+                    Err(error) => last_error = self.note_failure(error)?,
                 },
-                Err(error) => last_error = error,
+                Err(error) => last_error = self.note_failure(error)?,
             }
-            self.first_asked += 1;
         }
         Err(last_error)
+    }
+
+    /// Moves on to the next broker. `Err` for an authentication failure, which is reported without asking further.
+    fn note_failure(&mut self, error: ClientError) -> Result<ClientError, ClientError> {
+        self.first_asked += 1;
+        if matches!(error, ClientError::Authentication(_)) { Err(error) } else { Ok(error) }
+    }
+
+    fn connect(&self, address: &str) -> impl Future<Output = Result<Connection, ClientError>> {
+        Connection::connect_with_security(address, self.options.clone(), &self.security)
     }
 
     fn in_turn<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
@@ -145,7 +161,7 @@ impl Client {
             Some(connection) => connection,
             None => {
                 let address = self.brokers.get(&broker).ok_or(ClientError::NoBroker)?;
-                Connection::connect(address, self.options.clone()).await?
+                self.connect(address).await?
             }
         };
         let response = connection.call(version, request).await?;

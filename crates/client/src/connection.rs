@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use vltava_host::net::{self, TcpStream};
+use tokio::time::Instant;
+use vltava_host::net;
 use vltava_protocol::messages::{
     ApiVersion, DecodeError, DecodeLimits, Decoder, KafkaDecode as _, OutboundFrameLimits, RequestResponsePair,
     ResponseHeader, StrBytes, encode_request, response_header_version_for,
 };
+use vltava_security::sasl;
 
-use crate::ClientError;
+use crate::transport::Transport;
+use crate::{ClientError, Security, login};
 
 /// How to talk.
 #[derive(Clone, Debug)]
@@ -41,17 +43,31 @@ pub struct CorrelationId(pub i32);
 
 /// One socket to one broker.
 pub struct Connection {
-    stream: TcpStream,
+    transport: Transport,
     options: Options,
     received: BytesMut,
     next_correlation_id: i32,
+    /// When to log in next, and how.
+    next_login: Option<(Instant, sasl::ClientConfig)>,
 }
 
 const LENGTH_BYTES: usize = 4;
 
+/// The share of a session's lifetime after which the client logs in again, as in Kafka.
+const RENEWAL_FACTOR: f64 = 0.85;
+
 impl Connection {
     /// Connects to `host:port`; IPv6 addresses stand in brackets.
     pub async fn connect(address: &str, options: Options) -> Result<Self, ClientError> {
+        Self::connect_with_security(address, options, &Security::default()).await
+    }
+
+    /// As [`Connection::connect`], followed by the TLS handshake and the SASL login that `security` asks for.
+    pub async fn connect_with_security(
+        address: &str,
+        options: Options,
+        security: &Security,
+    ) -> Result<Self, ClientError> {
         let bad_address = || ClientError::BadAddress(address.to_owned());
         let (host, port) = address.rsplit_once(':').ok_or_else(bad_address)?;
         let port = port.parse().map_err(|_| bad_address())?;
@@ -60,11 +76,43 @@ impl Connection {
             .await
             .map_err(|_| ClientError::TimedOut)??;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, options, received: BytesMut::new(), next_correlation_id: 0 })
+        let transport = tokio::time::timeout(options.timeout, Transport::new(stream, host, security.tls.as_ref()))
+            .await
+            .map_err(|_| ClientError::TimedOut)??;
+        let next_login = security.sasl.clone().map(|config| (Instant::now(), config));
+        let mut connection = Self { transport, options, received: BytesMut::new(), next_correlation_id: 0, next_login };
+        connection.log_in_if_due().await?;
+        Ok(connection)
     }
 
-    /// Sends a request in `version` and waits for its answer.
+    /// Sends a request in `version` and waits for its answer. Logs in again first if the session is about to expire.
     pub async fn call<R: RequestResponsePair>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        self.log_in_if_due().await?;
+        self.exchange(version, request).await
+    }
+
+    pub(crate) fn is_login_due(&self) -> bool {
+        self.next_login.as_ref().is_some_and(|(due, _)| *due <= Instant::now())
+    }
+
+    /// No request may be waiting for its answer.
+    pub(crate) async fn log_in_if_due(&mut self) -> Result<(), ClientError> {
+        let Some((_, config)) = self.next_login.take_if(|(due, _)| *due <= Instant::now()) else { return Ok(()) };
+        // The broker's clock for the session starts later than this, never earlier.
+        let started = Instant::now();
+        let lifetime = tokio::time::timeout(self.options.timeout, login::log_in(self, &config))
+            .await
+            .map_err(|_| ClientError::TimedOut)??;
+        let due = lifetime.and_then(|lifetime| started.checked_add(lifetime.mul_f64(RENEWAL_FACTOR)));
+        self.next_login = due.map(|due| (due, config));
+        Ok(())
+    }
+
+    pub(crate) async fn exchange<R: RequestResponsePair>(
         &mut self,
         version: i16,
         request: &R,
@@ -98,8 +146,8 @@ impl Connection {
 
     /// Sends bytes as they are; for tests of what should not be sent.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        let write = self.stream.write_all(bytes);
-        Ok(tokio::time::timeout(self.options.timeout, write).await.map_err(|_| ClientError::TimedOut)??)
+        let write = self.transport.write(bytes);
+        tokio::time::timeout(self.options.timeout, write).await.map_err(|_| ClientError::TimedOut)?
     }
 
     /// The next answer, still encoded, without its length.
@@ -115,6 +163,10 @@ impl Connection {
                 // A negative length is as impossible as one beyond any limit.
                 let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
                 if length > self.options.max_frame_bytes {
+                    if self.transport.is_tls_alert(&self.received) {
+                        let cause = "the listener uses TLS; set security.protocol to SSL or SASL_SSL";
+                        return Err(ClientError::Authentication(cause.to_owned()));
+                    }
                     return Err(ClientError::AnswerTooLarge { length, limit: self.options.max_frame_bytes });
                 }
                 if self.received.len() >= LENGTH_BYTES + length {
@@ -122,9 +174,7 @@ impl Connection {
                     return Ok(self.received.split_to(length).freeze());
                 }
             }
-            if self.stream.read_buf(&mut self.received).await? == 0 {
-                return Err(ClientError::Closed);
-            }
+            self.transport.read(&mut self.received).await?;
         }
     }
 }

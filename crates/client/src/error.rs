@@ -18,6 +18,9 @@ pub enum ClientError {
     TimedOut,
     #[error("the broker closed the connection")]
     Closed,
+    /// The TLS handshake or the SASL login was refused, by either side. The request was not processed.
+    #[error("{0}")]
+    Authentication(String),
     #[error("answer of {length} bytes exceeds the limit of {limit}")]
     AnswerTooLarge { length: usize, limit: usize },
     #[error("answer to request {found} where the one to {expected} was due")]
@@ -48,6 +51,7 @@ impl ClientError {
             Self::Io(_) | Self::TimedOut | Self::Closed | Self::NoBroker | Self::Busy | Self::Incomplete => true,
             Self::Refused(code) => is_retriable(*code),
             Self::BadAddress(_)
+            | Self::Authentication(_)
             | Self::AnswerTooLarge { .. }
             | Self::WrongCorrelation { .. }
             | Self::Encode(_)

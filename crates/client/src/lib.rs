@@ -4,7 +4,8 @@
 //! administrators need, within a time limit. Below them, [`Connection`] is one socket: typed requests, correlated answers,
 //! bounded frames, time limits; and [`Client`] finds the leaders of a cluster and sends requests to them, once each:
 //! whether to try again is the caller's decision, which [`ClientError::is_retriable`] helps with.
-//! [`TransactionalProducer`] writes records and consumer offsets atomically.
+//! [`TransactionalProducer`] writes records and consumer offsets atomically. Each `from_settings` constructor
+//! also reads the TLS and SASL settings; the `with_security` constructors take them as a [`Security`].
 
 pub mod admin;
 mod client;
@@ -12,9 +13,14 @@ mod connection;
 pub mod consumer;
 mod error;
 mod link;
+mod login;
 mod network;
 pub mod producer;
+mod security;
 mod settings;
+#[cfg(test)]
+mod tests;
+mod transport;
 mod view;
 
 pub use admin::{Admin, AdminError, ApiError};
@@ -29,6 +35,7 @@ pub use producer::{
     ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, TransactionConfig, TransactionError,
     TransactionFailure, TransactionVersion, TransactionalProducer,
 };
+pub use security::Security;
 pub use settings::{SettingError, Settings};
 pub use view::{ClusterView, PartitionView, TopicView};
 

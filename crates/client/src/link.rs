@@ -7,15 +7,18 @@
 use std::collections::VecDeque;
 use std::io;
 use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use vltava_host::task;
 use vltava_protocol::messages::RequestResponsePair;
 
 use crate::connection::{CorrelationId, decode_answer, encode_frame};
-use crate::{ClientError, Connection, Options};
+use crate::{ClientError, Connection, Options, Security};
 
 /// Requests that were submitted and not sent yet. Callers keep fewer under way; this is the backstop.
 const QUEUED_REQUESTS: usize = 64;
@@ -24,6 +27,22 @@ pub(crate) struct Link {
     requests: mpsc::Sender<Request>,
     options: Options,
     next_correlation_id: i32,
+    throttle: Throttle,
+}
+
+/// The end of the last pause that the broker asked for. It reads nothing from the connection until then (KIP-219).
+#[derive(Clone, Default)]
+struct Throttle(Arc<Mutex<Option<Instant>>>);
+
+impl Throttle {
+    fn end(&self) -> Option<Instant> {
+        *self.0.lock()
+    }
+
+    fn extend(&self, pause: Duration) {
+        let mut end = self.0.lock();
+        *end = (*end).max(Some(Instant::now() + pause));
+    }
 }
 
 struct Request {
@@ -36,7 +55,7 @@ struct Request {
 enum Reply {
     Answer(oneshot::Sender<Result<Bytes, ClientError>>),
     /// The broker sends no answer (Produce with acks=0): only that the request went out.
-    Sent(oneshot::Sender<()>),
+    Sent(oneshot::Sender<Result<(), ClientError>>),
 }
 
 impl Reply {
@@ -44,7 +63,7 @@ impl Reply {
         match self {
             // Nobody may wait for it any more.
             Self::Answer(answer) => drop(answer.send(Err(same_failure(error)))),
-            Self::Sent(_) => {}
+            Self::Sent(sent) => drop(sent.send(Err(same_failure(error)))),
         }
     }
 }
@@ -55,6 +74,7 @@ pub(crate) struct Answer<R> {
     version: i16,
     correlation_id: CorrelationId,
     options: Options,
+    throttle: Throttle,
     request: PhantomData<fn() -> R>,
 }
 
@@ -63,14 +83,28 @@ impl<R: RequestResponsePair> Answer<R> {
         let frame = self.frame.await.unwrap_or(Err(ClientError::Closed))?;
         decode_answer::<R>(frame, self.version, self.correlation_id, &self.options)
     }
+
+    /// As [`Answer::receive`]. The link then sends nothing for as long as the answer's `throttle_time_ms` says.
+    pub(crate) async fn receive_throttled(
+        self,
+        throttle_time_ms: fn(&R::Response) -> i32,
+    ) -> Result<R::Response, ClientError> {
+        let throttle = self.throttle.clone();
+        let response = self.receive().await?;
+        if let Ok(pause_ms @ 1..) = u64::try_from(throttle_time_ms(&response)) {
+            throttle.extend(Duration::from_millis(pause_ms));
+        }
+        Ok(response)
+    }
 }
 
 impl Link {
     /// Starts to connect; the first requests wait for it.
-    pub(crate) fn open(address: String, options: Options) -> Self {
+    pub(crate) fn open(address: String, options: Options, security: Security) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
-        task::spawn(serve(address, options.clone(), queue));
-        Self { requests, options, next_correlation_id: 0 }
+        let throttle = Throttle::default();
+        task::spawn(serve(address, options.clone(), security, throttle.clone(), queue));
+        Self { requests, options, next_correlation_id: 0, throttle }
     }
 
     /// Whether the socket has failed.
@@ -87,7 +121,8 @@ impl Link {
         let correlation_id = self.take_correlation_id();
         let (answer, frame) = oneshot::channel();
         self.enqueue(encode_frame(request, version, correlation_id, &self.options)?, deadline, Reply::Answer(answer))?;
-        Ok(Answer { frame, version, correlation_id, options: self.options.clone(), request: PhantomData })
+        let (options, throttle) = (self.options.clone(), self.throttle.clone());
+        Ok(Answer { frame, version, correlation_id, options, throttle, request: PhantomData })
     }
 
     /// For requests that brokers do not answer. The receiver hears when the request went out, or fails with the socket.
@@ -96,7 +131,7 @@ impl Link {
         version: i16,
         request: &R,
         deadline: Instant,
-    ) -> Result<oneshot::Receiver<()>, ClientError> {
+    ) -> Result<oneshot::Receiver<Result<(), ClientError>>, ClientError> {
         let correlation_id = self.take_correlation_id();
         let (sent, receiver) = oneshot::channel();
         self.enqueue(encode_frame(request, version, correlation_id, &self.options)?, deadline, Reply::Sent(sent))?;
@@ -117,13 +152,22 @@ impl Link {
     }
 }
 
-async fn serve(address: String, options: Options, mut requests: mpsc::Receiver<Request>) {
+async fn serve(
+    address: String,
+    options: Options,
+    security: Security,
+    throttle: Throttle,
+    mut requests: mpsc::Receiver<Request>,
+) {
     let mut unanswered = VecDeque::new();
-    let error = match Connection::connect(&address, options).await {
-        Ok(connection) => exchange(connection, &mut requests, &mut unanswered).await,
+    let mut next = None;
+    let timeout = options.timeout;
+    let error = match Connection::connect_with_security(&address, options, &security).await {
+        Ok(connection) => exchange(connection, &throttle, timeout, &mut requests, &mut next, &mut unanswered).await,
         Err(error) => error,
     };
     requests.close();
+    unanswered.extend(next);
     while let Ok(request) = requests.try_recv() {
         unanswered.push_back(request);
     }
@@ -133,13 +177,26 @@ async fn serve(address: String, options: Options, mut requests: mpsc::Receiver<R
 }
 
 /// Sends and receives until the socket fails, a request's time is up, or nobody can submit any more.
+///
+/// The `next` request waits while the link is throttled. If a login is due, it also waits for all earlier answers.
 async fn exchange(
     mut connection: Connection,
+    throttle: &Throttle,
+    timeout: Duration,
     requests: &mut mpsc::Receiver<Request>,
+    next: &mut Option<Request>,
     unanswered: &mut VecDeque<Request>,
 ) -> ClientError {
     loop {
-        let deadline = unanswered.front().map(|request| request.deadline);
+        let paused_until = throttle.end().filter(|end| Instant::now() < *end);
+        let may_send = paused_until.is_none() && (unanswered.is_empty() || !connection.is_login_due());
+        if may_send && let Err(error) = send(&mut connection, next, unanswered).await {
+            return error;
+        }
+        // The time during which the broker does not read counts against no request.
+        let deadline =
+            |request: &Request| throttle.end().map_or(request.deadline, |end| request.deadline.max(end + timeout));
+        let oldest_deadline = unanswered.front().map(deadline);
         tokio::select! {
             biased;
             // Even with nothing due, so that a socket that the broker closes is noticed before the next request.
@@ -153,23 +210,36 @@ async fn exchange(
                     return error;
                 }
             },
-            () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                return ClientError::TimedOut;
+            () = tokio::time::sleep_until(oldest_deadline.unwrap_or_else(Instant::now)), if oldest_deadline.is_some() => {
+                if unanswered.front().map(deadline) == oldest_deadline {
+                    return ClientError::TimedOut;
+                }
             }
-            request = requests.recv() => {
+            () = tokio::time::sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => {}
+            request = requests.recv(), if next.is_none() => {
                 let Some(request) = request else { return ClientError::Closed };
-                let sent = connection.send_bytes(&request.frame).await;
-                match request.reply {
-                    Reply::Sent(told) if sent.is_ok() => { let _ = told.send(()); }
-                    Reply::Sent(_) => {}
-                    reply @ Reply::Answer(_) => unanswered.push_back(Request { reply, ..request }),
-                }
-                if let Err(error) = sent {
-                    return error;
-                }
+                *next = Some(request);
             }
         }
     }
+}
+
+/// Sends the `next` request, which stays in place if that fails.
+async fn send(
+    connection: &mut Connection,
+    next: &mut Option<Request>,
+    unanswered: &mut VecDeque<Request>,
+) -> Result<(), ClientError> {
+    let Some(request) = next else { return Ok(()) };
+    if unanswered.is_empty() {
+        connection.log_in_if_due().await?;
+    }
+    connection.send_bytes(&request.frame).await?;
+    match next.take() {
+        Some(Request { reply: Reply::Sent(sent), .. }) => drop(sent.send(Ok(()))),
+        request => unanswered.extend(request),
+    }
+    Ok(())
 }
 
 /// One failure, told to everybody whom it concerns.
@@ -177,6 +247,7 @@ fn same_failure(error: &ClientError) -> ClientError {
     match error {
         ClientError::Io(error) => ClientError::Io(io::Error::new(error.kind(), error.to_string())),
         ClientError::TimedOut => ClientError::TimedOut,
+        ClientError::Authentication(cause) => ClientError::Authentication(cause.clone()),
         ClientError::BadAddress(address) => ClientError::BadAddress(address.clone()),
         ClientError::AnswerTooLarge { length, limit } => ClientError::AnswerTooLarge { length: *length, limit: *limit },
         _ => ClientError::Closed,

@@ -15,7 +15,7 @@ use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, Metadat
 
 use crate::error::check;
 use crate::link::{Answer, Link};
-use crate::{ClientError, Options};
+use crate::{ClientError, Options, Security};
 
 /// The newest version in which topics go by name.
 const METADATA_VERSION: i16 = 12;
@@ -56,6 +56,7 @@ enum Peer {
 pub(crate) struct Network {
     bootstrap: Arc<[String]>,
     options: Options,
+    security: Security,
     state: Arc<Mutex<State>>,
 }
 
@@ -71,9 +72,9 @@ struct State {
 
 impl Network {
     /// `bootstrap` is `host:port`, separated by commas. Connects when needed.
-    pub(crate) fn new(bootstrap: &str, options: Options) -> Self {
+    pub(crate) fn new(bootstrap: &str, options: Options, security: Security) -> Self {
         let bootstrap = bootstrap.split(',').map(str::trim).filter(|a| !a.is_empty()).map(str::to_owned).collect();
-        Self { bootstrap, options, state: Arc::default() }
+        Self { bootstrap, options, security, state: Arc::default() }
     }
 
     /// Sends a request to this broker; the answer is awaited apart, so that requests go out in the order of the calls.
@@ -94,7 +95,7 @@ impl Network {
         broker: i32,
         version: i16,
         request: &R,
-    ) -> Result<oneshot::Receiver<()>, ClientError> {
+    ) -> Result<oneshot::Receiver<Result<(), ClientError>>, ClientError> {
         let deadline = Instant::now() + self.options.timeout;
         self.with_link(Peer::Broker(broker), Purpose::Data, |link| link.submit_unanswered(version, request, deadline))
     }
@@ -128,6 +129,7 @@ impl Network {
             while !asked.is_empty() {
                 match tokio::time::timeout(ASK_NEXT_AFTER, asked.next()).await {
                     Ok(Some(Ok(response))) => return Ok(response),
+                    Ok(Some(Err(error @ ClientError::Authentication(_)))) => return Err(self.move_on_after(error)),
                     Ok(Some(Err(error))) => last_error = error,
                     Ok(None) | Err(_) => break,
                 }
@@ -137,10 +139,17 @@ impl Network {
         while let Some(answer) = asked.next().await {
             match answer {
                 Ok(response) => return Ok(response),
+                Err(error @ ClientError::Authentication(_)) => return Err(error),
                 Err(error) => last_error = error,
             }
         }
         Err(last_error)
+    }
+
+    /// If only one broker refuses this client, the next call succeeds.
+    fn move_on_after(&self, error: ClientError) -> ClientError {
+        self.state.lock().first_asked += 1;
+        error
     }
 
     /// The next request that any broker may answer goes to another one: a broker that is cut off from the others
@@ -212,7 +221,7 @@ impl Network {
         };
         let address = address.ok_or(ClientError::NoBroker)?.clone();
         if state.links.get(&(peer, purpose)).is_none_or(Link::is_closed) {
-            state.links.insert((peer, purpose), Link::open(address, self.options.clone()));
+            state.links.insert((peer, purpose), Link::open(address, self.options.clone(), self.security.clone()));
         }
         submit(state.links.get_mut(&(peer, purpose)).expect("it was put there above"))
     }
@@ -236,7 +245,7 @@ mod tests {
 
     #[test]
     fn when_many_partitions_are_refused_the_next_broker_is_asked_and_not_the_one_after() {
-        let network = Network::new("a:1", Options::default());
+        let network = Network::new("a:1", Options::default(), Security::default());
         network.state.lock().set_addresses((1..=3).map(|id| (id, format!("b{id}:1"))).collect());
         assert_eq!(network.peers_in_turn()[0], Peer::Broker(1));
         (0..3).for_each(|_| network.ask_another());

@@ -18,9 +18,18 @@ pub enum SettingError {
 }
 
 /// Settings as given, taken out one by one; what is left was not asked for.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Settings {
     values: BTreeMap<String, String>,
+}
+
+impl std::fmt::Debug for Settings {
+    /// Hides the values that may be secrets.
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let is_secret = |name: &str| ["ssl.", "sasl.", "password", "secret"].iter().any(|part| name.contains(part));
+        let shown = self.values.iter().map(|(name, value)| (name, if is_secret(name) { "[hidden]" } else { value }));
+        formatter.debug_map().entries(shown).finish()
+    }
 }
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Settings {
@@ -113,7 +122,8 @@ impl Settings {
             && !protocol.trim().eq_ignore_ascii_case("PLAINTEXT")
         {
             return Err(SettingError::Conflict(format!(
-                "security.protocol={protocol} is not supported yet: only PLAINTEXT is"
+                "security.protocol={protocol} needs the from_settings constructor of the producer, consumer or admin \
+                 client, or Security::from_settings first"
             )));
         }
         let options = Options {

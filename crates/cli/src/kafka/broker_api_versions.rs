@@ -8,7 +8,7 @@ use vltava_protocol::messages::api_versions_response::ApiVersion;
 
 use super::options::{OptionSpec, Options, value};
 use super::{Failure, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -109,7 +109,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     options.require(&["bootstrap-server"])?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let mut admin = super::reach(&connection, console).await?;
     print(&mut admin, console).await?;
     Ok(0)

@@ -7,7 +7,7 @@ use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option, switch};
 use super::{Failure, broker_api_versions, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const SERVER: Argument = option("--bootstrap-server", "-b", "The brokers to begin with, host:port, by commas.");
@@ -105,7 +105,7 @@ pub(super) async fn connect(grammar: &Grammar, parsed: &Parsed, console: &mut Co
         )?;
     }
     let config = parsed.value("--config").or(parsed.value("--command-config"));
-    let connection = Connection::new(parsed.value("--bootstrap-server").unwrap_or_default(), config)?;
+    let connection = Target::new(parsed.value("--bootstrap-server").unwrap_or_default(), config)?;
     super::reach(&connection, console).await
 }
 

@@ -12,7 +12,7 @@ use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResour
 
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 use changes::changes;
 use entity::{Entity, check};
@@ -54,7 +54,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let entity = check(&options)?;
     let changes = changes(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let mut admin = super::reach(&connection, console).await?;
     if entity.has_quotas() {
         if options.has("alter") {

@@ -7,7 +7,8 @@ use regex::Regex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use vltava_client::{
-    ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, SettingError, Start, TopicPartition,
+    ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, Security, SettingError, Start,
+    TopicPartition,
 };
 use vltava_host::random;
 use vltava_types::Offset;
@@ -74,12 +75,12 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     deprecated(&options, console, "consumer.config", "command-config")?;
     let source = source(&options)?;
     let formatter = formatter(&options)?;
-    let (config, protocol) = config(&options, &source, console)?;
+    let (config, protocol, security) = config(&options, &source, console)?;
     let limit: Option<u64> = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|limit| u64::try_from(limit).ok());
     let wait = timeout.map_or(connect::DEFAULT_TIMEOUT, Duration::from_millis);
     connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
-    let mut consumer = Consumer::with_protocol(config, protocol);
+    let mut consumer = Consumer::with_security(config, protocol, security);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match source {
         Source::Topic(topic) => consumer.subscribe([topic]).map_err(failed)?,
@@ -261,7 +262,7 @@ fn config(
     options: &Options,
     source: &Source,
     console: &mut Console<'_>,
-) -> Result<(ConsumerConfig, GroupProtocol), Failure> {
+) -> Result<(ConsumerConfig, GroupProtocol, Security), Failure> {
     let mut settings =
         read(options, &["consumer.config", "command-config"], &["consumer-property", "command-property"])?;
     if let Some(servers) = options.value("bootstrap-server")? {
@@ -301,9 +302,10 @@ fn config(
     }
     let message = |error: SettingError| Failure::Message(error.to_string());
     let protocol = GroupProtocol::from_settings(&mut settings).map_err(message)?;
+    let security = Security::from_settings(&mut settings).map_err(message)?;
     let config = ConsumerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
-    Ok((config, protocol))
+    Ok((config, protocol, security))
 }
 
 #[cfg(test)]
@@ -318,7 +320,7 @@ mod tests {
         let mut console = Console::into_buffers(&mut out, &mut err);
         let text = Options::parse(OPTIONS, &words).and_then(|options| {
             let source = source(&options)?;
-            let (config, _) = config(&options, &source, &mut console)?;
+            let (config, ..) = config(&options, &source, &mut console)?;
             let group = config.group_id.map(|group| group.trim_end_matches(char::is_numeric).to_owned());
             Ok(format!("{source:?} {group:?} {:?} commits={}", config.auto_offset_reset, config.enable_auto_commit))
         });

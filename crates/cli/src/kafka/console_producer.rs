@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, Settings};
+use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, Security, Settings};
 
 use super::Failure;
 use super::client_settings::{pairs, read, warn_of_unused};
@@ -89,10 +89,11 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         return Err(Failure::Message(problem.to_owned()));
     }
     let message = |error: vltava_client::SettingError| Failure::Message(error.to_string());
+    let security = Security::from_settings(&mut settings).map_err(message)?;
     let config = ProducerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
     connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
-    let producer = Producer::new(config);
+    let producer = Producer::with_security(config, security);
     let outcome = send_lines(&producer, &reader, options.has("sync"), console).await;
     // What was read before an error is sent all the same.
     producer.close(Duration::from_secs(3_600)).await;

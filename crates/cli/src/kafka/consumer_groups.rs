@@ -22,7 +22,7 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
 use super::{Failure, last_words};
-use crate::connect::{Connection, fail_if_refused};
+use crate::connect::{Target, fail_if_refused};
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -109,7 +109,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         return Ok(0);
     }
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let mut connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let mut connection = Target::new(bootstrap, options.value("command-config")?)?;
     let timeout = options.number("timeout")?.unwrap_or(30_000);
     let probed =
         if options.has("timeout") { Ok(()) } else { fail_if_refused(bootstrap, connection.limit, console).await };
@@ -128,7 +128,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
 }
 
-async fn act(options: &Options, connection: &Connection, console: &mut Console<'_>) -> Result<(), GroupError> {
+async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) -> Result<(), GroupError> {
     let states = chosen(options, "state", STATES, "states")?;
     let types = chosen(options, "type", TYPES, "types")?;
     let mut admin =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use regex::Regex;
 use tokio::time::Instant;
-use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, SettingError};
+use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, Security, SettingError};
 use vltava_host::{clock, random};
 
 use super::Failure;
@@ -61,10 +61,10 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     if interval.is_zero() {
         return Err(options.usage("Reporting interval must be greater than 0."));
     }
-    let (config, protocol) = config(&options, console)?;
+    let (config, protocol, security) = config(&options, console)?;
     let wait = if options.has("timeout") { timeout } else { connect::DEFAULT_TIMEOUT };
     connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
-    let mut consumer = Consumer::with_protocol(config, protocol);
+    let mut consumer = Consumer::with_security(config, protocol, security);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match (options.value("topic")?, options.value("include")?) {
         (Some(topic), None) => consumer.subscribe([topic]).map_err(failed)?,
@@ -140,7 +140,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn config(options: &Options, console: &mut Console<'_>) -> Result<(ConsumerConfig, GroupProtocol), Failure> {
+fn config(options: &Options, console: &mut Console<'_>) -> Result<(ConsumerConfig, GroupProtocol, Security), Failure> {
     let mut settings = read(options, &["consumer.config", "command-config"], &["command-property"])?;
     if let Some(servers) = options.value("bootstrap-server")? {
         settings.set("bootstrap.servers", servers);
@@ -154,7 +154,8 @@ fn config(options: &Options, console: &mut Console<'_>) -> Result<(ConsumerConfi
     settings.set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
     let message = |error: SettingError| Failure::Message(error.to_string());
     let protocol = GroupProtocol::from_settings(&mut settings).map_err(message)?;
+    let security = Security::from_settings(&mut settings).map_err(message)?;
     let config = ConsumerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
-    Ok((config, protocol))
+    Ok((config, protocol, security))
 }

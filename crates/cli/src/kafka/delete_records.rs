@@ -7,7 +7,7 @@ use vltava_client::admin::{ByPartition, Partition};
 
 use super::options::{OptionSpec, Options, value};
 use super::{Failure, exceptions, json, last_words, names};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -33,7 +33,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     options.require(&["bootstrap-server", "offset-json-file"])?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let text = json::read_file(options.value("offset-json-file")?.unwrap_or_default())?;
     let wanted = parse(&text).map_err(Failure::Message)?;
     let mut admin = super::reach(&connection, console).await?;

@@ -9,7 +9,7 @@ use vltava_client::admin::{
 use super::names::{Filter, is_internal};
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, exceptions, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -61,7 +61,7 @@ async fn get(options: &Options, console: &mut Console<'_>) -> Result<(), Failure
         Some(patterns) => patterns.split(',').map(Rule::parse).collect::<Result<Vec<_>, _>>()?,
         None => vec![Rule::of(options.value("topic")?, options.value("partitions")?)?],
     };
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let mut admin = super::reach(&connection, console).await?;
     let failed = |error| Failure::Message(last_words(&error));
     let mut wanted: BTreeMap<Partition, i64> = BTreeMap::new();

@@ -4,7 +4,7 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::Failure;
 use super::options::{OptionSpec, Options, flag, value};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -29,7 +29,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let group_type = options.value("group-type")?.or(["share", "streams"].into_iter().find(|name| options.has(name)));
     let protocol = options.value("protocol")?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let mut groups = match super::reach(&connection, console).await?.list_groups(&[], &[]).await {
         Ok(groups) => groups,
         Err(error) => {

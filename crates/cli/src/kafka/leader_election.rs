@@ -8,7 +8,7 @@ use vltava_types::ErrorCode;
 
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, exceptions, json, last_words, names};
-use crate::connect::{Connection, fail_if_refused};
+use crate::connect::{Target, fail_if_refused};
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -53,7 +53,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     let config = options.value("admin.config")?.or(options.value("command-config")?);
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let mut connection = Connection::new(bootstrap, config)?;
+    let mut connection = Target::new(bootstrap, config)?;
     fail_if_refused(bootstrap, connection.limit, console).await?;
     connection.limit = connection.limit.min(std::time::Duration::from_secs(30));
     let mut admin = super::reach(&connection, console).await?;

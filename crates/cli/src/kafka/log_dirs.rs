@@ -8,7 +8,7 @@ use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult
 
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, exceptions, join, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -38,7 +38,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let wanted = listed("broker-list")?.iter().map(|id| id.parse()).collect::<Result<BTreeSet<i32>, _>>();
     let wanted = wanted.map_err(|error| Failure::Message(format!("--broker-list: {error}")))?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let mut admin = super::reach(&connection, console).await?;
     let failed = |error| Failure::Message(last_words(&error));
     let cluster = admin.describe_cluster(false).await.map_err(failed)?;

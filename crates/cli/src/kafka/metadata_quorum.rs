@@ -9,7 +9,7 @@ use vltava_types::Uuid;
 
 use super::subcommands::{Command, Grammar, Request, option, switch};
 use super::{Failure, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const GRAMMAR: Grammar = Grammar {
@@ -80,7 +80,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         _ => {}
     }
     let bootstrap = parsed.value("--bootstrap-server").unwrap_or_default();
-    let connection = Connection::new(bootstrap, parsed.value("--command-config"))?;
+    let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
     let mut admin = super::reach(&connection, console).await?;
     let failed = |error| Failure::Message(last_words(&error));
     let answer = admin.describe_quorum().await.map_err(failed)?;

@@ -44,7 +44,7 @@ use std::path::Path;
 
 use vltava_client::{Admin, AdminError};
 
-use crate::connect::{Connection, fail_if_refused};
+use crate::connect::{Target, fail_if_refused};
 use crate::console::Console;
 
 /// Declares each tool once: its variant and Kafka's name for it.
@@ -175,13 +175,12 @@ fn not_built(tool: Tool, what: &str) -> Failure {
 }
 
 /// A client that has reached the cluster; without one, says what to do.
-async fn reach(connection: &Connection, console: &mut Console<'_>) -> Result<Admin, Failure> {
+async fn reach(connection: &Target, console: &mut Console<'_>) -> Result<Admin, Failure> {
     fail_if_refused(&connection.bootstrap, connection.limit, console).await?;
     connection.admin(console).await.map_err(|error| {
-        Failure::Message(format!(
-            "Timed out waiting for a node assignment: no broker answered at {} ({error}); is one running? try `vltava serve`",
-            connection.bootstrap
-        ))
+        let is_refused = matches!(error, vltava_client::ClientError::Authentication(_));
+        let prefix = if is_refused { "" } else { "Timed out waiting for a node assignment: " };
+        Failure::Message(format!("{prefix}{}", connection.explain(&error)))
     })
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_client::{
-    ProduceError, ProducerConfig, ProducerRecord, SettingError, Settings, TransactionConfig, TransactionError,
+    ProduceError, ProducerConfig, ProducerRecord, Security, SettingError, Settings, TransactionConfig, TransactionError,
 };
 use vltava_host::random;
 
@@ -76,6 +76,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     let mut arguments = parse(arguments)?;
     let invalid = |error: SettingError| Failure::Message(error.to_string());
+    let security = Security::from_settings(&mut arguments.settings).map_err(invalid)?;
     let config = ProducerConfig::from_settings(&mut arguments.settings).map_err(invalid)?;
     let transaction = TransactionConfig::from_settings(&mut arguments.settings).map_err(invalid)?;
     warn_of_unused(&arguments.settings, console)?;
@@ -84,7 +85,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         console.line(format_args!("Number of messages read: {}", payloads.len()))?;
     }
     connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
-    let mut producer = Writer::start(config, transaction).await.map_err(failed)?;
+    let mut producer = Writer::start(config, transaction, security).await.map_err(failed)?;
     let outcome = measure(&arguments, &mut producer, console).await;
     producer.close().await;
     outcome.map(|()| 0)

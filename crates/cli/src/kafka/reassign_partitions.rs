@@ -17,7 +17,7 @@ use vltava_client::admin::{ByPartition, Partition};
 
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, exceptions, json, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 use current::{Moves, moves};
 
@@ -71,7 +71,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     let action = check(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     match act(action, &options, &connection, console).await {
         Ok(()) => Ok(0),
         Err(MoveError::Output(error)) => Err(Failure::Output(error)),
@@ -113,12 +113,7 @@ impl From<Failure> for MoveError {
     }
 }
 
-async fn act(
-    action: &str,
-    options: &Options,
-    connection: &Connection,
-    console: &mut Console<'_>,
-) -> Result<(), MoveError> {
+async fn act(action: &str, options: &Options, connection: &Target, console: &mut Console<'_>) -> Result<(), MoveError> {
     let file =
         options.value(if action == "generate" { "topics-to-move-json-file" } else { "reassignment-json-file" })?;
     let text = file.map(json::read_file).transpose()?.unwrap_or_default();

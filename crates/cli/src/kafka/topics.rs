@@ -18,7 +18,7 @@ use super::exceptions;
 use super::names::{self, Filter};
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, join};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 use description::{Configs, Known, Report, description};
 
@@ -102,7 +102,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     check(&options, console)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     match act(&options, &connection, console).await {
         Ok(()) => Ok(0),
         Err(TopicError::Other(failure @ Failure::Output(_))) => Err(failure),
@@ -113,7 +113,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
 }
 
-async fn act(options: &Options, connection: &Connection, console: &mut Console<'_>) -> Result<(), TopicError> {
+async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) -> Result<(), TopicError> {
     if options.has("create") {
         return create(options, connection, console).await;
     }
@@ -150,7 +150,7 @@ async fn act(options: &Options, connection: &Connection, console: &mut Console<'
     Ok(())
 }
 
-async fn create(options: &Options, connection: &Connection, console: &mut Console<'_>) -> Result<(), TopicError> {
+async fn create(options: &Options, connection: &Target, console: &mut Console<'_>) -> Result<(), TopicError> {
     let refused = |message: String| Err(TopicError::Refused(message));
     let name = options.value("topic")?.unwrap_or_default();
     let partitions = options.number::<i32>("partitions")?;

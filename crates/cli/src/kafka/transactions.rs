@@ -14,7 +14,7 @@ use vltava_types::{ProducerEpoch, ProducerId};
 
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option};
 use super::{Failure, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 
 const TOPIC: Argument = option("--topic", "", "The topic.");
@@ -82,7 +82,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         Request::Help(text) => text,
         Request::Run(parsed) => {
             let bootstrap = GRAMMAR.require(&parsed, &["--bootstrap-server"])?;
-            let connection = Connection::new(bootstrap, parsed.value("--command-config"))?;
+            let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
             let admin = &mut super::reach(&connection, console).await?;
             match parsed.command {
                 "list" => list(admin, &parsed).await?,

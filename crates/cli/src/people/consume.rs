@@ -73,7 +73,7 @@ pub async fn run(arguments: Consume, console: &mut Console<'_>) -> Outcome {
         bail!("{name} is not a setting of the consumer");
     }
     // Says in plain words if there is no cluster.
-    drop(arguments.common.admin().await?);
+    drop(arguments.common.admin_with(&arguments.settings).await?);
     let count = consumer.partition_count(&arguments.topic).await?;
     let count = count.with_context(|| format!("topic {} does not exist", arguments.topic))?;
     let ends = match arguments.group {

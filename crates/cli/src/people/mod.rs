@@ -23,12 +23,15 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use vltava_client::admin::{ByPartition, Partition};
-use vltava_client::{Admin, AdminError, ApiError, Settings};
+use vltava_client::{Admin, AdminError, ApiError, ClientError, Settings};
 
-use crate::connect::{self, Connection};
+use crate::connect::{self, Target, local_cluster};
 use crate::console::Console;
 use crate::install_links::{self, InstallLinks};
 use report::{Format, Report};
+
+const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
+const DEFAULT_BOOTSTRAP_SERVER: &str = "localhost:9092";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -84,12 +87,13 @@ pub enum Command {
 /// Where the cluster is, and how to show what it says.
 #[derive(Debug, Args)]
 pub struct Common {
-    /// Brokers to begin with, host:port, separated by commas.
-    #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", default_value = "localhost:9092", value_name = "HOST:PORT")]
+    /// Brokers to begin with, host:port, separated by commas [default: those of --command-config, or localhost:9092].
+    #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
     #[arg(alias = "broker-list")]
-    bootstrap_server: String,
-    /// A properties file with settings of the client.
-    #[arg(long, value_name = "FILE")]
+    bootstrap_server: Option<String>,
+    /// A properties file with settings of the client, such as TLS and SASL [default: that of a `vltava cluster --secure`
+    /// running in this directory].
+    #[arg(long, env = "VLTAVA_COMMAND_CONFIG", value_name = "FILE")]
     command_config: Option<String>,
     /// Give up after so many seconds.
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
@@ -137,37 +141,46 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
 
 impl Common {
     async fn admin(&self) -> anyhow::Result<Admin> {
-        let mut settings: BTreeMap<String, String> = match &self.command_config {
-            Some(file) => connect::read_settings(file)?,
-            None => BTreeMap::new(),
-        };
+        self.admin_with(&[]).await
+    }
+
+    /// A client that has reached the cluster, with these `NAME=VALUE` pairs among its settings.
+    async fn admin_with(&self, pairs: &[String]) -> anyhow::Result<Admin> {
+        let mut settings = self.settings(pairs)?;
         settings.insert("default.api.timeout.ms".to_owned(), (self.timeout.saturating_mul(1000)).to_string());
-        let connection = Connection::from_settings(&self.bootstrap_server, &settings)?;
-        let mut options = connection.options;
-        options.connect_timeout = options.connect_timeout.min(Duration::from_secs(3));
-        let mut admin = Admin::new(&connection.bootstrap, options, connection.limit);
+        let mut target = Target::from_settings(&settings[BOOTSTRAP_SERVERS], &settings)?;
+        target.options.connect_timeout = target.options.connect_timeout.min(Duration::from_secs(3));
+        let mut admin = target.client();
         // A broker that is starting is waited for a moment; people do not want to wait for one that is not there.
-        admin.reach_within(connection.limit.min(Duration::from_secs(3))).await.map_err(|error| {
-            anyhow::anyhow!(
-                "no broker answered at {} ({error}); is one running? try `vltava serve`",
-                self.bootstrap_server
-            )
-        })?;
+        let mut reached = admin.reach_within(target.limit.min(Duration::from_secs(3))).await;
+        if target.is_secured() && matches!(reached, Err(ClientError::TimedOut)) {
+            // A login can take longer: brokers delay failures, and tokens come from another server.
+            reached = admin.reach(|_| ()).await;
+        }
+        reached.map_err(|error| anyhow::anyhow!(target.explain(&error)))?;
         Ok(admin)
     }
 
     /// Settings of a producer or consumer: those of the file, then these `NAME=VALUE` pairs.
     fn client_settings(&self, pairs: &[String]) -> anyhow::Result<Settings> {
-        let mut settings: Settings = match &self.command_config {
-            Some(file) => connect::read_settings(file)?.into_iter().collect(),
-            None => Settings::default(),
-        };
-        settings.set("bootstrap.servers", self.bootstrap_server.as_str());
+        Ok(self.settings(pairs)?.into_iter().collect())
+    }
+
+    /// The settings of the file, then `--bootstrap-server`, then the pairs. They always have `bootstrap.servers`.
+    fn settings(&self, pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
+        let mut settings = self.config_file().as_deref().map(connect::read_settings).transpose()?.unwrap_or_default();
+        let bootstrap = self.bootstrap_server.clone().or_else(|| settings.remove(BOOTSTRAP_SERVERS));
+        settings.insert(BOOTSTRAP_SERVERS.to_owned(), bootstrap.unwrap_or_else(|| DEFAULT_BOOTSTRAP_SERVER.to_owned()));
         for pair in pairs {
             let (name, value) = pair.split_once('=').with_context(|| format!("{pair:?} is not written NAME=VALUE"))?;
-            settings.set(name, value);
+            settings.insert(name.to_owned(), value.to_owned());
         }
         Ok(settings)
+    }
+
+    fn config_file(&self) -> Option<String> {
+        let named = self.command_config.clone().filter(|file| !file.is_empty());
+        named.or_else(|| local_cluster::client_properties(self.bootstrap_server.as_deref()))
     }
 
     fn show(&self, report: &Report, console: &mut Console<'_>) -> Outcome {

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{Common, Outcome};
+use super::{BOOTSTRAP_SERVERS, Common, Outcome};
 use crate::console::Console;
 use crate::kafka::{consumer_perf_test, producer_perf_test};
 
@@ -67,9 +67,9 @@ pub async fn run(command: Perf, console: &mut Console<'_>) -> Outcome {
         }
     };
     // Says in plain words if there is no cluster.
-    drop(common.admin().await?);
-    words.push(format!("--bootstrap-server={}", common.bootstrap_server));
-    words.extend(common.command_config.iter().map(|file| format!("--command-config={file}")));
+    drop(common.admin_with(settings).await?);
+    words.push(format!("--bootstrap-server={}", common.settings(&[])?[BOOTSTRAP_SERVERS]));
+    words.extend(common.config_file().map(|file| format!("--command-config={file}")));
     for setting in settings {
         words.extend(["--command-property".to_owned(), setting.clone()]);
     }

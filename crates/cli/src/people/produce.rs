@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
-use vltava_client::{ProducerConfig, ProducerRecord, RecordMetadata, TransactionConfig};
+use vltava_client::{ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
 use vltava_protocol::batch::RecordHeader;
 
 use super::report::Report;
@@ -58,14 +58,15 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
     if let Some(id) = &arguments.transactional_id {
         settings.set("transactional.id", id);
     }
+    let security = Security::from_settings(&mut settings)?;
     let config = ProducerConfig::from_settings(&mut settings)?;
     let transaction = TransactionConfig::from_settings(&mut settings)?;
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the producer");
     }
     // Says in plain words if there is no cluster.
-    drop(arguments.common.admin().await?);
-    let mut producer = Writer::start(config, transaction).await?;
+    drop(arguments.common.admin_with(&arguments.settings).await?);
+    let mut producer = Writer::start(config, transaction, security).await?;
     let (outcomes, mut told) = mpsc::unbounded_channel();
     let mut written: BTreeMap<i32, Written> = BTreeMap::new();
     let mut lines = arguments.values.is_empty().then(|| input::lines(None));

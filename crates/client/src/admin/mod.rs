@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use vltava_protocol::messages::{RequestResponsePair, StrBytes};
 use vltava_types::ErrorCode;
 
-use crate::{Client, ClientError, Options};
+use crate::{Client, ClientError, Options, Security, SettingError, Settings};
 
 /// Between the first attempts; doubled from one to the next, up to `MAX_BACKOFF`.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -121,8 +121,21 @@ impl Admin {
     /// An administration client of the cluster that `bootstrap` belongs to, which gives up after `limit`.
     #[must_use]
     pub fn new(bootstrap: &str, options: Options, limit: Duration) -> Self {
-        let client = Client::new(bootstrap, options);
+        Self::with_security(bootstrap, options, Security::default(), limit)
+    }
+
+    /// As [`Admin::new`], with TLS or SASL.
+    #[must_use]
+    pub fn with_security(bootstrap: &str, options: Options, security: Security, limit: Duration) -> Self {
+        let client = Client::with_security(bootstrap, options, security);
         Self { client, limit, deadline: Instant::now() + limit, backoff: MIN_BACKOFF }
+    }
+
+    /// Takes the connection's settings, those of [`Security`] and `default.api.timeout.ms`, and leaves the others.
+    pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
+        let security = Security::from_settings(settings)?;
+        let (bootstrap, options) = settings.connection("vltava-admin")?;
+        Ok(Self::with_security(&bootstrap, options, security, settings.millis("default.api.timeout.ms", 60_000)?))
     }
 
     /// Waits until a broker answers, and learns the addresses of all. Calls `on_wait` once if none answers at first.

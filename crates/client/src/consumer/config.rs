@@ -87,7 +87,8 @@ impl ConsumerConfig {
         Self::from_settings(&mut settings).expect("the defaults fit together")
     }
 
-    /// Takes out what a consumer knows; the caller decides what becomes of the rest.
+    /// Takes out what a consumer knows; the caller decides what becomes of the rest. TLS and SASL are refused here:
+    /// use [`Consumer::from_settings`](crate::Consumer::from_settings), or take a [`Security`](crate::Security) first.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let (bootstrap_servers, connection) = settings.connection("vltava-consumer")?;
         let assignors = match settings.take("partition.assignment.strategy") {

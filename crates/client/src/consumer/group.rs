@@ -101,13 +101,14 @@ pub(super) struct Joined {
 }
 
 /// What a member's heartbeats found out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
     Rejoin,
     JoinAnew,
     /// The coordinator sent an assignment (KIP-848).
     Reconcile,
     Fatal(ErrorCode),
+    AuthenticationFailed(String),
 }
 
 /// A group, seen from one member.
@@ -290,12 +291,13 @@ impl Group {
                 GroupStep::JoinAnew => Signal::JoinAnew,
                 GroupStep::Fail => match error {
                     ClientError::Refused(code) => Signal::Fatal(code),
+                    ClientError::Authentication(cause) => Signal::AuthenticationFailed(cause),
                     _ => continue,
                 },
             };
             // After the first news of a rebalance the heartbeats go on: the member may be busy with what it has.
             if !is_told || signal != Signal::Rejoin {
-                let _ = signals.send(signal).await;
+                let _ = signals.send(signal.clone()).await;
                 is_told = true;
             }
             if signal != Signal::Rejoin {
@@ -522,7 +524,8 @@ mod tests {
     #[tokio::test]
     async fn a_commit_that_a_newer_one_has_overtaken_is_not_sent() {
         let config = Arc::new(ConsumerConfig::new("127.0.0.1:1"));
-        let group = Group::new(Network::new(&config.bootstrap_servers, config.connection.clone()), config, "g");
+        let network = Network::new(&config.bootstrap_servers, config.connection.clone(), crate::Security::default());
+        let group = Group::new(network, config, "g");
         // Its address is not known, so that whatever is sent fails.
         *group.coordinator.lock() = Some(1);
         let offsets = |offset| BTreeMap::from([(TopicPartition::new("t", 0), Offset(offset))]);

@@ -29,7 +29,7 @@ use vltava_host::task;
 use vltava_types::{ErrorCode, Offset};
 
 use crate::network::Network;
-use crate::{ClientError, ClusterView, SettingError, Settings};
+use crate::{ClientError, ClusterView, Security, SettingError, Settings};
 use group::{Group, Joined, Membership, Signal};
 use news::{Event, News};
 use positions::{Asked, Positions};
@@ -145,9 +145,18 @@ impl Consumer {
     /// Nothing is asked of the cluster before the first poll.
     #[must_use]
     pub fn new(config: ConsumerConfig) -> Self {
-        let network = Network::new(&config.bootstrap_servers, config.connection.clone());
+        Self::with_protocol(config, GroupProtocol::Classic)
+    }
+
+    /// As [`Consumer::with_protocol`], with TLS or SASL.
+    #[must_use]
+    pub fn with_security(config: ConsumerConfig, protocol: GroupProtocol, security: Security) -> Self {
+        let network = Network::new(&config.bootstrap_servers, config.connection.clone(), security);
         let config = Arc::new(config);
-        let group = config.group_id.as_deref().map(|id| Group::new(network.clone(), Arc::clone(&config), id));
+        let mut group = config.group_id.as_deref().map(|id| Group::new(network.clone(), Arc::clone(&config), id));
+        if let Some(group) = &mut group {
+            group.protocol = protocol;
+        }
         let (signal_sender, signals) = mpsc::channel(4);
         Self {
             positions: Positions::new(config.auto_offset_reset),
@@ -176,17 +185,14 @@ impl Consumer {
     /// As [`Consumer::new`], which uses the classic group protocol.
     #[must_use]
     pub fn with_protocol(config: ConsumerConfig, protocol: GroupProtocol) -> Self {
-        let mut consumer = Self::new(config);
-        if let Some(group) = &mut consumer.group {
-            group.protocol = protocol;
-        }
-        consumer
+        Self::with_security(config, protocol, Security::default())
     }
 
-    /// Takes the settings of [`GroupProtocol`] and [`ConsumerConfig`], and leaves the others.
+    /// Takes the settings of [`Security`], [`GroupProtocol`] and [`ConsumerConfig`], and leaves the others.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let protocol = GroupProtocol::from_settings(settings)?;
-        Ok(Self::with_protocol(ConsumerConfig::from_settings(settings)?, protocol))
+        let security = Security::from_settings(settings)?;
+        Ok(Self::with_security(ConsumerConfig::from_settings(settings)?, protocol, security))
     }
 
     /// Becomes a member of the group for these topics, at the next poll.
@@ -446,6 +452,10 @@ impl Consumer {
                 let group = self.config.group_id.clone().unwrap_or_default();
                 self.lose_membership();
                 return Err(ConsumeError::Group { group, cause: ClientError::Refused(code) });
+            }
+            (Signal::AuthenticationFailed(cause), _) => {
+                self.lose_membership();
+                return Err(ClientError::Authentication(cause).into());
             }
             (Signal::Rejoin, MemberState::Stable(_)) => self.revoke_and_rejoin(),
             (Signal::JoinAnew, MemberState::Stable(_)) => {

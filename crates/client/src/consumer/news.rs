@@ -116,7 +116,7 @@ impl Consumer {
             self.fetching.insert(broker, Instant::now());
             self.under_way.push(Box::pin(async move {
                 let answer = match answer {
-                    Ok(answer) => answer.receive().await,
+                    Ok(answer) => answer.receive_throttled(|response| response.throttle_time_ms).await,
                     Err(error) => Err(error),
                 };
                 News::Fetched(broker, asked, answer)
@@ -157,10 +157,10 @@ impl Consumer {
                 };
                 self.after(&asked.partition, outcome)
             })),
-            News::Listed(asked, Err(_)) => {
+            News::Listed(asked, Err(error)) => {
                 asked.iter().for_each(|(asked, _)| self.positions.on_unanswered(asked));
                 self.ask_for_leaders();
-                Ok(())
+                report_authentication_failure(error)
             }
             News::Fetched(broker, asked, answer) => self.on_fetched(broker, &asked, answer),
         }
@@ -175,11 +175,11 @@ impl Consumer {
         self.fetching.remove(&broker);
         let response = match answer.and_then(|response| crate::error::check(response.error_code).map(|()| response)) {
             Ok(response) => response,
-            Err(_) => {
+            Err(error) => {
                 asked.iter().for_each(|asked| self.positions.on_unanswered(asked));
                 self.network.ask_another();
                 self.ask_for_leaders();
-                return Ok(());
+                return report_authentication_failure(error);
             }
         };
         let mut outcome = Ok(());
@@ -229,9 +229,12 @@ impl Consumer {
         answer: Result<MetadataResponse, ClientError>,
     ) -> Result<(), ConsumeError> {
         self.metadata.is_under_way = false;
-        let Ok(response) = answer else {
-            self.metadata.is_wanted = true;
-            return Ok(());
+        let response = match answer {
+            Ok(response) => response,
+            Err(error) => {
+                self.metadata.is_wanted = true;
+                return report_authentication_failure(error);
+            }
         };
         self.metadata.answered_at = Some(Instant::now());
         if asked.is_none() {
@@ -354,6 +357,11 @@ impl Consumer {
             topics,
         })
     }
+}
+
+/// Other failures of a request are retried without telling the application.
+fn report_authentication_failure(error: ClientError) -> Result<(), ConsumeError> {
+    if matches!(error, ClientError::Authentication(_)) { Err(error.into()) } else { Ok(()) }
 }
 
 /// Goes through all outcomes. What failed is asked for again, so that a later error shows itself later.

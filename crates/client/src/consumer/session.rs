@@ -124,6 +124,7 @@ impl Session {
                         break Signal::JoinAnew;
                     }
                     (GroupStep::Fail, ClientError::Refused(code)) => break Signal::Fatal(code),
+                    (GroupStep::Fail, ClientError::Authentication(cause)) => break Signal::AuthenticationFailed(cause),
                     (GroupStep::Fail, _) => break Signal::Fatal(ErrorCode::UnknownServerError),
                 },
             }

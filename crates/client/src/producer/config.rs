@@ -42,7 +42,8 @@ impl ProducerConfig {
         Self::from_settings(&mut settings).expect("the defaults fit together")
     }
 
-    /// Takes out what a producer knows; the caller decides what becomes of the rest.
+    /// Takes out what a producer knows; the caller decides what becomes of the rest. TLS and SASL are refused here:
+    /// use [`Producer::from_settings`](crate::Producer::from_settings), or take a [`Security`](crate::Security) first.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let (bootstrap_servers, mut connection) = settings.connection("vltava-producer")?;
         let acks = settings.choice("acks", -1, &[("all", -1), ("-1", -1), ("0", 0), ("1", 1)])?;

@@ -25,8 +25,8 @@ use vltava_protocol::batch::RecordHeader;
 use vltava_protocol::compression::Compression;
 use vltava_types::{ErrorCode, Offset, TimestampMs};
 
-use crate::ClusterView;
 use crate::network::Network;
+use crate::{ClusterView, Security, SettingError, Settings};
 use accumulator::Accumulator;
 use partitioner::{StickyPartitions, partition_of_key};
 use queue::{Completed, Millis, RecordFields};
@@ -83,6 +83,9 @@ pub enum ProduceError {
     NoAnswer,
     #[error("the broker answered {0}")]
     Refused(ErrorCode),
+    /// The TLS handshake or the SASL login was refused. An earlier attempt may have been written.
+    #[error("{0}")]
+    Authentication(String),
     #[error("the producer is closed")]
     Closed,
 }
@@ -211,6 +214,8 @@ impl Generations {
 struct Topics {
     view: ClusterView,
     refused: BTreeMap<String, ErrorCode>,
+    /// The cause, if the last request for metadata failed to authenticate.
+    authentication_failure: Option<String>,
     /// Those that records were sent to, and so to be kept up to date.
     used: BTreeSet<String>,
     sticky: StickyPartitions,
@@ -220,8 +225,20 @@ impl Producer {
     /// Starts a producer. Nothing is asked of the cluster before the first record.
     #[must_use]
     pub fn new(config: ProducerConfig) -> Self {
-        let network = Network::new(&config.bootstrap_servers, config.connection.clone());
+        Self::with_security(config, Security::default())
+    }
+
+    /// As [`Producer::new`], with TLS or SASL.
+    #[must_use]
+    pub fn with_security(config: ProducerConfig, security: Security) -> Self {
+        let network = Network::new(&config.bootstrap_servers, config.connection.clone(), security);
         Self::start(config, network, None)
+    }
+
+    /// Takes the settings of [`Security`] and [`ProducerConfig`], and leaves the others.
+    pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
+        let security = Security::from_settings(settings)?;
+        Ok(Self::with_security(ProducerConfig::from_settings(settings)?, security))
     }
 
     fn start(config: ProducerConfig, network: Network, transactional: Option<(String, TransactionVersion)>) -> Self {
@@ -376,12 +393,16 @@ impl Producer {
     ) -> Result<R, ProduceError> {
         let shared = &self.shared;
         let mut learnt = None;
+        let mut has_waited = false;
         loop {
             let why = {
                 let mut topics = shared.topics.lock();
                 let topics = &mut *topics;
                 if let Some(view) = topics.view.topic(topic).filter(|view| !view.partitions.is_empty()) {
                     return Ok(look(view, &mut topics.sticky));
+                }
+                if let Some(cause) = topics.authentication_failure.as_ref().filter(|_| has_waited) {
+                    return Err(ProduceError::Authentication(cause.clone()));
                 }
                 topics.used.insert(topic.to_owned());
                 let why = topics.refused.get(topic).copied();
@@ -401,6 +422,7 @@ impl Producer {
                 let after_ms = u64::try_from(shared.config.max_block.as_millis()).unwrap_or(u64::MAX);
                 return Err(ProduceError::NoMetadata { topic: topic.to_owned(), after_ms, why });
             }
+            has_waited = true;
         }
     }
 

@@ -214,7 +214,7 @@ impl Sender {
             self.under_way.push(Box::pin(async move {
                 // What went out is written as far as anybody will ever know.
                 let answer = match answer {
-                    Ok(went_out) => went_out.await.map_err(|_| ClientError::Closed),
+                    Ok(went_out) => went_out.await.unwrap_or(Err(ClientError::Closed)),
                     Err(error) => Err(error),
                 };
                 News::Produced { broker, sent, answer: answer.map(|()| ProduceResponse::default()) }
@@ -225,7 +225,7 @@ impl Sender {
         self.unanswered.entry(broker).or_default().push_back(Instant::now());
         self.under_way.push(Box::pin(async move {
             let answer = match answer {
-                Ok(answer) => answer.receive().await,
+                Ok(answer) => answer.receive_throttled(|response| response.throttle_time_ms).await,
                 Err(error) => Err(error),
             };
             News::Produced { broker, sent, answer }
@@ -245,6 +245,7 @@ impl Sender {
                         let epoch = ProducerEpoch(response.producer_epoch);
                         self.shared.pending.lock().accumulator.set_identity(Identity { id, epoch });
                     }
+                    Err(ClientError::Authentication(cause)) => self.fail_records(cause),
                     Err(error) => {
                         self.shared.network.ask_another();
                         if let ClientError::Refused(code) = error
@@ -279,11 +280,15 @@ impl Sender {
                         Outcome::Written(Written { base_offset: None, log_append_time: TimestampMs::NONE })
                     }
                     Ok(response) => outcome_of(response, &partition),
+                    Err(ClientError::Authentication(_)) => Outcome::Refused(ErrorCode::SaslAuthenticationFailed),
                     Err(_) => Outcome::Unanswered,
                 };
                 is_refused |= !matches!(outcome, Outcome::Written(_));
                 completed.extend(pending.accumulator.on_outcome(&partition, attempt, outcome, now));
             }
+        }
+        if let Err(ClientError::Authentication(cause)) = answer {
+            completed.iter_mut().for_each(|batch| batch.result = Err(ProduceError::Authentication(cause.clone())));
         }
         // Answers come in the order of the requests.
         self.unanswered.get_mut(&broker).and_then(VecDeque::pop_front);
@@ -297,6 +302,7 @@ impl Sender {
 
     fn on_metadata(&mut self, answer: Result<MetadataResponse, ClientError>) {
         self.metadata.end();
+        self.shared.topics.lock().authentication_failure = None;
         match answer {
             Ok(response) => {
                 self.metadata_at = Some(Instant::now());
@@ -308,10 +314,29 @@ impl Sender {
                 }
                 self.shared.pending.lock().accumulator.on_metadata(&before, &topics.view);
             }
+            Err(ClientError::Authentication(cause)) => {
+                // Ask again only when the application sends again: each attempt is a failed login at a broker.
+                self.metadata.is_wanted = false;
+                self.metadata_at = self.metadata_at.map(|_| Instant::now());
+                {
+                    let topics = &mut *self.shared.topics.lock();
+                    topics
+                        .used
+                        .retain(|topic| topics.view.topic(topic).is_some_and(|view| !view.partitions.is_empty()));
+                    topics.authentication_failure = Some(cause.clone());
+                }
+                self.fail_records(cause);
+            }
             // The next question goes to another broker.
             Err(_) => self.metadata.is_wanted = true,
         }
         self.shared.topics_learnt.send_modify(|count| *count += 1);
+    }
+
+    /// Fails every record without an outcome, because the cluster refuses this client.
+    fn fail_records(&self, cause: String) {
+        let completed = self.shared.pending.lock().accumulator.abort(&ProduceError::Authentication(cause));
+        self.shared.report(completed);
     }
 }
 

@@ -11,7 +11,7 @@ use vltava_types::ErrorCode;
 
 use super::{ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 use crate::network::Network;
-use crate::{ClientError, GroupMetadata, OffsetAndMetadata, TopicPartition};
+use crate::{ClientError, GroupMetadata, OffsetAndMetadata, Security, TopicPartition};
 use coordinators::Coordinators;
 use state::{Call, State};
 
@@ -35,10 +35,19 @@ pub struct TransactionalProducer {
 impl TransactionalProducer {
     /// Fences every earlier producer with this transactional id, and waits until its last transaction has ended.
     pub async fn init(config: ProducerConfig, transaction: TransactionConfig) -> Result<Self, TransactionError> {
+        Self::init_with_security(config, transaction, Security::default()).await
+    }
+
+    /// As [`Self::init`], with TLS or SASL.
+    pub async fn init_with_security(
+        config: ProducerConfig,
+        transaction: TransactionConfig,
+        security: Security,
+    ) -> Result<Self, TransactionError> {
         if !config.enable_idempotence || config.acks != -1 {
             return Err(TransactionError::Misuse("transactions require enable.idempotence=true and acks=all"));
         }
-        let network = Network::new(&config.bootstrap_servers, config.connection.clone());
+        let network = Network::new(&config.bootstrap_servers, config.connection.clone(), security);
         let coordinators = Coordinators::connect(network.clone(), &config, &transaction)
             .await
             .map_err(TransactionError::of_coordinator)?;

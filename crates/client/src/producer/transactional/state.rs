@@ -36,6 +36,9 @@ pub enum TransactionFailure {
     /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which a cluster at `transaction.version=0` also returns.
     #[error("the transactional id is not authorized, or the cluster needs `vltava features upgrade`")]
     NotAllowed,
+    /// The TLS handshake or the SASL login was refused.
+    #[error("{0}")]
+    Authentication(String),
     #[error("{0}")]
     NoResponse(String),
     #[error("a call was cancelled before it completed")]
@@ -47,6 +50,7 @@ impl From<ClientError> for TransactionFailure {
         match error {
             ClientError::Refused(ErrorCode::TransactionalIdAuthorizationFailed) => Self::NotAllowed,
             ClientError::Refused(code) => Self::Refused(code),
+            ClientError::Authentication(cause) => Self::Authentication(cause),
             error => Self::NoResponse(error.to_string()),
         }
     }

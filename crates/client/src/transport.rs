@@ -1,0 +1,63 @@
+//! The bytes of one connection: TCP, or TLS on top of it.
+
+use std::io;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use vltava_host::net::TcpStream;
+use vltava_security::tls::{ClientStream, Connector, HandshakeError};
+
+use crate::ClientError;
+
+pub(crate) enum Transport {
+    Plain(TcpStream),
+    Tls(Box<ClientStream<TcpStream>>),
+}
+
+impl Transport {
+    pub(crate) async fn new(stream: TcpStream, host: &str, tls: Option<&Connector>) -> Result<Self, ClientError> {
+        let Some(tls) = tls else { return Ok(Self::Plain(stream)) };
+        match tls.connect(host, stream).await {
+            Ok(stream) => Ok(Self::Tls(Box::new(stream))),
+            Err(HandshakeError::Io(error)) => {
+                let hint =
+                    format!("the connection ended during the TLS handshake ({error}); does the listener use TLS?");
+                Err(io::Error::new(error.kind(), hint).into())
+            }
+            Err(refusal) => Err(ClientError::Authentication(refusal.to_string())),
+        }
+    }
+
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
+        match self {
+            Self::Plain(stream) => Ok(stream.write_all(bytes).await?),
+            Self::Tls(stream) => {
+                stream.write_all(bytes).await.map_err(tls_failure)?;
+                stream.flush().await.map_err(tls_failure)
+            }
+        }
+    }
+
+    /// Appends at least one byte. Nothing is lost when the future is dropped.
+    pub(crate) async fn read(&mut self, received: &mut BytesMut) -> Result<(), ClientError> {
+        let count = match self {
+            Self::Plain(stream) => stream.read_buf(received).await?,
+            Self::Tls(stream) => stream.read_buf(received).await.map_err(tls_failure)?,
+        };
+        if count == 0 { Err(ClientError::Closed) } else { Ok(()) }
+    }
+
+    /// Whether a broker that expects TLS has answered a plaintext request with these bytes: a TLS alert.
+    pub(crate) fn is_tls_alert(&self, received: &[u8]) -> bool {
+        matches!((self, received), (Self::Plain(_), [0x15, 0x03, ..]))
+    }
+}
+
+fn tls_failure(error: io::Error) -> ClientError {
+    match HandshakeError::refusal_in(&error) {
+        Some(refusal) => ClientError::Authentication(refusal.to_string()),
+        // Frames carry their length, so a missing close_notify hides no truncation.
+        None if error.kind() == io::ErrorKind::UnexpectedEof => ClientError::Closed,
+        None => error.into(),
+    }
+}
