@@ -9,7 +9,7 @@ use vltava_client::{Admin, AdminError, ApiError};
 
 use super::options::{OptionSpec, Options, flag, value};
 use super::{Failure, last_words};
-use crate::connect::Connection;
+use crate::connect::Target;
 use crate::console::Console;
 use crate::input;
 use selection::{Entry, Pattern, Selection};
@@ -79,7 +79,7 @@ async fn execute(options: &Options, console: &mut Console<'_>) -> Result<(), Acl
             .complain("warning: --cluster has no effect with --producer, or with a pattern type other than literal")?;
     }
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Connection::new(bootstrap, options.value("command-config")?)?;
+    let connection = Target::new(bootstrap, options.value("command-config")?)?;
     if options.has("remove") {
         // Before connecting, so that the time taken to answer does not count towards the timeout.
         let filters = confirmed_filters(&selection, options.has("force"), console).await?;
