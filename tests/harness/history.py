@@ -155,9 +155,11 @@ class RunningConsumer:
         assert not self.thread.is_alive(), "the consumer does not close"
 
 
-def read_all(bootstrap: str, topic: str, partitions: int, timeout: float = 120.0) -> dict[tuple[int, int], bytes]:
+def read_all(bootstrap: str, topic: str, partitions: int, timeout: float = 120.0,
+             **settings) -> dict[tuple[int, int], bytes]:
     """The whole topic, read by assignment from the beginning to its present end."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reads-all", "enable.auto.commit": False, **EAGER})
+    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reads-all", "enable.auto.commit": False, **EAGER,
+                         **settings})
     ends = {}
     for partition in range(partitions):
         _, ends[partition] = consumer.get_watermark_offsets(TopicPartition(topic, partition), 30)

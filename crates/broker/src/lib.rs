@@ -11,6 +11,7 @@ pub mod lifecycle;
 pub mod metrics;
 mod network;
 mod producer_ids;
+pub mod security;
 mod shards;
 pub mod topic_creation;
 mod transactions;
@@ -22,7 +23,7 @@ pub use network::server;
 pub use vltava_config as config;
 pub use vltava_replica::{controller, disk, partition, replica_manager};
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -71,6 +72,8 @@ pub struct Broker {
     transactions: TransactionCoordinators,
     large_frames: LargeFrames,
     unsent_records: UnsentRecords,
+    /// Set when the listeners open.
+    security: OnceLock<Arc<security::Security>>,
     images: watch::Receiver<Arc<ClusterImage>>,
 }
 
@@ -89,6 +92,7 @@ impl Broker {
             images: controller.images(),
             fenced_lately: FencedLately::start(controller.images()),
             unsent_records: UnsentRecords::default(),
+            security: OnceLock::new(),
             large_frames: LargeFrames::new(config.network.socket_request_max_bytes),
             fetch_sessions: Mutex::new(FetchSessions::new(config.replication.fetch_session_slots)),
             config,

@@ -19,6 +19,6 @@ pub mod people;
 mod performance;
 mod progress;
 pub mod properties;
-mod text_file;
+pub mod text_file;
 mod writer;
 pub mod zookeeper;

@@ -12,6 +12,7 @@ mod quorum;
 mod read;
 mod reader;
 mod replica_selector;
+mod security;
 mod validation;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub use replica_selector::ReplicaSelector;
 
 pub use listeners::{HostPort, Listener, SecurityProtocol};
 use reader::Reader;
+pub use security::NodeListener;
 
 /// Everything a node is told at start-up. Unchanged while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -251,6 +253,9 @@ impl BrokerConfig {
         legacy::translate(&mut reader);
         fallbacks::replace_unusable_values(&mut reader);
         let config = read::read(&mut reader, host_name);
+        if let Some(config) = &config {
+            security::check_node_listeners(&mut reader, config);
+        }
         let (problems, mut warnings) = reader.finish();
         match config {
             Some(config) if problems.is_empty() => {

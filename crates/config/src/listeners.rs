@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::reader::Reader;
+use crate::security::NODE_LISTENER_NAMES;
 use crate::{BrokerConfig, Roles};
 
 /// One listener of this node.
@@ -25,10 +26,13 @@ pub struct HostPort {
     pub port: u16,
 }
 
-/// How a listener is secured. TLS and SASL are not built yet, so only one is left for now.
+/// How a listener is secured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityProtocol {
     Plaintext,
+    Ssl,
+    SaslPlaintext,
+    SaslSsl,
 }
 
 impl SecurityProtocol {
@@ -37,7 +41,14 @@ impl SecurityProtocol {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
         }
+    }
+
+    fn from_name(name: &str) -> Option<Self> {
+        [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl].into_iter().find(|known| known.name() == name)
     }
 }
 
@@ -121,7 +132,16 @@ fn ports_collide(first: &HostPort, second: &HostPort) -> bool {
 
 /// `controller.listener.names`, upper-cased like all listener names.
 pub(super) fn controller_listener_names(reader: &Reader) -> Vec<String> {
-    reader.values().list("controller.listener.names").iter().map(|name| name.to_ascii_uppercase()).collect()
+    upper_case_list(reader, "controller.listener.names")
+}
+
+pub(super) fn upper_case_list(reader: &Reader, property: &str) -> Vec<String> {
+    reader.values().list(property).iter().map(|name| name.to_ascii_uppercase()).collect()
+}
+
+/// The protocol of a listener. [`client_listeners`] reports a listener that has none, and that stops the start.
+pub(super) fn protocol_of(protocols: &BTreeMap<String, String>, listener: &str) -> SecurityProtocol {
+    protocols.get(listener).and_then(|name| SecurityProtocol::from_name(name)).unwrap_or(SecurityProtocol::Plaintext)
 }
 
 /// `listener.security.protocol.map`, or Kafka's default, in which a protocol's name maps to itself.
@@ -160,14 +180,11 @@ pub(super) fn client_listeners(
             reader.problem(format!("advertised.listeners has {name}, which listeners does not have"));
         }
     }
-    // A broker connects to the first controller listener even if it does not bind it.
-    let outgoing = controller_names.first().filter(|name| protocols.contains_key(*name));
+    // A broker connects to the controller listeners even if it does not bind them.
+    let outgoing = controller_names.iter().filter(|name| protocols.contains_key(*name));
     for name in bound.iter().map(|(name, _)| name).chain(outgoing) {
         match protocols.get(name).map(String::as_str) {
-            Some("PLAINTEXT") => {}
-            Some(other @ ("SSL" | "SASL_PLAINTEXT" | "SASL_SSL")) => {
-                reader.problem(format!("listener {name} is {other}, which is not built yet: only PLAINTEXT is"));
-            }
+            Some(protocol) if SecurityProtocol::from_name(protocol).is_some() => {}
             Some(other) => reader.problem(format!("listener.security.protocol.map gives {name} as {other:?}")),
             None => reader.problem(format!("listener.security.protocol.map does not say what {name} is")),
         }
@@ -179,12 +196,13 @@ pub(super) fn client_listeners(
             name: name.clone(),
             bind: bind.clone(),
             advertised: advertised_address(name, bind, advertised, host_name),
-            security_protocol: SecurityProtocol::Plaintext,
+            security_protocol: protocol_of(protocols, name),
         })
         .collect()
 }
 
-/// Where gRPC answers: the first controller listener that is bound, or else the inter-broker listener.
+/// Where gRPC answers: the first of `vltava.node.listener.names`, or else the first controller listener that is bound,
+/// or else the inter-broker listener.
 pub(super) fn peer_listener(
     reader: &mut Reader,
     bound: &[(String, HostPort)],
@@ -194,7 +212,12 @@ pub(super) fn peer_listener(
     own_voter_address: Option<&HostPort>,
     host_name: &str,
 ) -> Option<Listener> {
-    let controller = controller_names.iter().find_map(|name| bound.iter().find(|(other, _)| other == name));
+    let named = upper_case_list(reader, NODE_LISTENER_NAMES);
+    for name in named.iter().filter(|name| bound.iter().all(|(other, _)| other != *name)) {
+        reader.problem(format!("{NODE_LISTENER_NAMES} has {name}, which listeners does not have"));
+    }
+    let controller =
+        named.iter().chain(controller_names).find_map(|name| bound.iter().find(|(other, _)| other == name));
     if let Some((name, bind)) = controller {
         let address = match own_voter_address {
             Some(address) if !advertised.iter().any(|(other, _)| other == name) => address.clone(),
@@ -204,7 +227,7 @@ pub(super) fn peer_listener(
             name: name.clone(),
             bind: bind.clone(),
             advertised: address,
-            security_protocol: SecurityProtocol::Plaintext,
+            security_protocol: protocol_of(&security_protocols(reader), name),
         });
     }
     if inter_broker.is_none() {

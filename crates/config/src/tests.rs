@@ -1,4 +1,5 @@
 mod compatibility;
+mod security;
 
 use std::collections::BTreeMap;
 
@@ -174,8 +175,7 @@ fn all_problems_are_told_at_once() {
             error: Invalid value 0 for configuration num.partitions: Value must be at least 1
             error: Invalid value broker,observer for configuration process.roles: String must be one of: broker, controller
             error: Invalid value 99999999999 for configuration socket.request.max.bytes: Not a number of type INT
-            error: listeners has "oops"; a listener is written NAME://host:port
-            error: listener SSL is SSL, which is not built yet: only PLAINTEXT is"#]],
+            error: listeners has "oops"; a listener is written NAME://host:port"#]],
     );
 }
 

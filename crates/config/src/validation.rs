@@ -5,14 +5,17 @@
 
 use vltava_metadata::configs::{self, ConfigDef, InvalidOverride};
 
-use crate::legacy;
 use crate::reader::Reader;
+use crate::{legacy, security};
 
 pub(super) fn check(reader: &mut Reader) {
     for (name, value) in &reader.properties.clone() {
         let value = value.trim();
         match configs::broker_config(name) {
-            // The names differ for a per-listener variant, and none of those is honoured.
+            Some(config) if config.is_honoured && config.is_security_setting() => {
+                security::check_setting(reader, config, name, value);
+            }
+            // The names differ for a per-listener variant, and only security settings are honoured as such.
             Some(config) if config.is_honoured && config.name == name => {
                 if let Err(error) = config.parse(value) {
                     reader.problem(error.to_string());
@@ -51,10 +54,9 @@ pub(super) fn check(reader: &mut Reader) {
 
 /// An empty or default value requests nothing that an unconfigured Kafka would enforce.
 fn requests_security(config: &ConfigDef, value: &str) -> bool {
-    let harmless = if config.name == "allow.everyone.if.no.acl.found" { Some("true") } else { config.default };
     config.is_security_setting()
         && !value.is_empty()
-        && harmless.is_none_or(|harmless| config.parse(harmless) != config.parse(value))
+        && config.default.is_none_or(|default| config.parse(default) != config.parse(value))
 }
 
 /// Suggests the broker's name for a topic config, or else the nearest name.

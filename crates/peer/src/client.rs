@@ -13,11 +13,12 @@ use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt;
 use tonic::transport::Channel;
 use tower::Service;
-use vltava_host::net::{self, TcpStream};
+use vltava_host::net;
 use vltava_metadata::Endpoint;
 
 use crate::server::DATA_PREAMBLE;
-use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES};
+use crate::transport::Transport;
+use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
 
 /// How long connecting to one address may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -96,9 +97,9 @@ struct Connector {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Transport>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<TcpStream>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Transport>>> + Send>>;
 
     fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -126,9 +127,8 @@ impl Service<Uri> for Connector {
 }
 
 impl Connector {
-    async fn open(&self) -> io::Result<TcpStream> {
-        let mut stream = net::connect_to_node(&self.endpoint.host, self.endpoint.port, CONNECT_TIMEOUT).await?;
-        stream.set_nodelay(true)?;
+    async fn open(&self) -> io::Result<Transport> {
+        let mut stream = security::connect(&self.endpoint, self.plane).await?;
         if self.plane == Plane::Data {
             stream.write_all(DATA_PREAMBLE).await?;
         }

@@ -6,17 +6,26 @@
 //! All traffic between two nodes goes to one port, on two planes. A *control* connection (Raft, controller calls) is
 //! plain HTTP/2. A *data* connection (replica streams) sends [`server::DATA_PREAMBLE`] before its HTTP/2 preface, so
 //! that the acceptor can hand it to a server on another runtime: replication at full speed never delays a vote.
+//!
+//! Connections are secured beneath HTTP/2, so no service can be reached without it: [`gate`] admits them, and
+//! [`security`] opens them.
 
+pub mod callback;
 pub mod client;
 pub mod controller;
 pub mod features;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+pub mod gate;
+mod handshake;
+pub mod listener;
 pub mod positions;
 pub mod raft;
 pub mod replica;
+pub mod security;
 pub mod server;
 pub mod transactions;
+pub mod transport;
 
 /// The longest message either side accepts, in bytes; a leader's records may take more ([`replica`]).
 pub const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;

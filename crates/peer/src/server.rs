@@ -20,9 +20,11 @@ use tonic::server::NamedService;
 use tonic::transport::server::Connected;
 use tower::Service;
 use tower::util::BoxCloneSyncService;
-use vltava_host::net::{Detached, TcpListener, TcpStream};
+use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::task;
 
+use crate::gate::Gate;
+use crate::transport::{DetachedTransport, Transport};
 use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES};
 
 /// What a data connection sends before its HTTP/2 preface.
@@ -90,7 +92,7 @@ impl Service<http::Request<Body>> for Routes {
 
 /// A running server of one plane. Dropping it stops taking connections and closes those it has.
 pub struct PlaneServer {
-    connections: mpsc::Sender<Detached>,
+    connections: mpsc::Sender<DetachedTransport>,
     stop: watch::Sender<bool>,
 }
 
@@ -103,7 +105,7 @@ pub fn serve(plane: Plane, routes: Routes) -> PlaneServer {
     PlaneServer { connections, stop }
 }
 
-/// Takes connections and gives them to the servers of their planes.
+/// Takes connections and gives them to the servers of their planes. It authenticates nobody: see [`Gate`].
 #[derive(Clone, Default)]
 pub struct Acceptor {
     control: Option<Arc<PlaneServer>>,
@@ -143,22 +145,41 @@ impl Acceptor {
         })
     }
 
-    fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {
-        let (server, plane) = match &first_bytes {
-            HTTP2_PREFACE => (&self.control, Plane::Control),
-            DATA_PREAMBLE => (&self.data, Plane::Data),
-            _ => return Ok(Offered::NotOurs { stream, first_bytes }),
+    /// Waits until a voter uses a spare connection that this node has opened, and serves it.
+    pub(crate) async fn serve_callback(&self, mut connection: Transport) -> io::Result<()> {
+        let plane = plane_of(&read_first_bytes(&mut connection).await?).ok_or(io::ErrorKind::TimedOut)?;
+        self.hand_over(plane, connection)
+    }
+
+    /// Gives a connection whose first bytes are read to the server of its plane.
+    pub(crate) fn hand_over(&self, plane: Plane, connection: Transport) -> io::Result<()> {
+        let server = match plane {
+            Plane::Control => &self.control,
+            Plane::Data => &self.data,
         };
-        stream.set_nodelay(true)?;
         let server = server.as_ref().ok_or_else(|| io::Error::other(format!("no {plane:?} server here")))?;
-        let connection = Detached::detach(stream)?;
-        server.connections.try_send(connection).map_err(|_| io::Error::other("too many connections are waiting"))?;
+        let connection = connection.detach()?;
+        server.connections.try_send(connection).map_err(|_| io::Error::other("too many connections are waiting"))
+    }
+
+    fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {
+        let Some(plane) = plane_of(&first_bytes) else { return Ok(Offered::NotOurs { stream, first_bytes }) };
+        stream.set_nodelay(true)?;
+        self.hand_over(plane, Transport::Plain(stream))?;
         Ok(Offered::Taken)
     }
 }
 
+pub(crate) fn plane_of(first_bytes: &[u8]) -> Option<Plane> {
+    match first_bytes.first_chunk()? {
+        HTTP2_PREFACE => Some(Plane::Control),
+        DATA_PREAMBLE => Some(Plane::Data),
+        _ => None,
+    }
+}
+
 /// Reads as many bytes as identify a plane, or fewer if the rest does not arrive in time.
-async fn read_first_bytes(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_first_bytes(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let deadline = tokio::time::Instant::now() + FIRST_BYTES_TIMEOUT;
     let mut bytes = [0; DATA_PREAMBLE.len()];
     let mut length = 0;
@@ -175,30 +196,15 @@ async fn read_first_bytes(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 
 /// Serves a listener that only other nodes use, until it is dropped. Everything else that connects is closed.
 pub async fn accept_peers(listener: TcpListener, acceptor: Acceptor) {
-    loop {
-        let (stream, from) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Out of descriptors, most likely: wait for some to be closed instead of spinning.
-                tracing::warn!(%error, "cannot accept a peer's connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
-        let acceptor = acceptor.clone();
-        task::spawn(async move {
-            match acceptor.offer(stream).await {
-                Ok(Offered::Taken) => {}
-                Ok(Offered::NotOurs { first_bytes, .. }) => {
-                    tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
-                }
-                Err(error) => tracing::debug!(%from, %error, "closed a connection"),
-            }
-        });
-    }
+    Gate::open(acceptor, Arc::default()).accept_nodes(listener).await;
 }
 
-async fn run(plane: Plane, routes: Routes, incoming: mpsc::Receiver<Detached>, stopped: watch::Receiver<bool>) {
+async fn run(
+    plane: Plane,
+    routes: Routes,
+    incoming: mpsc::Receiver<DetachedTransport>,
+    stopped: watch::Receiver<bool>,
+) {
     let connection_stopped = stopped.clone();
     let incoming = stream::unfold(incoming, move |mut incoming| {
         let stopped = connection_stopped.clone();
@@ -237,14 +243,14 @@ impl Drop for PlaneServer {
 
 /// An accepted connection whose first bytes have been read, and which ends when its server stops.
 struct Connection {
-    stream: TcpStream,
+    stream: Transport,
     /// Bytes to hand out before those of the socket.
     preface: &'static [u8],
     stopped: BoxFuture<'static, ()>,
 }
 
 impl Connection {
-    fn new(plane: Plane, connection: Detached, mut stopped: watch::Receiver<bool>) -> io::Result<Self> {
+    fn new(plane: Plane, connection: DetachedTransport, mut stopped: watch::Receiver<bool>) -> io::Result<Self> {
         let preface: &'static [u8] = match plane {
             Plane::Control => HTTP2_PREFACE,
             Plane::Data => &[],

@@ -72,7 +72,7 @@ pub(crate) async fn run(
             }
             // Any other leader belongs to a separate cluster, whose log would overwrite this node's.
             Step::Join(_) if is_only_voter(&identity, &raft).await => {}
-            Step::Join(leader) => join(&identity, leader).await,
+            Step::Join(leader) => join(&identity, with_quorum_protocol(&identity, leader)).await,
             Step::Wait(reason) => {
                 if attempts.is_multiple_of(50) {
                     tracing::info!(reason, "waiting for the metadata quorum");
@@ -155,6 +155,14 @@ async fn form(
     tracing::info!(cluster_id, voters = ?members.keys(), "forming a new metadata quorum");
     if let Err(error) = raft.initialize(members).await {
         tracing::error!(%error, "the metadata quorum cannot be formed");
+    }
+}
+
+/// A description names no security protocol. The leader uses the one that the voters and bootstrap servers use.
+fn with_quorum_protocol(identity: &Identity, leader: Endpoint) -> Endpoint {
+    match identity.voters.values().chain(&identity.bootstrap_servers).next() {
+        Some(known) => Endpoint { security_protocol: known.security_protocol.clone(), ..leader },
+        None => leader,
     }
 }
 

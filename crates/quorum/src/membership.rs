@@ -91,7 +91,10 @@ pub(crate) async fn run(
                 // An error means that nobody waits any more; the node asks again.
                 let _ = reply.send(response);
             }
-            _ = ticks.tick() => change_voters(&identity, &raft).await,
+            _ = ticks.tick() => {
+                change_voters(&identity, &raft).await;
+                record_security_protocols(&identity, &raft).await;
+            }
             _ = removals.tick() => {
                 asked_at.retain(|_, asked_at| asked_at.elapsed() < REMOVAL_INTERVAL);
                 let image = images.borrow().clone();
@@ -214,6 +217,27 @@ async fn change_voters(identity: &Identity, raft: &Raft) {
     match raft.change_membership(ChangeMembers::AddVoterIds(added), false).await {
         Ok(_) => tracing::info!(?change, "the voters have changed"),
         Err(error) => tracing::info!(?change, %error, "the voters cannot be changed yet"),
+    }
+}
+
+/// Records the configured endpoint of each voter whose security protocol has changed. Nodes that know only bootstrap
+/// servers find the voters in the membership.
+async fn record_security_protocols(identity: &Identity, raft: &Raft) {
+    let moved = {
+        let watched = raft.metrics();
+        let metrics = watched.borrow_watched();
+        let moved = |(node_id, endpoint): (&u64, &Endpoint)| {
+            let member =
+                metrics.membership_config.get_node(node_id).filter(|_| metrics.state == ServerState::Leader)?;
+            (member.endpoint.security_protocol != endpoint.security_protocol)
+                .then(|| (*node_id, Member { directory_id: member.directory_id, endpoint: endpoint.clone() }))
+        };
+        identity.voters.iter().filter_map(moved).collect::<BTreeMap<_, _>>()
+    };
+    if !moved.is_empty()
+        && let Err(error) = raft.change_membership(ChangeMembers::SetNodes(moved), true).await
+    {
+        tracing::info!(%error, "the voters' new security protocol cannot be recorded yet");
     }
 }
 

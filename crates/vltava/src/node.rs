@@ -14,6 +14,7 @@ mod preflight;
 mod quorum_controller;
 mod view;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,17 +22,18 @@ use anyhow::Context as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use vltava_broker::Broker;
-use vltava_broker::config::{BrokerConfig, HostPort, Listener, SecurityProtocol};
+use vltava_broker::config::{BrokerConfig, HostPort, NodeListener, SecurityProtocol};
 use vltava_broker::controller::Controller;
 use vltava_broker::lifecycle::{BrokerState, Lifecycle};
 use vltava_broker::replica_manager::ReplicaManager;
+use vltava_broker::security::Security;
 use vltava_broker::server::Server;
 use vltava_host::task::{JoinHandle, vital};
 use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
 use vltava_peer::server::{Acceptor, Routes};
-use vltava_peer::{Plane, positions, replica, server, transactions};
+use vltava_peer::{Plane, callback, positions, replica, server, transactions};
 use vltava_quorum::{Handle, QuorumConfig};
 use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
@@ -57,8 +59,9 @@ pub struct Node {
 /// What accepts connections.
 struct Listeners {
     clients: Arc<Server>,
-    /// The listener that only other nodes use, where there is one.
-    peers: Option<JoinHandle<()>>,
+    security: Arc<Security>,
+    /// The listeners that only other nodes use, spare connections to the voters, and the reloading of certificates.
+    tasks: Vec<JoinHandle<()>>,
 }
 
 /// What a node with the broker role runs besides its member of the quorum.
@@ -88,7 +91,11 @@ impl Node {
     }
 
     async fn launch(config: BrokerConfig, progress: LoadProgress) -> anyhow::Result<Self> {
-        let (layout, config) = task::blocking(move || (preflight::check(&config), config)).await;
+        let (security, layout, config) =
+            task::blocking(move || (Security::load(&config), preflight::check(&config), config)).await;
+        let security = Arc::new(security?);
+        security.install();
+        security.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let preflight::Layout { metadata_log_dir, has_partitions } = layout?;
         let config = Arc::new(BrokerConfig { metadata_log_dir, ..config });
         let incarnation_id = IncarnationId::from_random(random::bytes());
@@ -108,7 +115,8 @@ impl Node {
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane));
-        let listeners = Listeners::bind(&config, acceptor).await?;
+        security.follow_users(quorum.images());
+        let listeners = Listeners::bind(&config, security, acceptor).await?;
         let directories = tokio::select! {
             biased;
             reason = quorum.failed() => anyhow::bail!("the metadata quorum's member failed: {reason}"),
@@ -166,7 +174,12 @@ impl Node {
             .broker
             .as_ref()
             .map(|running| BrokerView { broker: Arc::clone(&running.broker), state: running.lifecycle.state() });
-        NodeView { node_id: self.node_id, quorum: self.quorum.clone(), broker }
+        NodeView {
+            node_id: self.node_id,
+            quorum: self.quorum.clone(),
+            broker,
+            security: Arc::clone(&self.listeners.security),
+        }
     }
 
     /// Moves leadership away, then closes everything in order.
@@ -190,24 +203,37 @@ impl Node {
         }
         self.feature_levels.abort();
         self.quorum.shutdown().await;
-        if let Some(peers) = self.listeners.peers {
-            peers.abort();
-        }
+        self.listeners.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
 impl Listeners {
-    async fn bind(config: &BrokerConfig, acceptor: Acceptor) -> anyhow::Result<Self> {
-        if config.peer_shares_client_port() {
-            return Ok(Self { clients: Arc::new(Server::bind(config, Some(acceptor)).await?), peers: None });
+    async fn bind(config: &BrokerConfig, security: Arc<Security>, acceptor: Acceptor) -> anyhow::Result<Self> {
+        let mut tasks = Vec::new();
+        for NodeListener { name, bind, .. } in config.node_listeners() {
+            let Some(bind) = bind.filter(|_| config.listener(&name).is_none()) else { continue };
+            let host = if bind.host.is_empty() { "0.0.0.0" } else { &bind.host };
+            let socket = net::bind(host, bind.port)
+                .await
+                .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
+            let gate = security.gate(&name, acceptor.clone()).expect("a bound node listener has a gate");
+            tasks.push(task::spawn(vital("listener for other nodes", gate.accept_nodes(socket))));
         }
-        let Listener { name, bind, .. } = &config.peer;
-        let host = if bind.host.is_empty() { "0.0.0.0" } else { &bind.host };
-        let socket = net::bind(host, bind.port)
-            .await
-            .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
-        let peers = task::spawn(vital("listener for other nodes", server::accept_peers(socket, acceptor)));
-        Ok(Self { clients: Arc::new(Server::bind(config, None).await?), peers: Some(peers) })
+        let clients = Server::bind_secured(config, Arc::clone(&security), Some(acceptor.clone())).await?;
+        if !config.is_voter()
+            && config.peer_shares_client_port()
+            && config.peer.security_protocol != SecurityProtocol::Plaintext
+        {
+            let voters: BTreeSet<_> = config.quorum.voters.values().chain(&config.quorum.bootstrap_servers).collect();
+            for voter in voters {
+                let offering = callback::offer(voter_endpoint(config, voter), own_endpoint(config), acceptor.clone());
+                tasks.push(task::spawn(vital("spare connection to a voter", offering)));
+            }
+        }
+        if security.has_secured_listener() {
+            tasks.push(task::spawn(vital("certificate reload", Arc::clone(&security).watch())));
+        }
+        Ok(Self { clients: Arc::new(clients), security, tasks })
     }
 }
 
@@ -241,9 +267,14 @@ fn quorum_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> Quorum
     QuorumConfig {
         node_id: config.node_id,
         incarnation_id,
-        peer: peer_endpoint(&config.peer.advertised),
-        voters: config.quorum.voters.iter().map(|(id, address)| (*id, peer_endpoint(address))).collect(),
-        bootstrap_servers: config.quorum.bootstrap_servers.iter().map(peer_endpoint).collect(),
+        peer: own_endpoint(config),
+        voters: config.quorum.voters.iter().map(|(id, address)| (*id, voter_endpoint(config, address))).collect(),
+        bootstrap_servers: config
+            .quorum
+            .bootstrap_servers
+            .iter()
+            .map(|address| voter_endpoint(config, address))
+            .collect(),
         metadata_log_dir: config.metadata_log_dir.clone(),
         reserve_bytes: config.quorum.metadata_reserve_bytes,
         cluster_id: config.cluster_id.clone(),
@@ -252,12 +283,16 @@ fn quorum_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> Quorum
     }
 }
 
-fn peer_endpoint(address: &HostPort) -> Endpoint {
-    Endpoint {
-        host: address.host.clone(),
-        port: address.port,
-        security_protocol: SecurityProtocol::Plaintext.name().to_owned(),
-    }
+fn own_endpoint(config: &BrokerConfig) -> Endpoint {
+    endpoint(&config.peer.advertised, config.peer.security_protocol)
+}
+
+fn voter_endpoint(config: &BrokerConfig, address: &HostPort) -> Endpoint {
+    endpoint(address, config.node_listeners()[0].security_protocol)
+}
+
+fn endpoint(address: &HostPort, protocol: SecurityProtocol) -> Endpoint {
+    Endpoint { host: address.host.clone(), port: address.port, security_protocol: protocol.name().to_owned() }
 }
 
 fn controller_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> ControllerConfig {

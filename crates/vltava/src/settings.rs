@@ -2,6 +2,7 @@
 
 mod data_directory;
 mod image_listeners;
+mod image_secrets;
 mod providers;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use vltava_broker::config::{BrokerConfig, ReadConfig};
+use vltava_broker::security::Security;
 use vltava_cli::properties;
 use vltava_host::fs;
 use vltava_metadata::ClusterImage;
@@ -24,7 +26,8 @@ const IMAGE_SETTINGS: &str = "VLTAVA_DEFAULT_SETTINGS";
 
 /// Reads everything; later sources win.
 pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
-    let environment = environment::properties(variables());
+    let mut environment = environment::properties(variables());
+    image_secrets::resolve(&mut environment, Path::new(image_secrets::DIRECTORY))?;
     let mut properties = BTreeMap::new();
     let mut image_log_dir = None;
     if let Some(file) = file(arguments.file.clone(), !environment.is_empty()) {
@@ -54,7 +57,8 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
 
 /// `serve --check`: prints the warnings, the static settings and the resulting topic defaults. Secrets are hidden.
 pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
-    let ReadConfig { config, warnings } = read(arguments)?;
+    let ReadConfig { config, mut warnings } = read(arguments)?;
+    warnings.extend(Security::load(&config)?.warnings());
     for warning in warnings {
         eprintln!("warning: {warning}");
     }

@@ -11,6 +11,7 @@ use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
 use crate::api::access::AccessContext;
+use crate::api::certificate_reload::take_reloads;
 use crate::api::create_topics::duplicates;
 use crate::api::refused::{denied, mismatched, refuse, unanswered};
 use crate::topic_creation::is_valid_name;
@@ -161,7 +162,14 @@ pub async fn alter(
         let place = if repeated.contains(&(alteration.type_code, alteration.name)) {
             Err(refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
-            alteration.resolve(context).and_then(|(resource, operations)| {
+            let resolved = match alteration.resolve(context) {
+                Ok((resource, operations)) => {
+                    let others = take_reloads(context.broker, &resource, operations, validate_only).await;
+                    others.map(|operations| (resource, operations))
+                }
+                refused => refused,
+            };
+            resolved.and_then(|(resource, operations)| {
                 if let ConfigResource::Group(group_id) = &resource {
                     configs(context)
                         .check_group_bounds(group_id, &operations, replace_all)

@@ -16,6 +16,7 @@ mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
 mod audit;
 mod catch_up;
+mod certificate_reload;
 mod config_resources;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;

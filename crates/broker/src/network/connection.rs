@@ -9,6 +9,7 @@
 //! `vltava.connection.max.requests.in.flight`.
 
 mod discovery;
+mod encrypted;
 mod reader;
 mod writer;
 
@@ -18,17 +19,19 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
-use vltava_host::net::TcpStream;
 use vltava_host::task;
+use vltava_peer::transport::Transport;
 use vltava_protocol::frame::{self, Header, Incoming};
+use vltava_security::{Principal, sasl};
 
 use crate::Broker;
 use crate::api::{self, Answer, ConnectionInfo, Patience, Refusal, RequestContext, api_versions};
 use crate::network::connection::discovery::Discovery;
+use crate::network::connection::encrypted::EncryptedSink;
 pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{AnswerQueue, answer_queue};
@@ -40,18 +43,28 @@ const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 /// How long a closing connection may still write answers that are due.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A client's connection after its TLS handshake, if it has one.
+pub(crate) struct Accepted {
+    pub(crate) transport: Transport,
+    /// Read from `transport` already.
+    pub(crate) first_bytes: BytesMut,
+    /// The certificate's principal on an SSL listener. Otherwise anonymous.
+    pub(crate) principal: Principal,
+    /// On a SASL listener, where the client must log in first.
+    pub(crate) sasl: Option<sasl::ServerConfig>,
+}
+
 /// Serves a connection until its client closes it, breaks the protocol or says nothing for too long, or until
-/// `stopping`. `first_bytes` were read already. Never panics, whatever a handler does.
+/// `stopping`. Never panics, whatever a handler does.
 pub(crate) async fn serve(
     broker: Arc<Broker>,
     info: ConnectionInfo,
-    stream: TcpStream,
-    first_bytes: BytesMut,
+    accepted: Accepted,
     stopping: watch::Receiver<bool>,
 ) {
     let peer = info.peer;
     let listener = info.listener.clone();
-    let ended = AssertUnwindSafe(exchange(broker, info, stream, first_bytes, stopping)).catch_unwind().await;
+    let ended = AssertUnwindSafe(exchange(broker, info, accepted, stopping)).catch_unwind().await;
     match ended {
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
@@ -79,22 +92,39 @@ enum Ended {
 async fn exchange(
     broker: Arc<Broker>,
     info: ConnectionInfo,
-    stream: TcpStream,
-    first_bytes: BytesMut,
+    accepted: Accepted,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Ended> {
     let network = &broker.config.network;
     let idle = network.connections_max_idle;
-    let (read_half, write_half) = stream.into_split();
+    let Accepted { transport, first_bytes, principal, sasl } = accepted;
+    if sasl.is_some() {
+        return Err(Ended::Refused { refusal: Refusal::NotServed { name: "SaslHandshake" }, client_id: String::new() });
+    }
     let (answers, queued) = answer_queue(network.max_requests_in_flight);
-    let mut writer = task::spawn(writer::write_answers(queued, write_half, idle));
+    let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
+        Transport::Plain(stream) => {
+            let (read_half, write_half) = stream.into_split();
+            (Box::new(read_half), task::spawn(writer::write_answers(queued, write_half, idle)))
+        }
+        encrypted @ Transport::Tls(_) => {
+            let (read_half, mut write_half) = tokio::io::split(encrypted);
+            let writer = async move {
+                let written = writer::write_answers(queued, EncryptedSink::new(&mut write_half), idle).await;
+                // Sends close_notify. The client may be gone already.
+                let _ = write_half.shutdown().await;
+                written
+            };
+            (Box::new(read_half), task::spawn(writer))
+        }
+    };
     let mut frames =
         FrameReader::new(read_half, first_bytes, network.socket_request_max_bytes, broker.large_frames.clone());
 
     let ended = tokio::select! {
         biased;
         () = answers.closed() => Ok(()),
-        ended = answer_requests(&broker, &info, &mut frames, &answers, &mut stopping) => ended,
+        ended = answer_requests(&broker, &info, &principal, &mut frames, &answers, &mut stopping) => ended,
     };
     drop(answers);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
@@ -110,6 +140,7 @@ async fn exchange(
 async fn answer_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
+    principal: &Principal,
     frames: &mut FrameReader<R>,
     answers: &AnswerQueue,
     stopping: &mut watch::Receiver<bool>,
@@ -131,7 +162,7 @@ async fn answer_requests<R: AsyncRead + Unpin>(
             Ok(Incoming::Request { header, .. }) if !discovery.admit(broker, header.api).await => {
                 return Err(Ended::CutOff);
             }
-            Ok(Incoming::Request { header, body }) => begin(broker, info, &patience, &header, body)
+            Ok(Incoming::Request { header, body }) => begin(broker, info, principal, &patience, &header, body)
                 .await
                 .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?,
             Ok(Incoming::NotBuilt { api_key, version, response }) => {
@@ -166,6 +197,7 @@ async fn next_frame<R: AsyncRead + Unpin>(
 async fn begin(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
+    principal: &Principal,
     patience: &Patience,
     header: &Header,
     body: Bytes,
@@ -180,7 +212,7 @@ async fn begin(
         connection: info,
         patience,
     };
-    let answer = api::dispatch(&context, header, body).await?;
+    let answer = api::dispatch_as(principal, &context, header, body).await?;
     let Answer::Later(later) = answer else {
         broker.metrics.on_answered(api, begun.elapsed());
         return Ok(answer);

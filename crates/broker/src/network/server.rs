@@ -20,13 +20,17 @@ use tracing::{debug, info, warn};
 use vltava_host::fs;
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::task::{self, JoinHandle};
+use vltava_peer::gate::Gate;
+use vltava_peer::listener::SecuredListener;
 use vltava_peer::server::Acceptor;
 
 use crate::Broker;
 use crate::api::ConnectionInfo;
 use crate::config::{BrokerConfig, HostPort, Listener};
+use crate::network::connection::Accepted;
 use crate::network::server::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::{connection, stopped};
+use crate::security::Security;
 
 /// A failing `accept` (no file descriptors left) is retried after this.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -45,6 +49,15 @@ pub struct Server {
     broker: watch::Sender<Option<Arc<Broker>>>,
     stopping: watch::Sender<bool>,
     accepting: Vec<JoinHandle<()>>,
+    security: Arc<Security>,
+}
+
+/// How one listener receives its connections.
+#[derive(Clone)]
+struct Entrance {
+    listener: Arc<SecuredListener>,
+    /// Where other nodes share the listener with clients.
+    gate: Option<Gate>,
 }
 
 /// What the accept loops share.
@@ -68,18 +81,29 @@ impl Server {
     /// Binds every client listener of `config` and begins to accept. Connections of other nodes on the listener that
     /// they share with clients go to `peers`.
     pub async fn bind(config: &BrokerConfig, peers: Option<Acceptor>) -> io::Result<Self> {
+        Self::bind_secured(config, Arc::new(Security::load(config)?), peers).await
+    }
+
+    /// The same, with the security that was loaded from `config`.
+    pub async fn bind_secured(
+        config: &BrokerConfig,
+        security: Arc<Security>,
+        peers: Option<Acceptor>,
+    ) -> io::Result<Self> {
         let (broker, is_open) = watch::channel(None);
         let (stopping, is_stopping) = watch::channel(false);
         let shared =
             Shared { broker: is_open, stopping: is_stopping, limits: Arc::default(), config: Arc::new(config.clone()) };
-        let mut server = Self { addresses: BTreeMap::new(), broker, stopping, accepting: Vec::new() };
+        let mut server = Self { addresses: BTreeMap::new(), broker, stopping, accepting: Vec::new(), security };
         for listener in &config.listeners {
-            let peers = peers.clone().filter(|_| listener.name == config.peer.name);
+            let secured = server.security.listener(&listener.name).expect("every listener was loaded");
+            let gate = peers.clone().and_then(|peers| server.security.gate(&listener.name, peers));
+            let entrance = Entrance { listener: Arc::clone(secured), gate };
             for socket in bind(listener).await? {
                 let address = socket.local_addr()?;
                 info!(listener = listener.name, %address, "listening");
                 server.addresses.entry(listener.name.clone()).or_insert(address);
-                let accepting = accept(socket, listener.name.clone(), peers.clone(), shared.clone());
+                let accepting = accept(socket, listener.name.clone(), entrance.clone(), shared.clone());
                 server.accepting.push(task::spawn(task::vital("listener", accepting)));
             }
         }
@@ -97,6 +121,7 @@ impl Server {
         for warning in broker.config.with_image(&broker.image()).override_warnings() {
             warn!("{warning}");
         }
+        broker.security.get_or_init(|| Arc::clone(&self.security));
         self.broker.send_replace(Some(broker));
     }
 
@@ -127,7 +152,7 @@ async fn bind(listener: &Listener) -> io::Result<Vec<TcpListener>> {
     Ok(vec![vltava_host::net::bind(host, *port).await.map_err(explain)?])
 }
 
-async fn accept(listener: TcpListener, name: String, peers: Option<Acceptor>, shared: Shared) {
+async fn accept(listener: TcpListener, name: String, entrance: Entrance, shared: Shared) {
     let mut connections = JoinSet::new();
     let mut stopping = shared.stopping.clone();
     loop {
@@ -140,7 +165,7 @@ async fn accept(listener: TcpListener, name: String, peers: Option<Acceptor>, sh
                     // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let info = ConnectionInfo { peer, listener: name.clone() };
-                    connections.spawn(admit(stream, info, peers.clone(), shared.clone()));
+                    connections.spawn(admit(stream, info, entrance.clone(), shared.clone()));
                 }
                 Err(error) => {
                     warn!(listener = name, "cannot accept a connection: {error}");
@@ -158,27 +183,12 @@ async fn accept(listener: TcpListener, name: String, peers: Option<Acceptor>, sh
 }
 
 /// Serves one connection, if there is room for it.
-async fn admit(stream: TcpStream, info: ConnectionInfo, peers: Option<Acceptor>, mut shared: Shared) {
-    let (stream, first_bytes) = match peers {
-        None => (stream, BytesMut::new()),
-        Some(peers) => match peers.offer_shared(stream).await {
-            Ok(Some((stream, first_bytes))) => (stream, BytesMut::from(&first_bytes[..])),
-            Ok(None) => return,
-            Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
-        },
+async fn admit(stream: TcpStream, info: ConnectionInfo, entrance: Entrance, mut shared: Shared) {
+    let (accepted, _slot) = match receive(stream, &info, &entrance, &shared).await {
+        Ok(Some(received)) => received,
+        Ok(None) => return,
+        Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
     };
-    let _slot: Slot = match shared.admit(info.peer.ip()) {
-        Ok(slot) => slot,
-        Err(limit) => {
-            if shared.limits.is_worth_telling(Instant::now()) {
-                warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
-            }
-            return;
-        }
-    };
-    if let Err(error) = stream.set_nodelay(true) {
-        return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}");
-    }
     let broker = tokio::select! {
         biased;
         () = stopped(&mut shared.stopping) => return,
@@ -187,7 +197,39 @@ async fn admit(stream: TcpStream, info: ConnectionInfo, peers: Option<Acceptor>,
             Ok(None) | Err(_) => return,
         },
     };
-    connection::serve(broker, info, stream, first_bytes, shared.stopping).await;
+    connection::serve(broker, info, accepted, shared.stopping).await;
+}
+
+/// Runs the TLS handshake and takes a slot. `None` if there is none, or if the connection was another node's.
+async fn receive(
+    stream: TcpStream,
+    info: &ConnectionInfo,
+    entrance: &Entrance,
+    shared: &Shared,
+) -> io::Result<Option<(Accepted, Slot)>> {
+    let take_slot = || {
+        let admitted = shared.admit(info.peer.ip());
+        if let Err(limit) = &admitted
+            && shared.limits.is_worth_telling(Instant::now())
+        {
+            warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
+        }
+        admitted.ok()
+    };
+    // The limits do not apply to nodes, so on a shared listener the slot is taken only after the first bytes.
+    let slot = if entrance.gate.is_none() { take_slot() } else { None };
+    if entrance.gate.is_none() && slot.is_none() {
+        return Ok(None);
+    }
+    let (transport, principal) = entrance.listener.accept(stream, info.peer).await?;
+    let offered = match &entrance.gate {
+        Some(gate) => gate.offer(transport, &principal, info.peer).await?,
+        None => Some((transport, Vec::new())),
+    };
+    let Some((transport, first_bytes)) = offered else { return Ok(None) };
+    let first_bytes = BytesMut::from(&first_bytes[..]);
+    let accepted = Accepted { transport, first_bytes, principal, sasl: entrance.listener.sasl().cloned() };
+    Ok(slot.or_else(take_slot).map(|slot| (accepted, slot)))
 }
 
 /// The broker, once clients may be served.

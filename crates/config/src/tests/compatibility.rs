@@ -63,25 +63,15 @@ fn security_settings_stop_the_start_without_showing_their_values() {
     for name in [
         "authorizer.class.name",
         "create.topic.policy.class.name",
-        "listener.name.plaintext.plain.sasl.jaas.config",
-        "ssl.keystore.password",
-        "super.users",
+        "listener.name.plaintext.authorizer.class.name",
+        "listener.name.plaintext.plain.ssl.keystore.password",
+        "security.providers",
+        "principal.builder.class",
     ] {
         let message = refusal(&format!("{name}=secret"));
         assert!(message.starts_with(&format!("{name} is a security setting")) && !message.contains("secret"));
     }
-    assert!(refusal("allow.everyone.if.no.acl.found=false").contains("security setting"));
     assert!(read("authorizer.class.name=\nssl.client.auth=none\nallow.everyone.if.no.acl.found=true").is_ok());
-}
-
-#[test]
-fn a_broker_does_not_use_plaintext_towards_an_ssl_controller() {
-    check(
-        "controller.quorum.voters=9@c:9093
-         controller.listener.names=CONTROLLER
-         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
-        expect!["error: listener CONTROLLER is SSL, which is not built yet: only PLAINTEXT is"],
-    );
 }
 
 #[test]

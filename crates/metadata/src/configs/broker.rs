@@ -36,7 +36,8 @@ impl ConfigDef {
     /// Whether a running broker applies a change of this broker config.
     #[must_use]
     pub fn applies_without_restart(&self) -> bool {
-        self.is_honoured && self.dynamic != DynamicScope::ReadOnly && !NEED_RESTART.contains(&self.name)
+        let needs_restart = NEED_RESTART.contains(&self.name) || self.is_security_setting();
+        self.is_honoured && self.dynamic != DynamicScope::ReadOnly && !needs_restart
     }
 }
 
@@ -73,7 +74,7 @@ const GENERAL: &[ConfigDef] = &[
         .says("The codec of topics that do not set one."),
     int("compression.zstd.level", "3", Medium).between(-131_072, 22).cluster_wide().honoured(),
     list("config.providers", "", Low).honoured().says("The providers that resolve references in static settings."),
-    int("connection.failed.authentication.delay.ms", "100", Low),
+    int("connection.failed.authentication.delay.ms", "100", Low).honoured().says("The delay before a failed login is reported."),
     long("connections.max.idle.ms", "600000", Medium).honoured().says("An idle connection is closed after this long."),
     boolean("controlled.shutdown.enable", "true", Medium)
         .honoured()

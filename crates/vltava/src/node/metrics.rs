@@ -56,6 +56,7 @@ impl Collector for Scrape {
         process(out)?;
         let Some(view) = &self.0 else { return Ok(()) };
         quorum(out, view)?;
+        certificates(out, view)?;
         if let Some(broker) = &view.broker {
             partitions(out, view, &broker.broker)?;
             traffic(out, &broker.broker)?;
@@ -114,6 +115,26 @@ fn quorum(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
     out.gauge("vltava_topics", "Topics of the cluster", image.topics.len() as u64)?;
     let offline = image.partitions().filter(|(_, partition)| partition.leader.is_none()).count();
     out.gauge("vltava_offline_partitions", "Partitions of the cluster without a leader", offline as u64)
+}
+
+/// Of several certificates with one subject in a store, the one that expires last counts: it replaces the others.
+fn certificates(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
+    let mut expiries = BTreeMap::new();
+    for (listener, certificate) in view.security.certificates() {
+        let labels = [
+            ("listener", listener.to_owned()),
+            ("store", certificate.store.name().to_owned()),
+            ("subject", certificate.subject),
+        ];
+        let expiry: &mut i64 = expiries.entry(labels).or_default();
+        *expiry = (*expiry).max(certificate.expires_at.0 / 1000);
+    }
+    out.family(
+        "vltava_tls_certificate_expiry_timestamp_seconds",
+        "When a certificate in a listener's key store or trust store expires",
+        &expiries.into_iter().collect::<Vec<_>>(),
+        |(labels, expiry)| (labels.clone(), *expiry),
+    )
 }
 
 fn partitions(out: &mut Out<'_, '_>, view: &NodeView, broker: &Broker) -> fmt::Result {

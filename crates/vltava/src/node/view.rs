@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use vltava_broker::Broker;
 use vltava_broker::lifecycle::BrokerState;
+use vltava_broker::security::Security;
 use vltava_metadata::ClusterImage;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
@@ -15,6 +16,7 @@ pub struct NodeView {
     pub(super) node_id: BrokerId,
     pub(super) quorum: Handle,
     pub(super) broker: Option<BrokerView>,
+    pub(super) security: Arc<Security>,
 }
 
 /// What a node with the broker role shows besides.

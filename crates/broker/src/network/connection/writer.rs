@@ -188,7 +188,11 @@ async fn write_all<W: FileSink>(stream: &mut W, ready: &mut Ready, backlog: &Bac
         }
         backlog.shrank.notify_one();
     }
-    true
+    // TLS keeps what the socket did not take at once.
+    match idle {
+        Some(idle) => matches!(tokio::time::timeout(idle, stream.flush()).await, Ok(Ok(()))),
+        None => stream.flush().await.is_ok(),
+    }
 }
 
 /// 0, and the connection ends, if a file is shorter than was promised.

@@ -4,14 +4,21 @@
 
 use crate::configs::define::Importance::{High, Low, Medium};
 use crate::configs::define::{
-    ConfigDef, boolean, class, double, int, list, long, password, short, string, unset_class, unset_int, unset_string,
+    ConfigDef, boolean, class, double, int, list, long, password, short, string, unset_class, unset_int, unset_list,
+    unset_string,
 };
 
 pub(super) const TABLE: &[ConfigDef] = &[
-    boolean("allow.everyone.if.no.acl.found", "false", Low),
+    boolean("allow.everyone.if.no.acl.found", "false", Low)
+        .honoured()
+        .says("Whether everybody may use a resource that no ACL matches."),
     unset_class("alter.config.policy.class.name", Low),
-    string("authorizer.class.name", "", Low),
-    long("connections.max.reauth.ms", "0", Medium),
+    string("authorizer.class.name", "", Low)
+        .honoured()
+        .says("Enables ACLs. Kafka's StandardAuthorizer and AclAuthorizer both select the built-in authorizer."),
+    long("connections.max.reauth.ms", "0", Medium)
+        .honoured()
+        .says("A SASL client must log in again after this long. 0 is never."),
     unset_class("create.topic.policy.class.name", Low),
     long("delegation.token.expiry.check.interval.ms", "3600000", Low),
     long("delegation.token.expiry.time.ms", "86400000", Medium),
@@ -23,27 +30,49 @@ pub(super) const TABLE: &[ConfigDef] = &[
         Medium,
     )
     .per_broker(),
-    unset_class("sasl.client.callback.handler.class", Medium),
-    list("sasl.enabled.mechanisms", "GSSAPI", Medium).per_broker(),
-    password("sasl.jaas.config", Medium).per_broker(),
+    unset_class("sasl.client.callback.handler.class", Medium)
+        .honoured()
+        .says("Only Kafka's built-in classes are accepted."),
+    list("sasl.enabled.mechanisms", "GSSAPI", Medium)
+        .per_broker()
+        .honoured()
+        .says("Any of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER. A SASL listener needs it."),
+    password("sasl.jaas.config", Medium)
+        .per_broker()
+        .honoured()
+        .says("The JAAS entry of one listener and mechanism. It needs both prefixes."),
     string("sasl.kerberos.kinit.cmd", "/usr/bin/kinit", Medium).per_broker(),
     long("sasl.kerberos.min.time.before.relogin", "60000", Medium).per_broker(),
     list("sasl.kerberos.principal.to.local.rules", "DEFAULT", Medium).per_broker(),
     unset_string("sasl.kerberos.service.name", Medium).per_broker(),
     double("sasl.kerberos.ticket.renew.jitter", "0.05", Medium).per_broker(),
     double("sasl.kerberos.ticket.renew.window.factor", "0.8", Medium).per_broker(),
-    unset_class("sasl.login.callback.handler.class", Medium),
-    unset_class("sasl.login.class", Medium),
-    unset_int("sasl.login.connect.timeout.ms", Low),
-    unset_int("sasl.login.read.timeout.ms", Low),
+    unset_class("sasl.login.callback.handler.class", Medium)
+        .honoured()
+        .says("Only Kafka's built-in classes are accepted."),
+    unset_class("sasl.login.class", Medium).honoured().says("Only Kafka's built-in classes are accepted."),
+    unset_int("sasl.login.connect.timeout.ms", Low)
+        .honoured()
+        .says("How long connecting to the token endpoint may take."),
+    unset_int("sasl.login.read.timeout.ms", Low).honoured().says("How long the token endpoint may take to respond."),
     short("sasl.login.refresh.buffer.seconds", "300", Medium).per_broker(),
     short("sasl.login.refresh.min.period.seconds", "60", Medium).per_broker(),
-    double("sasl.login.refresh.window.factor", "0.8", Medium).per_broker(),
+    double("sasl.login.refresh.window.factor", "0.8", Medium)
+        .per_broker()
+        .honoured()
+        .says("The part of a token's lifetime after which this node asks for a new one."),
     double("sasl.login.refresh.window.jitter", "0.05", Medium).per_broker(),
-    long("sasl.login.retry.backoff.max.ms", "10000", Low),
-    long("sasl.login.retry.backoff.ms", "100", Low),
-    string("sasl.mechanism.controller.protocol", "GSSAPI", High),
-    string("sasl.mechanism.inter.broker.protocol", "GSSAPI", Medium).per_broker(),
+    long("sasl.login.retry.backoff.max.ms", "10000", Low)
+        .honoured()
+        .says("The longest pause between requests for a token."),
+    long("sasl.login.retry.backoff.ms", "100", Low).honoured().says("The first pause between requests for a token."),
+    string("sasl.mechanism.controller.protocol", "GSSAPI", High)
+        .honoured()
+        .says("How nodes log in to a controller listener. Unset, the first enabled mechanism."),
+    string("sasl.mechanism.inter.broker.protocol", "GSSAPI", Medium)
+        .per_broker()
+        .honoured()
+        .says("How nodes log in to the inter-broker listener. Unset, the first enabled mechanism."),
     string("sasl.oauthbearer.assertion.algorithm", "RS256", Medium),
     unset_string("sasl.oauthbearer.assertion.claim.aud", Medium),
     int("sasl.oauthbearer.assertion.claim.exp.seconds", "300", Low),
@@ -55,54 +84,126 @@ pub(super) const TABLE: &[ConfigDef] = &[
     unset_string("sasl.oauthbearer.assertion.private.key.file", Medium),
     password("sasl.oauthbearer.assertion.private.key.passphrase", Medium),
     unset_string("sasl.oauthbearer.assertion.template.file", Medium),
-    unset_string("sasl.oauthbearer.client.credentials.client.id", Medium),
-    password("sasl.oauthbearer.client.credentials.client.secret", Medium),
-    int("sasl.oauthbearer.clock.skew.seconds", "30", Low),
-    list("sasl.oauthbearer.expected.audience", "", High),
-    unset_string("sasl.oauthbearer.expected.issuer", High),
-    long("sasl.oauthbearer.jwks.endpoint.refresh.ms", "3600000", Low),
-    long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "10000", Low),
-    long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", "100", Low),
-    unset_string("sasl.oauthbearer.jwks.endpoint.url", Medium),
+    unset_string("sasl.oauthbearer.client.credentials.client.id", Medium)
+        .honoured()
+        .says("The client id with which this node asks for a token."),
+    password("sasl.oauthbearer.client.credentials.client.secret", Medium)
+        .honoured()
+        .says("The secret with which this node asks for a token."),
+    int("sasl.oauthbearer.clock.skew.seconds", "30", Low).honoured().says("The tolerance for the times in a token."),
+    list("sasl.oauthbearer.expected.audience", "", High).honoured().says("A token must name one of these audiences."),
+    unset_string("sasl.oauthbearer.expected.issuer", High).honoured().says("A token must name this issuer."),
+    long("sasl.oauthbearer.jwks.endpoint.refresh.ms", "3600000", Low)
+        .honoured()
+        .says("How often the issuer's keys are fetched again."),
+    long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "10000", Low)
+        .honoured()
+        .says("The longest pause between requests for the issuer's keys."),
+    long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", "100", Low)
+        .honoured()
+        .says("The first pause between requests for the issuer's keys."),
+    unset_string("sasl.oauthbearer.jwks.endpoint.url", Medium)
+        .honoured()
+        .says("Where the issuer publishes the keys that sign tokens."),
     class(
         "sasl.oauthbearer.jwt.retriever.class",
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
         Medium,
-    ),
+    )
+    .honoured()
+    .says("Only Kafka's built-in classes are accepted."),
     class(
         "sasl.oauthbearer.jwt.validator.class",
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
         Medium,
-    ),
-    unset_string("sasl.oauthbearer.scope", Medium),
+    )
+    .honoured()
+    .says("Only Kafka's built-in classes are accepted."),
+    unset_string("sasl.oauthbearer.scope", Medium).honoured().says("The scope that this node asks a token for."),
     string("sasl.oauthbearer.scope.claim.name", "scope", Low),
-    string("sasl.oauthbearer.sub.claim.name", "sub", Low),
-    unset_string("sasl.oauthbearer.token.endpoint.url", Medium),
-    unset_class("sasl.server.callback.handler.class", Medium),
-    int("sasl.server.max.receive.size", "524288", Medium),
+    string("sasl.oauthbearer.sub.claim.name", "sub", Low).honoured().says("The claim that names the user."),
+    unset_string("sasl.oauthbearer.token.endpoint.url", Medium)
+        .honoured()
+        .says("Where this node gets its token for other nodes."),
+    unset_class("sasl.server.callback.handler.class", Medium)
+        .honoured()
+        .says("Only Kafka's built-in classes are accepted."),
+    int("sasl.server.max.receive.size", "524288", Medium).honoured().says("The largest request before a SASL login."),
     unset_string("security.providers", Low),
     boolean("ssl.allow.dn.changes", "false", Low),
     boolean("ssl.allow.san.changes", "false", Low),
-    list("ssl.cipher.suites", "", Medium).per_broker(),
-    string("ssl.client.auth", "none", Medium).one_of(&["required", "requested", "none"]).per_broker(),
-    list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3", Medium).per_broker(),
-    string("ssl.endpoint.identification.algorithm", "https", Low).per_broker(),
-    unset_class("ssl.engine.factory.class", Low).per_broker(),
-    password("ssl.key.password", Medium).per_broker(),
+    list("ssl.cipher.suites", "", Medium)
+        .per_broker()
+        .honoured()
+        .says("The allowed cipher suites, in order of preference. Empty allows all that are supported."),
+    string("ssl.client.auth", "none", Medium)
+        .one_of(&["required", "requested", "none"])
+        .per_broker()
+        .honoured()
+        .says("Whether clients need a certificate. On SASL_SSL it counts only with the listener's prefix."),
+    list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3", Medium).per_broker().honoured().says("The allowed TLS versions."),
+    string("ssl.endpoint.identification.algorithm", "https", Low)
+        .per_broker()
+        .honoured()
+        .says("Empty turns off the check of other nodes' host names."),
+    unset_class("ssl.engine.factory.class", Low)
+        .per_broker()
+        .honoured()
+        .says("Only Kafka's default class is accepted."),
+    password("ssl.key.password", Medium).per_broker().honoured().says("The password of the private key."),
     string("ssl.keymanager.algorithm", "SunX509", Medium).per_broker(),
-    password("ssl.keystore.certificate.chain", Medium).per_broker(),
-    password("ssl.keystore.key", Medium).per_broker(),
-    unset_string("ssl.keystore.location", Medium).per_broker(),
-    password("ssl.keystore.password", Medium).per_broker(),
-    string("ssl.keystore.type", "JKS", Medium).per_broker(),
-    string("ssl.principal.mapping.rules", "DEFAULT", Low).per_broker(),
-    string("ssl.protocol", "TLSv1.3", Medium).per_broker(),
-    unset_string("ssl.provider", Medium).per_broker(),
+    password("ssl.keystore.certificate.chain", Medium)
+        .per_broker()
+        .honoured()
+        .says("This node's certificates as PEM text."),
+    password("ssl.keystore.key", Medium).per_broker().honoured().says("This node's private key as PEM text."),
+    unset_string("ssl.keystore.location", Medium)
+        .per_broker()
+        .honoured()
+        .says("The PEM, PKCS12 or JKS file with this node's key and certificates. Reloaded when it changes."),
+    password("ssl.keystore.password", Medium).per_broker().honoured().says("The password of the key store."),
+    string("ssl.keystore.type", "JKS", Medium)
+        .per_broker()
+        .honoured()
+        .says("JKS, PKCS12 or PEM. The file's content decides."),
+    string("ssl.principal.mapping.rules", "DEFAULT", Low)
+        .per_broker()
+        .honoured()
+        .says("The rules that turn a certificate's subject into a user name."),
+    string("ssl.protocol", "TLSv1.3", Medium)
+        .per_broker()
+        .honoured()
+        .says("The highest TLS version that this node offers to other nodes."),
+    unset_string("ssl.provider", Medium).per_broker().honoured().says("Only SunJSSE is accepted."),
     unset_string("ssl.secure.random.implementation", Low).per_broker(),
     string("ssl.trustmanager.algorithm", "PKIX", Medium).per_broker(),
-    password("ssl.truststore.certificates", Medium).per_broker(),
-    unset_string("ssl.truststore.location", Medium).per_broker(),
-    password("ssl.truststore.password", Medium).per_broker(),
-    string("ssl.truststore.type", "JKS", Medium).per_broker(),
-    unset_string("super.users", Low),
+    password("ssl.truststore.certificates", Medium)
+        .per_broker()
+        .honoured()
+        .says("The trusted authorities as PEM text."),
+    unset_string("ssl.truststore.location", Medium)
+        .per_broker()
+        .honoured()
+        .says("The PEM, PKCS12 or JKS file with the trusted authorities. Reloaded when it changes."),
+    password("ssl.truststore.password", Medium).per_broker().honoured().says("The password of the trust store."),
+    string("ssl.truststore.type", "JKS", Medium)
+        .per_broker()
+        .honoured()
+        .says("JKS, PKCS12 or PEM. The file's content decides."),
+    unset_string("super.users", Low)
+        .honoured()
+        .says("The principals that ACLs do not restrict, separated by semicolons."),
+    unset_list("vltava.node.listener.names", Low)
+        .honoured()
+        .says("More listeners that serve other nodes, for moving them to a new one. The first is the one in use."),
+    unset_string("vltava.node.principals", Medium)
+        .honoured()
+        .says("The principals of the other nodes, separated by semicolons. Defaults to super.users."),
+    int("vltava.sasl.login.timeout.ms", "30000", Low)
+        .at_least(1)
+        .honoured()
+        .says("A connection that has not logged in after this long is closed."),
+    boolean("vltava.sasl.oauthbearer.allow.unsigned.tokens", "false", Low)
+        .honoured()
+        .says("Accepts unsigned OAUTHBEARER tokens, with which anyone can claim any name. For development only."),
 ];

@@ -1,0 +1,63 @@
+//! The writing half of a TLS connection, which must copy records instead of using `sendfile`.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncWrite, AsyncWriteExt as _, WriteHalf};
+use vltava_host::fs::{File, FileExt as _};
+use vltava_host::net::FileSink;
+use vltava_peer::transport::{TLS_BUFFER_BYTES, Transport};
+
+pub(super) struct EncryptedSink<'a> {
+    stream: &'a mut WriteHalf<Transport>,
+    /// Part of a file, at most [`TLS_BUFFER_BYTES`]. Freed by a flush, so that an idle connection holds none.
+    buffer: Vec<u8>,
+}
+
+impl<'a> EncryptedSink<'a> {
+    pub(super) const fn new(stream: &'a mut WriteHalf<Transport>) -> Self {
+        Self { stream, buffer: Vec::new() }
+    }
+}
+
+impl FileSink for EncryptedSink<'_> {
+    /// Writes all that it has read, so that no byte is read twice. After a cancellation the connection must be closed.
+    async fn send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
+        let length = length.min(TLS_BUFFER_BYTES);
+        if self.buffer.len() < length {
+            self.buffer = vec![0; length];
+        }
+        let count = file.read_at(&mut self.buffer[..length], position)?;
+        self.stream.write_all(&self.buffer[..count]).await?;
+        Ok(count)
+    }
+}
+
+impl AsyncWrite for EncryptedSink<'_> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    /// The slices share TLS records.
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.buffer = Vec::new();
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

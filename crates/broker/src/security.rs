@@ -1,0 +1,230 @@
+//! A node's TLS and SASL configuration: what each listener demands, and how the node authenticates to other nodes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::watch;
+use vltava_metadata::{ClusterImage, scram};
+use vltava_peer::gate::{FindScramUser, Gate, Nodes};
+use vltava_peer::listener::SecuredListener;
+use vltava_peer::security::Credentials;
+use vltava_peer::server::Acceptor;
+use vltava_security::sasl::{self, JaasFile, ScramCredential};
+use vltava_security::tls::{self, CertificateInfo};
+
+use crate::config::{BrokerConfig, NodeListener, SecurityProtocol};
+
+/// The loaded stores and JAAS entries of all listeners.
+pub struct Security {
+    config: BrokerConfig,
+    node_listeners: Vec<NodeListener>,
+    /// The listeners that this node binds, by name.
+    listeners: BTreeMap<String, Arc<SecuredListener>>,
+    /// In the order in which they are tried.
+    credentials: Vec<Credentials>,
+    images: Arc<OnceLock<watch::Receiver<Arc<ClusterImage>>>>,
+}
+
+impl Security {
+    /// Reads every store, and the JAAS file that `KAFKA_OPTS` names. Blocks on the disk, unless all is PLAINTEXT.
+    pub fn load(config: &BrokerConfig) -> io::Result<Self> {
+        let node_listeners = config.node_listeners();
+        let of_clients = || config.listeners.iter().map(|listener| (&listener.name, listener.security_protocol));
+        let of_nodes = || node_listeners.iter().map(|listener| (&listener.name, listener.security_protocol));
+        let needs_jaas = of_clients().chain(of_nodes()).any(|(_, protocol)| uses_sasl(protocol));
+        let jaas =
+            if needs_jaas { JaasFile::from_environment().map_err(io::Error::other)? } else { JaasFile::default() };
+        let settings = |(name, protocol)| ListenerSettings { config, jaas: &jaas, name, protocol };
+
+        let mut listeners = BTreeMap::new();
+        let is_bound = |name: &str| node_listeners.iter().any(|node| node.name == name && node.bind.is_some());
+        for (name, protocol) in of_clients().chain(of_nodes().filter(|(name, _)| is_bound(name))) {
+            if !listeners.contains_key(name) {
+                listeners.insert(name.clone(), Arc::new(settings((name.as_str(), protocol)).server()?));
+            }
+        }
+
+        // Other brokers may serve nodes on the inter-broker listener, and during a migration on any listener.
+        let mut others: Vec<_> = of_clients().collect();
+        others.sort_by_key(|(name, _)| **name != config.inter_broker_listener);
+        let mut credentials: Vec<Credentials> = Vec::new();
+        for (name, protocol) in of_nodes().chain(others) {
+            if protocol == SecurityProtocol::Plaintext || credentials.iter().any(|known| known.listener() == name) {
+                continue;
+            }
+            let node = node_listeners.iter().find(|listener| listener.name == *name);
+            match settings((name.as_str(), protocol)).client(node.is_some_and(|node| node.is_controller_listener)) {
+                Ok(found) => credentials.push(found),
+                Err(error) if node.is_some() && !config.is_alone() => return Err(error),
+                Err(error) => tracing::debug!("{error}"),
+            }
+        }
+        Ok(Self { config: config.clone(), node_listeners, listeners, credentials, images: Arc::default() })
+    }
+
+    /// Makes this the identity of the process towards other nodes. Call it before the first connection is opened.
+    pub fn install(&self) {
+        if !self.credentials.is_empty() {
+            vltava_peer::security::install(self.credentials.clone());
+        }
+    }
+
+    /// Lets nodes log in as the SCRAM users of the cluster, besides this node's own.
+    pub fn follow_users(&self, images: watch::Receiver<Arc<ClusterImage>>) {
+        self.images.get_or_init(|| images);
+    }
+
+    /// Whether any listener that this node binds uses TLS or SASL.
+    #[must_use]
+    pub fn has_secured_listener(&self) -> bool {
+        self.listeners.values().any(|listener| !listener.is_plaintext())
+    }
+
+    /// Fetches the keys of OAUTHBEARER issuers, then reloads certificates whenever their files change.
+    pub async fn watch(self: Arc<Self>) {
+        let watch = |listener: &Arc<SecuredListener>| {
+            let (tls, sasl) = (listener.tls().cloned(), listener.sasl().cloned());
+            async move {
+                if let Some(sasl) = sasl {
+                    sasl.prefetch_keys().await;
+                }
+                if let Some(tls) = tls {
+                    tls.watch().await;
+                }
+            }
+        };
+        futures::future::join_all(self.listeners.values().map(watch)).await;
+    }
+
+    /// Advertised host names that the certificates lack, one line each.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let peer = Some(&self.config.peer).filter(|_| !self.config.peer_shares_client_port());
+        let warning = |listener: &crate::config::Listener| {
+            let warning = self.listener(&listener.name)?.tls()?.missing_name_warning(&listener.advertised.host)?;
+            Some(format!("listener {}: {warning}", listener.name))
+        };
+        self.config.listeners.iter().chain(peer).filter_map(warning).collect()
+    }
+
+    /// The certificates in use, each with the name of its listener.
+    #[must_use]
+    pub fn certificates(&self) -> Vec<(&str, CertificateInfo)> {
+        let bound =
+            self.listeners.values().filter_map(|listener| Some((listener.name(), listener.tls()?.certificates())));
+        let outgoing = self.credentials.iter().filter(|credentials| self.listener(credentials.listener()).is_none());
+        let outgoing =
+            outgoing.filter_map(|credentials| Some((credentials.listener(), credentials.tls()?.certificates())));
+        bound.chain(outgoing).flat_map(|(name, all)| all.into_iter().map(move |one| (name, one))).collect()
+    }
+
+    /// A listener that this node binds.
+    #[must_use]
+    pub fn listener(&self, name: &str) -> Option<&Arc<SecuredListener>> {
+        self.listeners.get(name)
+    }
+
+    /// The entrance for other nodes on a listener, or `None` if the listener is not for them.
+    #[must_use]
+    pub fn gate(&self, name: &str, acceptor: Acceptor) -> Option<Gate> {
+        let node = self.node_listeners.iter().find(|listener| listener.name == name)?;
+        let listener = Arc::clone(self.listener(name)?);
+        let is_unauthenticated = !self.config.authenticates(name, node.security_protocol);
+        // Among clients without certificates the gate finds only anonymous peers, and so admits nobody.
+        if listener.is_plaintext() || (is_unauthenticated && node.is_controller_listener) {
+            return Some(Gate::open(acceptor, listener));
+        }
+        let own = self.credentials.iter().find(|credentials| credentials.listener() == name);
+        let listed = self.config.node_principals().into_iter().collect();
+        let nodes = Nodes::new(listed, own.and_then(Credentials::login).cloned(), self.scram_users());
+        Some(Gate::new(acceptor, listener, nodes))
+    }
+
+    fn scram_users(&self) -> FindScramUser {
+        let images = Arc::clone(&self.images);
+        Arc::new(move |mechanism, user| {
+            let image = Arc::clone(&images.get()?.borrow());
+            let stored = image.scram_credentials.get(user, scram::ScramMechanism::from_code(mechanism.code())?)?;
+            Some(ScramCredential {
+                salt: stored.salt.clone(),
+                stored_key: stored.stored_key.clone(),
+                server_key: stored.server_key.clone(),
+                iterations: stored.iterations.try_into().ok()?,
+            })
+        })
+    }
+}
+
+/// The settings as one listener sees them.
+struct ListenerSettings<'a> {
+    config: &'a BrokerConfig,
+    jaas: &'a JaasFile,
+    name: &'a str,
+    protocol: SecurityProtocol,
+}
+
+impl ListenerSettings<'_> {
+    fn server(&self) -> io::Result<SecuredListener> {
+        let tls = uses_tls(self.protocol).then(|| tls::Acceptor::new(&|name| self.tls_setting(name)));
+        let sasl =
+            uses_sasl(self.protocol).then(|| sasl::ServerConfig::new(&|name| self.setting(name), self.name, self.jaas));
+        let tls = tls.transpose().map_err(|error| self.error(error))?;
+        Ok(SecuredListener::new(self.name.to_owned(), tls, sasl.transpose().map_err(|error| self.error(error))?))
+    }
+
+    fn client(&self, is_controller_listener: bool) -> io::Result<Credentials> {
+        let mechanism_setting = if is_controller_listener {
+            "sasl.mechanism.controller.protocol"
+        } else {
+            "sasl.mechanism.inter.broker.protocol"
+        };
+        // Kafka's default is Kerberos. The first enabled mechanism takes its place.
+        let first_enabled = || {
+            let enabled = self.config.listener_setting(self.name, "sasl.enabled.mechanisms")?;
+            enabled.split(',').next().map(str::to_owned)
+        };
+        let lookup = |name: &str| self.setting(name).or_else(|| first_enabled().filter(|_| name == mechanism_setting));
+        let failed = |error: String| self.error(format!("this node cannot connect to other nodes: {error}"));
+        let tls = uses_tls(self.protocol).then(|| tls::Connector::new(&|name| self.tls_setting(name)));
+        let login = uses_sasl(self.protocol)
+            .then(|| sasl::ClientConfig::for_listener(&lookup, self.name, mechanism_setting, self.jaas));
+        Ok(Credentials::new(
+            self.name.to_owned(),
+            tls.transpose().map_err(|error| failed(error.to_string()))?,
+            login.transpose().map_err(|error| failed(error.to_string()))?,
+        ))
+    }
+
+    fn tls_setting(&self, name: &str) -> Option<String> {
+        // As in Kafka, a SASL_SSL listener asks for client certificates only if the setting has its prefix (KIP-684).
+        let value = if name == "ssl.client.auth" && self.protocol == SecurityProtocol::SaslSsl {
+            self.config.prefixed_setting(self.name, name)
+        } else {
+            self.config.listener_setting(self.name, name)
+        };
+        value.map(str::to_owned)
+    }
+
+    /// A setting by its full name. Prefixes match in any case.
+    fn setting(&self, name: &str) -> Option<String> {
+        let is_prefixed = name.starts_with("listener.name.");
+        let matches = |given: &str| given == name || (is_prefixed && given.eq_ignore_ascii_case(name));
+        self.config.properties.iter().find(|(given, _)| matches(given)).map(|(_, value)| value.clone())
+    }
+
+    fn error(&self, error: impl std::fmt::Display) -> io::Error {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("listener {} ({}): {error}", self.name, self.protocol.name()),
+        )
+    }
+}
+
+const fn uses_tls(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+}
+
+const fn uses_sasl(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+}

@@ -1,0 +1,263 @@
+//! Decides which accepted connections reach the gRPC servers.
+//!
+//! On a listener that authenticates, a peer must prove to be a node before HTTP/2 begins. A node is this node's own
+//! principal on that listener, or a listed one. The check needs no metadata, which a new node does not have yet.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OnceCell;
+use tokio::time::{sleep, timeout};
+use vltava_host::net::TcpListener;
+use vltava_host::{random, task};
+use vltava_security::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step};
+use vltava_security::{AUDIT, Principal};
+
+use crate::callback;
+use crate::handshake::{self, Message};
+use crate::listener::SecuredListener;
+use crate::security::Throttle;
+use crate::server::{Acceptor, plane_of, read_first_bytes};
+use crate::transport::Transport;
+
+/// A node that has not logged in after this is disconnected.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Finds a SCRAM user other than the node's own.
+pub type FindScramUser = Arc<dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Send + Sync>;
+
+/// The entrance for nodes on one listener. Cheap to clone.
+#[derive(Clone)]
+pub struct Gate {
+    acceptor: Acceptor,
+    listener: Arc<SecuredListener>,
+    /// `None` admits every peer.
+    nodes: Option<Arc<Nodes>>,
+}
+
+/// Who is a node on one listener.
+pub struct Nodes {
+    listed: BTreeSet<String>,
+    /// How this node logs in to the same listener of other nodes.
+    own_login: Option<ClientConfig>,
+    own_scram_credential: Option<(String, ScramCredential)>,
+    own_sasl_principal: OnceCell<Principal>,
+    find_scram_user: FindScramUser,
+    decoy_seed: [u8; 16],
+    warnings: Throttle,
+}
+
+impl Gate {
+    /// Admits the peers that authenticate on `listener` as one of `nodes`.
+    #[must_use]
+    pub fn new(acceptor: Acceptor, listener: Arc<SecuredListener>, nodes: Nodes) -> Self {
+        Self { acceptor, listener, nodes: Some(Arc::new(nodes)) }
+    }
+
+    /// Admits every peer: for PLAINTEXT, and for TLS without client certificates on a port that only nodes use.
+    #[must_use]
+    pub const fn open(acceptor: Acceptor, listener: Arc<SecuredListener>) -> Self {
+        Self { acceptor, listener, nodes: None }
+    }
+
+    /// Takes the connection if it asks for gRPC, and serves it if it is a node's. Any other connection comes back with
+    /// the bytes already read. `principal` is what [`SecuredListener::accept`] found.
+    pub async fn offer(
+        &self,
+        mut connection: Transport,
+        principal: &Principal,
+        from: SocketAddr,
+    ) -> io::Result<Option<(Transport, Vec<u8>)>> {
+        let mut first_bytes = read_first_bytes(&mut connection).await?;
+        let is_grpc = plane_of(&first_bytes).is_some() || first_bytes == callback::PREAMBLE;
+        if first_bytes == handshake::PREAMBLE {
+            timeout(LOGIN_TIMEOUT, Box::pin(self.log_in(&mut connection, principal, from))).await??;
+            first_bytes = read_first_bytes(&mut connection).await?;
+        } else if !is_grpc {
+            return Ok(Some((connection, first_bytes)));
+        } else if self.nodes.is_some() {
+            return Err(self.refusal(from, "the peer did not authenticate"));
+        }
+        match plane_of(&first_bytes) {
+            Some(plane) => self.acceptor.hand_over(plane, connection)?,
+            None if first_bytes == callback::PREAMBLE => callback::keep(connection).await?,
+            None => return Err(io::Error::other("the peer named no plane")),
+        }
+        Ok(None)
+    }
+
+    /// Serves a listener that only other nodes use, until this is dropped. Everything else that connects is closed.
+    pub async fn accept_nodes(self, socket: TcpListener) {
+        loop {
+            let (stream, from) = match socket.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    // Out of descriptors, most likely: wait for some to be closed instead of spinning.
+                    tracing::warn!(%error, "cannot accept a peer's connection");
+                    sleep(Duration::from_millis(50)).await;
+                    continue;
+                }
+            };
+            let gate = self.clone();
+            task::spawn(async move {
+                let offered = async {
+                    let (connection, principal) = gate.listener.accept(stream, from).await?;
+                    gate.offer(connection, &principal, from).await
+                };
+                match offered.await {
+                    Ok(None) => {}
+                    Ok(Some((_, first_bytes))) if first_bytes.len() < handshake::PREAMBLE.len() => {
+                        tracing::debug!(%from, "closed a silent connection");
+                    }
+                    Ok(Some((_, first_bytes))) => {
+                        tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
+                    }
+                    Err(error) => tracing::debug!(%from, %error, "closed a connection"),
+                }
+            });
+        }
+    }
+
+    /// The server's side of [`handshake`].
+    async fn log_in(&self, connection: &mut Transport, certified: &Principal, from: SocketAddr) -> io::Result<()> {
+        let Message::Hello(mechanism) = Message::read(connection).await? else {
+            return Err(self.refusal(from, "the peer sent no hello"));
+        };
+        let Some(nodes) = &self.nodes else { return Message::Accepted.write(connection).await };
+        let authenticated = match self.listener.sasl() {
+            Some(sasl) => nodes.authenticate(sasl, &mechanism, connection).await?,
+            None => Ok(certified.clone()),
+        };
+        let failure = match authenticated {
+            Ok(principal) if nodes.contains(&principal, &self.listener).await => {
+                tracing::debug!(listener = self.listener.name(), %from, %principal, "a node has logged in");
+                return Message::Accepted.write(connection).await;
+            }
+            Ok(principal) if principal == Principal::anonymous() => {
+                Failure::told("a node must present a client certificate".to_owned())
+            }
+            Ok(principal) => Failure::told(format!(
+                "{:?} is not a node; if it should be one, list it in vltava.node.principals on all nodes",
+                principal.as_str()
+            )),
+            Err(failure) => failure,
+        };
+        let refusal = self.refusal(from, &failure.for_log);
+        if let Some(sasl) = self.listener.sasl() {
+            sleep(sasl.failure_delay()).await;
+        }
+        Message::Refused(failure.for_peer).write(connection).await?;
+        Err(refusal)
+    }
+
+    fn refusal(&self, from: SocketAddr, reason: &str) -> io::Error {
+        let listener = self.listener.name();
+        tracing::info!(target: AUDIT, listener, peer = %from, reason, "node connection refused");
+        if self.nodes.as_ref().is_some_and(|nodes| nodes.warnings.is_due()) {
+            tracing::warn!(listener, peer = %from, "refused a connection to the services between nodes: {reason}");
+        }
+        io::Error::new(io::ErrorKind::PermissionDenied, reason)
+    }
+}
+
+impl Nodes {
+    /// `listed` are principals such as `User:broker-2`. The anonymous principal is never a node.
+    #[must_use]
+    pub fn new(listed: BTreeSet<String>, own_login: Option<ClientConfig>, find_scram_user: FindScramUser) -> Self {
+        Self {
+            listed,
+            own_scram_credential: own_login.as_ref().and_then(ClientConfig::scram_credential),
+            own_login,
+            own_sasl_principal: OnceCell::new(),
+            find_scram_user,
+            decoy_seed: random::bytes(),
+            warnings: Throttle::default(),
+        }
+    }
+
+    async fn contains(&self, principal: &Principal, listener: &SecuredListener) -> bool {
+        if *principal == Principal::anonymous() {
+            return false;
+        }
+        if self.listed.contains(principal.as_str()) {
+            return true;
+        }
+        match (listener.sasl(), listener.tls()) {
+            (Some(sasl), _) => {
+                let own =
+                    self.own_sasl_principal.get_or_try_init(|| async { self.log_in_to_self(sasl).await.ok_or(()) });
+                own.await == Ok(principal)
+            }
+            (None, Some(tls)) => tls.principal_of(&tls.subject()).is_ok_and(|own| own == *principal),
+            (None, None) => false,
+        }
+    }
+
+    /// The outer error is the connection's.
+    async fn authenticate(
+        &self,
+        sasl: &ServerConfig,
+        name: &str,
+        connection: &mut Transport,
+    ) -> io::Result<Result<Principal, Failure>> {
+        let begun = Mechanism::from_name(name).and_then(|mechanism| Some((mechanism, sasl.begin(mechanism)?)));
+        let Some((mechanism, mut exchange)) = begun else {
+            return Ok(Err(Failure::told(format!("the SASL mechanism {name:?} is not in sasl.enabled.mechanisms"))));
+        };
+        let find = |mechanism, user: &str| self.scram_credential(mechanism, user);
+        loop {
+            let Message::Token(token) = Message::read(connection).await? else {
+                return Ok(Err(Failure::told("a SASL message was expected".to_owned())));
+            };
+            match exchange.step(&token, ScramUsers { find: &find, decoy_seed: &self.decoy_seed }).await {
+                Ok(Step::Continue(challenge)) => Message::Token(challenge).write(connection).await?,
+                Ok(Step::Done { response, login }) => {
+                    Message::Token(response).write(connection).await?;
+                    return Ok(Ok(login.principal));
+                }
+                Err(error) => {
+                    let for_log = format!("the login of {:?} failed: {error}", error.user().unwrap_or_default());
+                    return Ok(Err(Failure { for_log, for_peer: error.client_message(mechanism, false) }));
+                }
+            }
+        }
+    }
+
+    /// The principal that this node's own credentials yield. Only a login tells that of a token.
+    async fn log_in_to_self(&self, sasl: &ServerConfig) -> Option<Principal> {
+        let own = self.own_login.as_ref()?;
+        let (mut client, mut message) = own.begin().await.ok()?;
+        let mut server = sasl.begin(own.mechanism())?;
+        let find = |mechanism, user: &str| self.scram_credential(mechanism, user);
+        loop {
+            match server.step(&message, ScramUsers { find: &find, decoy_seed: &self.decoy_seed }).await.ok()? {
+                Step::Continue(challenge) => message = client.step(&challenge).ok()??,
+                Step::Done { login, .. } => return Some(login.principal),
+            }
+        }
+    }
+
+    fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
+        let is_own_mechanism =
+            self.own_login.as_ref().is_some_and(|own| own.mechanism() == Mechanism::Scram(mechanism));
+        match &self.own_scram_credential {
+            Some((own, credential)) if is_own_mechanism && own == user => Some(credential.clone()),
+            _ => (self.find_scram_user)(mechanism, user),
+        }
+    }
+}
+
+/// Why a login failed. The peer does not learn whether a user exists.
+struct Failure {
+    for_log: String,
+    for_peer: String,
+}
+
+impl Failure {
+    fn told(reason: String) -> Self {
+        Self { for_log: reason.clone(), for_peer: reason }
+    }
+}

@@ -1,0 +1,72 @@
+//! The TLS and SASL configuration of one listener, for clients and nodes alike.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use vltava_host::net::TcpStream;
+use vltava_security::tls::{self, HandshakeError};
+use vltava_security::{AUDIT, Principal, sasl};
+
+use crate::transport::{Socket, Transport};
+
+/// A connection that has not completed its TLS handshake after this is closed.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// With neither TLS nor SASL, a PLAINTEXT listener.
+#[derive(Debug, Default)]
+pub struct SecuredListener {
+    name: String,
+    tls: Option<tls::Acceptor>,
+    sasl: Option<sasl::ServerConfig>,
+}
+
+impl SecuredListener {
+    #[must_use]
+    pub const fn new(name: String, tls: Option<tls::Acceptor>, sasl: Option<sasl::ServerConfig>) -> Self {
+        Self { name, tls, sasl }
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    #[must_use]
+    pub const fn tls(&self) -> Option<&tls::Acceptor> {
+        self.tls.as_ref()
+    }
+
+    #[must_use]
+    pub const fn sasl(&self) -> Option<&sasl::ServerConfig> {
+        self.sasl.as_ref()
+    }
+
+    #[must_use]
+    pub const fn is_plaintext(&self) -> bool {
+        self.tls.is_none() && self.sasl.is_none()
+    }
+
+    /// Runs the TLS handshake, if the listener has TLS. The principal is the certificate's on an SSL listener, and
+    /// anonymous otherwise: with SASL only the login counts.
+    pub async fn accept(&self, stream: TcpStream, from: SocketAddr) -> io::Result<(Transport, Principal)> {
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok((Transport::Plain(stream), Principal::anonymous())) };
+        let refused = |reason: String| {
+            tracing::info!(target: AUDIT, listener = self.name, peer = %from, reason, "TLS connection refused");
+            io::Error::new(io::ErrorKind::PermissionDenied, reason)
+        };
+        // Boxed, so that the state of a handshake is not part of every connection's task.
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(Socket::new(stream))));
+        let accepted = match handshake.await? {
+            Ok(accepted) => accepted,
+            Err(HandshakeError::Io(error)) => return Err(error),
+            Err(HandshakeError::Refused(reason)) => return Err(refused(reason)),
+        };
+        if self.sasl.is_some() || accepted.subject.is_none() {
+            return Ok((Transport::tls(accepted.stream), Principal::anonymous()));
+        }
+        let principal = accepted.principal.map_err(|error| refused(error.to_string()))?;
+        Ok((Transport::tls(accepted.stream), principal))
+    }
+}

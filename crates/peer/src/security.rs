@@ -1,0 +1,203 @@
+//! Secures the connections that this node opens to other nodes.
+//!
+//! The credentials belong to the process, like its sockets: [`install`] sets them once, and every channel uses them. An
+//! endpoint that is not PLAINTEXT is never connected to without them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::{Instant, sleep, timeout};
+use vltava_host::net::{self, TcpStream};
+use vltava_metadata::Endpoint;
+use vltava_security::tls::{Connector, HandshakeError};
+use vltava_security::{SecurityProtocol, sasl};
+
+use crate::client::CONNECT_TIMEOUT;
+use crate::handshake::{self, Message};
+use crate::transport::{Socket, Transport};
+use crate::{Plane, callback};
+
+/// Bounds TLS and the login together. Calls wait behind an attempt, so a silent peer must not hold it for long.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause after a refusal, which the next attempt would meet again.
+const REFUSAL_BACKOFF: Duration = Duration::from_millis(500);
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+static DIALER: RwLock<Option<Arc<Dialer>>> = RwLock::new(None);
+
+/// How this node connects to one listener of other nodes.
+#[derive(Clone, Debug)]
+pub struct Credentials {
+    listener: String,
+    tls: Option<Connector>,
+    login: Option<sasl::ClientConfig>,
+}
+
+impl Credentials {
+    #[must_use]
+    pub const fn new(listener: String, tls: Option<Connector>, login: Option<sasl::ClientConfig>) -> Self {
+        Self { listener, tls, login }
+    }
+
+    #[must_use]
+    pub fn listener(&self) -> &str {
+        &self.listener
+    }
+
+    #[must_use]
+    pub const fn tls(&self) -> Option<&Connector> {
+        self.tls.as_ref()
+    }
+
+    #[must_use]
+    pub const fn login(&self) -> Option<&sasl::ClientConfig> {
+        self.login.as_ref()
+    }
+
+    const fn protocol(&self) -> SecurityProtocol {
+        match (&self.tls, &self.login) {
+            (None, None) => SecurityProtocol::Plaintext,
+            (Some(_), None) => SecurityProtocol::Ssl,
+            (None, Some(_)) => SecurityProtocol::SaslPlaintext,
+            (Some(_), Some(_)) => SecurityProtocol::SaslSsl,
+        }
+    }
+
+    /// The client's side of [`handshake`].
+    async fn introduce(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
+        let mut connection = match &self.tls {
+            None => Transport::Plain(stream),
+            Some(tls) => Transport::tls(tls.connect(host, Socket::new(stream)).await.map_err(|error| match error {
+                HandshakeError::Io(error) => error,
+                HandshakeError::Refused(_) => refused(error),
+            })?),
+        };
+        let mechanism = self.login.as_ref().map_or("", |login| login.mechanism().name());
+        connection.write_all(handshake::PREAMBLE).await?;
+        Message::Hello(mechanism.to_owned()).write(&mut connection).await?;
+        if let Some(login) = &self.login {
+            let (mut exchange, first) = login.begin().await.map_err(refused)?;
+            let mut next = Some(first);
+            // The exchange must run to its end: the last step of SCRAM authenticates the server.
+            while let Some(token) = next {
+                Message::Token(token).write(&mut connection).await?;
+                next = match Message::read(&mut connection).await? {
+                    Message::Token(reply) => exchange.step(&reply).map_err(refused)?,
+                    Message::Refused(reason) => return Err(refused(reason)),
+                    Message::Hello(_) | Message::Accepted => return Err(refused("the listener does not use SASL")),
+                };
+            }
+        }
+        match Message::read(&mut connection).await? {
+            Message::Accepted => Ok(connection),
+            Message::Refused(reason) => Err(refused(reason)),
+            Message::Hello(_) | Message::Token(_) => Err(refused("the peer sent an unexpected handshake message")),
+        }
+    }
+}
+
+/// Sets the credentials of this process. An endpoint names only its protocol, so those of that protocol are tried in order.
+pub fn install(credentials: Vec<Credentials>) {
+    let dialer = Dialer { credentials, accepted: Mutex::default(), warnings: Throttle::default() };
+    *DIALER.write() = Some(Arc::new(dialer));
+}
+
+/// A connection to another node, ready for the first bytes of `plane`.
+pub(crate) async fn connect(endpoint: &Endpoint, plane: Plane) -> io::Result<Transport> {
+    if !is_plaintext(endpoint) && plane == Plane::Control && callback::is_offered(endpoint) {
+        return callback::take(endpoint).await;
+    }
+    dial(endpoint).await
+}
+
+/// Opens a connection with the endpoint's security protocol.
+pub(crate) async fn dial(endpoint: &Endpoint) -> io::Result<Transport> {
+    if is_plaintext(endpoint) {
+        return Ok(Transport::Plain(open_socket(endpoint).await?));
+    }
+    let dialer = DIALER.read().clone().ok_or_else(|| no_credentials(endpoint))?;
+    let outcome = Box::pin(dialer.dial(endpoint)).await;
+    if let Err(error) = &outcome
+        && error.kind() == io::ErrorKind::PermissionDenied
+    {
+        if dialer.warnings.is_due() {
+            tracing::warn!("cannot connect to the node at {}:{}: {error}", endpoint.host, endpoint.port);
+        }
+        sleep(REFUSAL_BACKOFF).await;
+    }
+    outcome
+}
+
+/// Limits a repeated warning to one in [`WARNING_INTERVAL`].
+#[derive(Default)]
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    pub(crate) fn is_due(&self) -> bool {
+        let mut last = self.0.lock();
+        let is_due = last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+struct Dialer {
+    credentials: Vec<Credentials>,
+    /// For each address, the index of the credentials that it accepted last. They are tried first.
+    accepted: Mutex<BTreeMap<(String, u16), usize>>,
+    warnings: Throttle,
+}
+
+impl Dialer {
+    async fn dial(&self, endpoint: &Endpoint) -> io::Result<Transport> {
+        let address = (endpoint.host.clone(), endpoint.port);
+        let accepted = self.accepted.lock().get(&address).copied();
+        let fits =
+            |(_, credentials): &(usize, &Credentials)| credentials.protocol().name() == endpoint.security_protocol;
+        let mut candidates: Vec<_> = self.credentials.iter().enumerate().filter(fits).collect();
+        candidates.sort_by_key(|(index, _)| Some(*index) != accepted);
+        let mut first_refusal = None;
+        for (index, credentials) in candidates {
+            let stream = open_socket(endpoint).await?;
+            let error = match timeout(HANDSHAKE_TIMEOUT, credentials.introduce(&endpoint.host, stream)).await? {
+                Ok(connection) => {
+                    self.accepted.lock().insert(address, index);
+                    return Ok(connection);
+                }
+                Err(error) => HandshakeError::refusal_in(&error).map_or(error, refused),
+            };
+            let reason = match error.kind() {
+                io::ErrorKind::PermissionDenied => error.to_string(),
+                _ => format!("the handshake broke off ({error}); the node may be stopping, or use another protocol"),
+            };
+            first_refusal.get_or_insert((error.kind(), format!("as listener {}: {reason}", credentials.listener)));
+        }
+        Err(first_refusal.map_or_else(|| no_credentials(endpoint), |(kind, reason)| io::Error::new(kind, reason)))
+    }
+}
+
+fn is_plaintext(endpoint: &Endpoint) -> bool {
+    endpoint.security_protocol == SecurityProtocol::Plaintext.name()
+}
+
+async fn open_socket(endpoint: &Endpoint) -> io::Result<TcpStream> {
+    let stream = net::connect_to_node(&endpoint.host, endpoint.port, CONNECT_TIMEOUT).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+fn refused(reason: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, reason.to_string())
+}
+
+fn no_credentials(endpoint: &Endpoint) -> io::Error {
+    refused(format!("it uses {}, and this node has no such listener with credentials", endpoint.security_protocol))
+}
