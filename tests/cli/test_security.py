@@ -58,8 +58,8 @@ def test_acls_are_added_listed_and_removed(both, selection, count):
 
 
 def test_pattern_filters(both):
-    for resource in ("{me}-orders", "{me}-orders --resource-pattern-type prefixed", "{me}-o --resource-pattern-type prefixed"):
-        both(f"kafka-acls --add --allow-principal User:{{me}}-f --topic {resource}")
+    for name, kind in (("orders", "literal"), ("orders", "prefixed"), ("o", "prefixed")):
+        both(f"kafka-acls --add --allow-principal User:{{me}}-f --topic {{me}}-{name} --resource-pattern-type {kind}")
     for pattern_type, count in {"literal": 1, "prefixed": 1, "any": 2, "MATCH": 3}.items():
         listed = both(f"kafka-acls --list --topic {{me}}-orders --resource-pattern-type {pattern_type}")
         assert listed.count("Current ACLs") == count
@@ -85,7 +85,8 @@ def test_acl_command_lines_that_make_no_sense(both):
                  f"{allow} --topic t --operation Frob", f"{allow} --topic t --resource-pattern-type match",
                  f"{allow} --producer", f"{allow} --consumer --topic t", f"{allow} --idempotent --topic t",
                  f"{allow} --producer --topic t --operation Read", "--list --producer", "--remove --principal User:a",
-                 "--list --resource-pattern-type frob", "--add --topic t --allow-principal alice", f"{allow} --topic ''"):
+                 "--list --resource-pattern-type frob", "--add --topic t --allow-principal alice",
+                 f"{allow} --topic ''"):
         both(f"kafka-acls {line}", code=1)
 
 
@@ -132,7 +133,8 @@ def test_refused_quotas_and_credentials(both):
                  "--user u --add-config producer_byte_rate=0", "--user u --add-config controller_mutation_rate=1",
                  "--user u --delete-config producer_byte_rate", "--ip 10.0.0.1 --add-config connection_creation_rate=1",
                  "--client c --add-config SCRAM-SHA-256=[password=p]", "--user u --add-config SCRAM-SHA-256=[p]",
-                 "--user-defaults --add-config SCRAM-SHA-256=[password=p]", "--user u --add-config SCRAM-SHA-256=[password=]",
+                 "--user-defaults --add-config SCRAM-SHA-256=[password=p]",
+                 "--user u --add-config SCRAM-SHA-256=[password=]",
                  "--user u --add-config SCRAM-SHA-256=[iterations=1,password=p]",
                  "--user u --add-config SCRAM-SHA-256=[password=p],producer_byte_rate=1",
                  "--entity-type users --entity-name u --entity-type clients --add-config producer_byte_rate=1"):
