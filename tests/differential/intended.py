@@ -107,7 +107,23 @@ REQUESTS: list[Intended] = [
         subject="FindCoordinator", case="v6 .* KeyType=2", vltava="COORDINATOR_NOT_AVAILABLE",
         reason="There is no share coordinator, so its keys are not validated.",
     ),
+    Intended(
+        subject="CreateAcls|AlterClientQuotas|AlterUserScramCredentials", case=r".*(=longest|\.Salt=long)",
+        vltava="INVALID_REQUEST|UNACCEPTABLE_CREDENTIAL", reason="Stored names and salts are limited to 1,024 bytes.",
+    ),
     # Where Vltava is deliberately safer or more informative.
+    Intended(
+        subject="(Create|Describe|Delete)Acls", case=r".*(Type|TypeFilter|Operation)=0", kafka="closed",
+        reason="Kafka closes the connection on the code UNKNOWN. Vltava answers as for any other undefined code.",
+    ),
+    Intended(
+        subject="AlterClientQuotas", case=r".*\.Value=(nan|inf)", kafka="NONE", vltava="INVALID_REQUEST",
+        reason="A quota must be a finite number.",
+    ),
+    Intended(
+        subject="DescribeClientQuotas", case=".* Entries=twice", kafka="NONE", vltava="absent",
+        reason="Both refuse a repeated entity, but Kafka applies its first alteration all the same.",
+    ),
     Intended(
         subject="InitProducerId|DescribeTransactions|Fetch",
         case=r".* InitProducerId from (older|newer)-epoch in ongoing(-v2)?",
@@ -215,6 +231,10 @@ REQUESTS: list[Intended] = [
     Intended(
         subject=r"\w+", case=".*=longest", path=r".*ErrorCode", kafka=SERVER_ERROR,
         reason="Kafka cannot encode a message or an id that contains a string of 32,767 bytes. Vltava shortens those.",
+    ),
+    Intended(
+        subject="AlterUserScramCredentials", case=".*SaltedPassword=empty", kafka=SERVER_ERROR,
+        vltava="UNACCEPTABLE_CREDENTIAL", reason="Kafka throws on an empty key.",
     ),
     Intended(
         subject="Fetch|ListOffsets|IncrementalAlterConfigs", case=".*(IsolationLevel|ConfigOperation)=.*",

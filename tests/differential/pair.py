@@ -111,7 +111,7 @@ class Pair:
             if api in ENDS_TRANSACTIONS and request["TransactionalId"]:
                 for side in self.sides:
                     side.await_markers()
-            if api in LISTINGS and not request.get("Topics") and not request.get("TopicPartitions"):
+            if api in LISTINGS and not any(map(request.get, ("Topics", "TopicPartitions", "Users"))):
                 for response in (kafka, vltava):
                     self._drop_foreign(response, *LISTINGS[api])
             LOG.debug("%s: %s v%d %.1500s\n  Kafka  %.1500s\n  Vltava %.1500s",

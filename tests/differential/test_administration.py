@@ -1,5 +1,7 @@
 """Administrative requests that one changed field does not reach."""
 
+import itertools
+
 from batches import batch
 from endpoint import BROKER, CLIENT_METRICS, GROUP
 from intended import assert_all_intended
@@ -41,6 +43,30 @@ def test_feature_updates(scope):
                     update = {"Feature": feature, "MaxVersionLevel": level, "UpgradeType": upgrade_type}
                     scope.pair.call("UpdateFeatures", 1, FeatureUpdates=[update], ValidateOnly=True)
     assert_all_intended(scope.pair.mismatches)
+
+
+def test_quota_filters(scope):
+    name = scope.name()
+    absent = object()
+    entities = [
+        [{"EntityType": kind, "EntityName": each} for kind, each in zip(("user", "client-id"), names, strict=True)
+         if each is not absent]
+        for names in itertools.product((name, None, absent), repeat=2) if name in names
+    ]
+    ops = [{"Key": "consumer_byte_rate", "Value": 1024.0}]
+    scope.pair.require("AlterClientQuotas", Entries=[{"Entity": entity, "Ops": ops} for entity in entities])
+
+    def described(side, **request):
+        entries = side.call("DescribeClientQuotas", 1, **request)["Entries"]
+        found = [{part["EntityType"]: part["EntityName"] for part in entry["Entity"]} for entry in entries]
+        return {frozenset(entity.items()) for entity in found if name in entity.values()}
+
+    assert len(described(scope.pair.vltava)) == len(entities)
+    matches = [{"MatchType": 0, "Match": name}, {"MatchType": 1, "Match": None}, {"MatchType": 2, "Match": None}, None]
+    for user, client, strict in itertools.product(matches, matches, (False, True)):
+        components = [match | {"EntityType": kind} for kind, match in (("user", user), ("client-id", client)) if match]
+        kafka, vltava = (described(side, Components=components, Strict=strict) for side in scope.pair.sides)
+        assert kafka == vltava, (components, strict)
 
 
 def test_internal_topics(scope):

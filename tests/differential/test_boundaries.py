@@ -17,6 +17,8 @@ OMITTED = re.compile("|".join([
     r"JoinGroup/again MemberId=empty|JoinGroup GroupId=blank",
     # The group would outlive the case and its topic.
     r"ConsumerGroupHeartbeat GroupId=blank",
+    # Lists what only Kafka has accepted from other cases. test_administration.py covers filters.
+    r"DescribeClientQuotas Components=empty",
 ]))
 
 #: Cases that Kafka never answers. Vltava must.
@@ -24,6 +26,7 @@ UNANSWERED_BY_KAFKA = re.compile("|".join([
     r"AddPartitionsToTxn Transactions=empty",
     r"WriteTxnMarkers Markers.Topics(.PartitionIndexes)?=twice",
     r"AlterConfigs Resources=twice",
+    r"DescribeClientQuotas Components.EntityType=longest",
     r"JoinGroup (Protocols=twice|Protocols.Metadata=long)",
     r"Produce\S* TopicData.PartitionData.Records=null",
 ]))

@@ -156,11 +156,11 @@ impl fmt::Display for Entry {
     }
 }
 
-fn pattern_type(options: &Options) -> Result<PatternFilter, Failure> {
+fn pattern_type(options: &Options) -> Result<PatternFilter, AclError> {
     let Some(text) = options.value("resource-pattern-type")? else { return Ok(LITERAL) };
     let all = [PatternFilter::Any, PatternFilter::Match, LITERAL, PatternFilter::Only(PatternType::Prefixed)];
     let found = all.into_iter().find(|each| pattern_type_name(*each).eq_ignore_ascii_case(text));
-    found.ok_or_else(|| options.usage(&format!("Unknown resource-pattern-type: {text}")))
+    found.ok_or_else(|| AclError::Execution(format!("Cannot parse argument '{text}' of option resource-pattern-type")))
 }
 
 const fn pattern_type_name(pattern_type: PatternFilter) -> &'static str {

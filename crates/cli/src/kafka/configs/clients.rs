@@ -15,7 +15,7 @@ use crate::kafka::{Failure, last_words};
 
 /// In the order in which Kafka's tool prints them.
 const QUOTA_KEYS: &[&str] =
-    &["consumer_byte_rate", "controller_mutation_rate", "request_percentage", "producer_byte_rate"];
+    &["consumer_byte_rate", "controller_mutation_rate", "producer_byte_rate", "request_percentage"];
 const IP_QUOTA_KEY: &str = "connection_creation_rate";
 
 /// Each entity type on the command line, in the protocol and in the output.
