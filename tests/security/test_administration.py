@@ -86,8 +86,8 @@ def test_state_survives_restarts_snapshots_and_a_lost_disk(tmp_path, nodes):
         run(first, f"acls allow {name} read --topic orders- --prefix --host 10.0.0.0/8")
         run(second, f"users set {name} --mechanism SCRAM-SHA-512 --iterations 5000", b"secret\n")
         run(third, f"quotas set --user {name} --default-client-id request_percentage=12.5")
+    wait_for("both of each kind", lambda: all(len(rows) == 2 for rows in state(first)))
     for line in ("acls delete --principal gone", "users delete gone", "quotas unset --user gone --default-client-id"):
-        wait_for("all three kinds", lambda: all(state(first)))
         run(first, line)
     expected = [
         [("User:kept", "ALLOW", "READ", "TOPIC", "PREFIXED", "orders-", "10.0.0.0/8")],
@@ -106,6 +106,7 @@ def test_state_survives_restarts_snapshots_and_a_lost_disk(tmp_path, nodes):
     def snapshots(node):
         return set(node.data.glob("__cluster_metadata-0/*.checkpoint"))
 
+    wait_for("the deletions", lambda: state(second) == state(third) == expected)
     restart()
     before = {node.node_id: snapshots(node) for node in cluster.nodes}
     for number in range(30):
