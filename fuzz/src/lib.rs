@@ -13,10 +13,12 @@ pub mod controller_requests;
 pub mod group_coordinator;
 pub mod index_files;
 mod input;
+pub mod jaas;
 pub mod metadata_records;
 pub mod peer_messages;
 pub mod record_batches;
 pub mod request_frames;
+pub mod sasl;
 pub mod segment_recovery;
 pub mod settings;
 mod stored_log;
@@ -35,4 +37,6 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("peer_messages", peer_messages::run),
     ("group_coordinator", group_coordinator::run),
     ("settings", settings::run),
+    ("sasl", sasl::run),
+    ("jaas", jaas::run),
 ];

@@ -1,6 +1,7 @@
 //! SCRAM (RFC 5802, RFC 7677) as Kafka speaks it: no channel binding, and passwords as UTF-8 without SASLprep.
 
 pub(super) mod client;
+mod initial_users;
 pub(super) mod server;
 
 use std::fmt;
@@ -9,6 +10,8 @@ use std::ops::RangeInclusive;
 
 use ring::{digest, hmac, pbkdf2};
 use vltava_host::random;
+
+pub use initial_users::{INITIAL_USERS, InitialUser, InitialUserError};
 
 /// The iteration counts that Kafka allows.
 pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
