@@ -162,6 +162,8 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "UnregisterBroker": lambda _: {"BrokerId": 7},
     "UpdateFeatures": lambda _: {"FeatureUpdates": [{"Feature": "transaction.version", "MaxVersionLevel": 2}]},
     # Security.
+    "SaslHandshake": lambda _: {"Mechanism": "PLAIN"},
+    "SaslAuthenticate": lambda _: {"AuthBytes": b"token"},
     "CreateAcls": lambda s: {"Creations": [acl(s)]},
     "DescribeAcls": created_acl,
     "DeleteAcls": lambda s: {"Filters": [created_acl(s)]},

@@ -68,8 +68,8 @@ REQUESTS: list[Intended] = [
     # What Vltava does not have, or has in addition.
     Intended(
         subject="ApiVersions", vltava="absent",
-        path=r"ApiKeys\[(17|3[689]|4[01]|7[6-9]|8[013-9]|9[0-2])\]",
-        reason="SASL, delegation tokens, share and streams groups and KIP-853 are not implemented.",
+        path=r"ApiKeys\[(3[89]|4[01]|7[6-9]|8[013-9]|9[0-2])\]",
+        reason="Delegation tokens, share and streams groups and KIP-853 are not implemented.",
     ),
     Intended(
         subject="ApiVersions", path=r"\w+Features\[(metadata|kraft|share|streams)\.version\]", vltava="absent",

@@ -62,6 +62,7 @@ pub struct Broker {
     pub group_lags: GroupLags,
     pub topic_creation: TopicCreation,
     pub metrics: Metrics,
+    pub logins: metrics::Logins,
     /// `None` allows everything.
     authorizer: Option<Authorizer>,
     /// Whether administrative changes go to the audit log.
@@ -71,6 +72,7 @@ pub struct Broker {
     producer_ids: ProducerIds,
     transactions: TransactionCoordinators,
     large_frames: LargeFrames,
+    login_frames: LargeFrames,
     unsent_records: UnsentRecords,
     /// Set when the listeners open.
     security: OnceLock<Arc<security::Security>>,
@@ -94,6 +96,8 @@ impl Broker {
             unsent_records: UnsentRecords::default(),
             security: OnceLock::new(),
             large_frames: LargeFrames::new(config.network.socket_request_max_bytes),
+            login_frames: LargeFrames::for_logins(),
+            logins: metrics::Logins::default(),
             fetch_sessions: Mutex::new(FetchSessions::new(config.replication.fetch_session_slots)),
             config,
             controller,

@@ -1,15 +1,17 @@
 //! What a broker counts and times while it works. What it merely *is* at a moment (offsets, leadership, sizes) is not
 //! kept here: whoever publishes metrics reads it when asked.
 //!
-//! Bounded: labels are API names, of which there are about sixty.
+//! Bounded: labels are API names, of which there are about sixty, and names of listeners and SASL mechanisms.
 
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use vltava_replica::metrics::duration_histogram;
 pub use vltava_replica::metrics::{FlushDurations, LogDirLabel};
+use vltava_security::sasl::Mechanism;
 
 /// Shared by all connections of one broker. Cheap to clone: clones count together.
 #[derive(Clone, Debug)]
@@ -23,6 +25,41 @@ pub struct Metrics {
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ApiLabel {
     pub api: &'static str,
+}
+
+/// Counts SASL logins. Clones count together.
+#[derive(Clone, Debug, Default)]
+pub struct Logins(pub Family<LoginLabels, Counter>);
+
+/// The labels of [`Logins`].
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct LoginLabels {
+    listener: String,
+    mechanism: &'static str,
+    outcome: &'static str,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LoginOutcome {
+    Success,
+    Reauthenticated,
+    Failure,
+    /// A request came after the end of its session.
+    Expired,
+}
+
+impl Logins {
+    /// `mechanism` is `None` if the client did not choose an enabled one.
+    pub(crate) fn count(&self, listener: &str, mechanism: Option<Mechanism>, outcome: LoginOutcome) {
+        let outcome = match outcome {
+            LoginOutcome::Success => "success",
+            LoginOutcome::Reauthenticated => "reauthenticated",
+            LoginOutcome::Failure => "failure",
+            LoginOutcome::Expired => "expired",
+        };
+        let mechanism = mechanism.map_or("none", Mechanism::name);
+        self.0.get_or_create(&LoginLabels { listener: listener.to_owned(), mechanism, outcome }).inc();
+    }
 }
 
 impl Default for Metrics {

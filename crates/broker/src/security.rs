@@ -145,15 +145,24 @@ impl Security {
         let images = Arc::clone(&self.images);
         Arc::new(move |mechanism, user| {
             let image = Arc::clone(&images.get()?.borrow());
-            let stored = image.scram_credentials.get(user, scram::ScramMechanism::from_code(mechanism.code())?)?;
-            Some(ScramCredential {
-                salt: stored.salt.clone(),
-                stored_key: stored.stored_key.clone(),
-                server_key: stored.server_key.clone(),
-                iterations: stored.iterations.try_into().ok()?,
-            })
+            scram_credential(&image, mechanism, user)
         })
     }
+}
+
+/// A user's credential in the metadata log.
+pub(crate) fn scram_credential(
+    image: &ClusterImage,
+    mechanism: sasl::ScramMechanism,
+    user: &str,
+) -> Option<ScramCredential> {
+    let stored = image.scram_credentials.get(user, scram::ScramMechanism::from_code(mechanism.code())?)?;
+    Some(ScramCredential {
+        salt: stored.salt.clone(),
+        stored_key: stored.stored_key.clone(),
+        server_key: stored.server_key.clone(),
+        iterations: stored.iterations.try_into().ok()?,
+    })
 }
 
 /// The settings as one listener sees them.

@@ -7,6 +7,7 @@
 
 mod directories;
 mod feature_levels;
+mod initial_users;
 mod late_broker;
 mod late_replicas;
 pub mod metrics;
@@ -19,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::watch;
 use vltava_broker::Broker;
 use vltava_broker::config::{BrokerConfig, HostPort, NodeListener, SecurityProtocol};
@@ -54,6 +56,7 @@ pub struct Node {
     /// Held for its lock, where the metadata has a directory of its own.
     _metadata_directory: Option<Arc<LogDir>>,
     feature_levels: JoinHandle<()>,
+    initial_users: JoinHandle<()>,
 }
 
 /// What accepts connections.
@@ -94,6 +97,7 @@ impl Node {
         let (security, layout, config) =
             task::blocking(move || (Security::load(&config), preflight::check(&config), config)).await;
         let security = Arc::new(security?);
+        let users = initial_users::read(&config)?;
         security.install();
         security.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let preflight::Layout { metadata_log_dir, has_partitions } = layout?;
@@ -124,6 +128,8 @@ impl Node {
         };
         let all = directories.all().iter().map(Arc::downgrade).collect();
         let feature_levels = task::spawn(feature_levels::follow(Arc::clone(&config), quorum.images(), all));
+        let users_stored = (!users.is_empty()).then(|| initial_users::stored(quorum.images()));
+        let initial_users = task::spawn(initial_users::store(users, quorum.clone()));
         let Directories { logs, metadata } = directories;
         let mut node = Self {
             node_id: config.node_id,
@@ -131,6 +137,7 @@ impl Node {
             listeners,
             broker: None,
             feature_levels,
+            initial_users,
             _metadata_directory: metadata,
         };
         if config.roles.broker {
@@ -144,7 +151,7 @@ impl Node {
             late_broker.set(&broker);
             let clients = Arc::clone(&node.listeners.clients);
             let opening = open_when_running(lifecycle.state(), clients, Arc::clone(&broker));
-            let opening = task::spawn(vital("opening", opening));
+            let opening = task::spawn(vital("opening", OptionFuture::from(users_stored).then(|_| opening)));
             node.broker = Some(RunningBroker { broker, replicas: manager, lifecycle, opening });
         }
         Ok(node)
@@ -202,6 +209,7 @@ impl Node {
             tracing::warn!("the logs were not closed in order: the next start recovers them");
         }
         self.feature_levels.abort();
+        self.initial_users.abort();
         self.quorum.shutdown().await;
         self.listeners.tasks.iter().for_each(JoinHandle::abort);
     }

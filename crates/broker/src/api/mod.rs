@@ -60,6 +60,8 @@ mod offset_for_leader_epoch;
 mod produce;
 mod refused;
 pub(crate) mod routing;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod security_changes;
 mod sync_group;
 mod txn_offset_commit;
@@ -232,6 +234,8 @@ handlers! {
     OffsetDeleteRequest => offset_delete,
     OffsetFetchRequest => offset_fetch,
     OffsetForLeaderEpochRequest => offset_for_leader_epoch,
+    SaslAuthenticateRequest => sasl_authenticate,
+    SaslHandshakeRequest => sasl_handshake,
     SyncGroupRequest => sync_group,
     TxnOffsetCommitRequest => txn_offset_commit,
     UnregisterBrokerRequest => unregister_broker,

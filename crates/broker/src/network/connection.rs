@@ -10,6 +10,7 @@
 
 mod discovery;
 mod encrypted;
+mod login;
 mod reader;
 mod writer;
 
@@ -32,6 +33,7 @@ use crate::Broker;
 use crate::api::{self, Answer, ConnectionInfo, Patience, Refusal, RequestContext, api_versions};
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
+use crate::network::connection::login::{Channel, Session};
 pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{AnswerQueue, answer_queue};
@@ -69,7 +71,7 @@ pub(crate) async fn serve(
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
         Ok(Err(Ended::Idle)) => debug!(%peer, listener, "closing a connection that was idle for too long"),
-        Ok(Err(ended @ Ended::CutOff)) => debug!(%peer, listener, "closing connection: {ended}"),
+        Ok(Err(ended @ (Ended::CutOff | Ended::NotLoggedIn))) => debug!(%peer, listener, "closing connection: {ended}"),
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
         Err(panic) => error!(%peer, listener, "closing connection: a request handler panicked: {}", panic_text(&panic)),
     }
@@ -86,6 +88,9 @@ enum Ended {
     Idle,
     #[error("this broker is cut off from the quorum, so the client should ask another")]
     CutOff,
+    /// The audit log has the reason.
+    #[error("the client is not logged in")]
+    NotLoggedIn,
 }
 
 /// Reads and answers requests. Answers that are due are still written before this returns.
@@ -98,9 +103,6 @@ async fn exchange(
     let network = &broker.config.network;
     let idle = network.connections_max_idle;
     let Accepted { transport, first_bytes, principal, sasl } = accepted;
-    if sasl.is_some() {
-        return Err(Ended::Refused { refusal: Refusal::NotServed { name: "SaslHandshake" }, client_id: String::new() });
-    }
     let (answers, queued) = answer_queue(network.max_requests_in_flight);
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Transport::Plain(stream) => {
@@ -124,7 +126,7 @@ async fn exchange(
     let ended = tokio::select! {
         biased;
         () = answers.closed() => Ok(()),
-        ended = answer_requests(&broker, &info, &principal, &mut frames, &answers, &mut stopping) => ended,
+        ended = answer_requests(&broker, &info, principal, sasl, &mut frames, &answers, &mut stopping) => ended,
     };
     drop(answers);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
@@ -140,13 +142,23 @@ async fn exchange(
 async fn answer_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
-    principal: &Principal,
+    mut principal: Principal,
+    sasl: Option<sasl::ServerConfig>,
     frames: &mut FrameReader<R>,
     answers: &AnswerQueue,
     stopping: &mut watch::Receiver<bool>,
 ) -> Result<(), Ended> {
     let idle = broker.config.network.connections_max_idle;
     let patience = Patience::default();
+    let mut session = None;
+    if let Some(config) = sasl {
+        let logged_in = tokio::select! {
+            biased;
+            () = stopped(stopping) => return Ok(()),
+            logged_in = Session::log_in(Channel { broker, info, frames, answers }, &config) => logged_in?,
+        };
+        principal = session.insert(logged_in).principal.clone();
+    }
     let mut discovery = Discovery::new(broker);
     loop {
         answers.wait_until_below(MAX_UNWRITTEN_BYTES).await;
@@ -158,13 +170,29 @@ async fn answer_requests<R: AsyncRead + Unpin>(
         let Some(frame) = frame else { return Ok(()) };
 
         let Frame { bytes, room } = frame;
-        let answer = match frame::read_header(bytes) {
+        let incoming = frame::read_header(bytes);
+        if let Some(session) = &mut session {
+            if let Ok(Incoming::Request { header, body }) = &incoming
+                && session.is_renewed_by(header)
+            {
+                tokio::select! {
+                    biased;
+                    () = stopped(stopping) => return Ok(()),
+                    renewed = session.renew(Channel { broker, info, frames, answers }, header, body) => renewed?,
+                }
+                continue;
+            }
+            session.check(broker, info)?;
+        }
+        let answer = match incoming {
             Ok(Incoming::Request { header, .. }) if !discovery.admit(broker, header.api).await => {
                 return Err(Ended::CutOff);
             }
-            Ok(Incoming::Request { header, body }) => begin(broker, info, principal, &patience, &header, body)
-                .await
-                .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?,
+            Ok(Incoming::Request { header, body }) => {
+                begin(broker, info, &principal, &patience, &header, body)
+                    .await
+                    .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?
+            }
             Ok(Incoming::NotBuilt { api_key, version, response }) => {
                 debug!(peer = %info.peer, api_key, version, "refusing an api that is not built yet");
                 Answer::Frame(response)

@@ -2,6 +2,7 @@
 //! given and says so.
 
 use vltava_host::random;
+use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_types::Uuid;
 
 use super::Failure;
@@ -25,7 +26,7 @@ const GRAMMAR: Grammar = Grammar {
             arguments: &[
                 CONFIG,
                 option("--cluster-id", "-t", "The cluster's id."),
-                option("--add-scram", "-S", "Not built yet."),
+                option("--add-scram", "-S", "Check that vltava.scram.initial.users has this user."),
                 Argument { name: "--ignore-formatted", short: "-g", takes_value: false, help: "Has no effect." },
                 RELEASE,
                 FEATURE,
@@ -65,12 +66,28 @@ pub fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failur
                 return refuse(message);
             }
             if parsed.has("--add-scram") {
-                return refuse("--add-scram: SCRAM credentials are not built yet".to_owned());
+                let added = parsed.values("--add-scram").collect::<Vec<_>>().join(",");
+                check_initial_users(&added, settings.get(INITIAL_USERS)).map_err(Failure::Message)?;
+                console.line(format!("The users of {INITIAL_USERS} are stored when the cluster first starts."))?;
             }
             console.text(told(cluster_id, settings.get("cluster.id").map(String::as_str)))?;
             Ok(0)
         }
         command => refuse(format!("kafka-storage {command} is not built: directories need no format")),
+    }
+}
+
+/// Succeeds only if the node will store the users that `--add-scram` asks for.
+fn check_initial_users(added: &str, configured: Option<&String>) -> Result<(), String> {
+    let added = InitialUser::parse_list(added).map_err(|error| format!("--add-scram: {error}"))?;
+    let configured = InitialUser::parse_list(configured.map_or("", String::as_str));
+    let configured = configured.map_err(|error| format!("{INITIAL_USERS}: {error}"))?;
+    match added.iter().find(|user| !configured.contains(user)) {
+        None => Ok(()),
+        Some(user) => Err(format!(
+            "--add-scram: Vltava has no format step. To create user {user:?}, put the same text into \
+             {INITIAL_USERS} in the properties file; separate several users with commas"
+        )),
     }
 }
 

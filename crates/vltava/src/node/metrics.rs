@@ -30,6 +30,7 @@ pub fn encode(view: Option<&NodeView>) -> String {
             "From the last byte of a request to its answer, waiting that the client asked for included",
             broker.broker.metrics.request_duration.clone(),
         );
+        registry.register("vltava_sasl_logins", "SASL logins of clients, by outcome", broker.broker.logins.0.clone());
         registry.register(
             "vltava_log_flush_duration_seconds",
             "How long it took to have on disk what one log had appended",

@@ -33,19 +33,34 @@ const LARGE_FRAME_START: Duration = Duration::from_secs(30);
 pub(crate) struct LargeFrames {
     /// In KiB.
     room: Arc<Semaphore>,
+    /// Longer frames need a share.
+    threshold_bytes: usize,
+    total_bytes: usize,
 }
 
 impl LargeFrames {
     /// The most that large frames may take together; a single one always fits.
     const BYTES: usize = 256 * 1024 * 1024;
 
+    /// The same for clients that have not logged in. They cannot take memory from those that have.
+    const LOGIN_BYTES: usize = 32 * 1024 * 1024;
+
     pub(crate) fn new(max_frame_bytes: usize) -> Self {
-        Self { room: Arc::new(Semaphore::new(Self::BYTES.max(max_frame_bytes).div_ceil(1024))) }
+        Self::with(LARGE_FRAME_BYTES, Self::BYTES.max(max_frame_bytes))
+    }
+
+    /// The messages of an ordinary login are below the threshold, and so never wait.
+    pub(crate) fn for_logins() -> Self {
+        Self::with(READ_AHEAD_BYTES, Self::LOGIN_BYTES)
+    }
+
+    fn with(threshold_bytes: usize, total_bytes: usize) -> Self {
+        Self { room: Arc::new(Semaphore::new(total_bytes.div_ceil(1024))), threshold_bytes, total_bytes }
     }
 
     /// Waits for room. A connection holds at most one share, and gives it back in bounded time.
     async fn admit(&self, length: usize) -> (OwnedSemaphorePermit, Instant) {
-        let share = u32::try_from(length.div_ceil(1024)).expect("a frame's length is an i32");
+        let share = u32::try_from(length.min(self.total_bytes).div_ceil(1024)).expect("a frame's length is an i32");
         let room = Arc::clone(&self.room).acquire_many_owned(share).await.expect("the semaphore is never closed");
         let seconds = length as u64 / LARGE_FRAME_MIN_BYTES_PER_SECOND;
         (room, Instant::now() + LARGE_FRAME_START + Duration::from_secs(seconds))
@@ -99,6 +114,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self { stream, buffer: first_bytes, has_grown: false, max_frame_bytes, large_frames, granted: None }
     }
 
+    /// Changes the limits for the frames that follow.
+    pub(super) fn set_limits(&mut self, max_frame_bytes: usize, large_frames: LargeFrames) {
+        (self.max_frame_bytes, self.large_frames) = (max_frame_bytes, large_frames);
+    }
+
     /// The next frame, or `None` if the client closed the connection after a whole one. May be dropped and called
     /// again: no byte is lost.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
@@ -114,7 +134,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 Some(length) => LENGTH_BYTES + length - self.buffer.len(),
                 None => READ_AHEAD_BYTES,
             };
-            if let Some(length) = length.filter(|length| *length > LARGE_FRAME_BYTES)
+            if let Some(length) = length.filter(|length| *length > self.large_frames.threshold_bytes)
                 && self.granted.is_none()
             {
                 self.granted = Some(self.large_frames.admit(length).await);

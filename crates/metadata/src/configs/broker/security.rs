@@ -206,4 +206,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     boolean("vltava.sasl.oauthbearer.allow.unsigned.tokens", "false", Low)
         .honoured()
         .says("Accepts unsigned OAUTHBEARER tokens, with which anyone can claim any name. For development only."),
+    password("vltava.scram.initial.users", Medium)
+        .honoured()
+        .says("SCRAM users that the cluster stores once, each as `SCRAM-SHA-256=[name=alice,password=secret]`."),
 ];
