@@ -76,6 +76,11 @@ kubectl:
 beside-kafka *arguments:
     cargo xtask beside-kafka {{arguments}}
 
+# Measure what 10,000 ACLs cost a broker.
+acl-cost *arguments:
+    cargo build --release
+    python3 tests/performance/acl_cost.py {{arguments}}
+
 # Run three brokers on this machine until Ctrl-C.
 cluster *arguments:
     cargo run --release -- cluster --brokers 3 {{arguments}}
