@@ -113,6 +113,11 @@ REQUESTS: list[Intended] = [
     ),
     # Where Vltava is deliberately safer or more informative.
     Intended(
+        subject="IncrementalAlterConfigs", case=".* as nobody: .*/broker Resources.ResourceName=unknown",
+        kafka="INVALID_REQUEST", vltava="CLUSTER_AUTHORIZATION_FAILED",
+        reason="Vltava authorizes a change of broker configs before it validates the broker id.",
+    ),
+    Intended(
         subject="(Create|Describe|Delete)Acls", case=r".*(Type|TypeFilter|Operation)=0", kafka="closed",
         reason="Kafka closes the connection on the code UNKNOWN. Vltava answers as for any other undefined code.",
     ),

@@ -363,5 +363,17 @@ fn epochs_wrap_to_one() {
 #[test]
 fn a_session_can_be_neither_used_nor_closed_by_another_principal() {
     let script = "fetch 0 0 a@0 \n answer \n fetch 1 1 mallory \n fetch 1 -1 mallory \n fetch 1 1 \n answer a:r";
-    check(10, 10, script, expect![[""]]);
+    check(
+        10,
+        10,
+        script,
+        expect![[r#"
+        fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
+        answer -> session 1 tells a
+        fetch 1 1 mallory -> FETCH_SESSION_ID_NOT_FOUND
+        fetch 1 -1 mallory -> Sessionless:
+        fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: a@0
+        answer a:r -> session 1 tells a
+    "#]],
+    );
 }
