@@ -12,6 +12,7 @@ pub mod metrics;
 mod network;
 mod producer_ids;
 pub mod security;
+pub mod quotas;
 mod shards;
 pub mod topic_creation;
 mod transactions;
@@ -44,6 +45,7 @@ use crate::lifecycle::fenced_lately::FencedLately;
 use crate::metrics::Metrics;
 use crate::network::connection::LargeFrames;
 use crate::producer_ids::ProducerIds;
+use crate::quotas::Quotas;
 use crate::replica_manager::ReplicaManager;
 use crate::topic_creation::TopicCreation;
 use crate::transactions::TransactionCoordinators;
@@ -61,6 +63,7 @@ pub struct Broker {
     pub groups: Arc<GroupCoordinators>,
     pub group_lags: GroupLags,
     pub topic_creation: TopicCreation,
+    pub quotas: Quotas,
     pub metrics: Metrics,
     pub logins: metrics::Logins,
     /// `None` allows everything.
@@ -93,6 +96,7 @@ impl Broker {
             group_lags: GroupLags::default(),
             images: controller.images(),
             fenced_lately: FencedLately::start(controller.images()),
+            quotas: Quotas::new(&config),
             unsent_records: UnsentRecords::default(),
             security: OnceLock::new(),
             large_frames: LargeFrames::new(config.network.socket_request_max_bytes),

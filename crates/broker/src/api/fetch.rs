@@ -27,9 +27,10 @@ use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolat
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};
-use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, Position, SessionRequest, TopicKey};
+use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, PlanKind, Position, SessionRequest, TopicKey};
 use crate::fetch::unsent_records::MAX_SHARE;
 use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResult};
+use crate::quotas::Meter;
 
 /// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
 const FUTURE_REPLICA: i32 = -3;
@@ -38,8 +39,14 @@ const FUTURE_REPLICA: i32 = -3;
 pub const ACCESS: Access<FetchRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 /// Answers a request. Long runs of records are not copied into the answer.
-pub async fn answer(context: &AccessContext<'_>, header: &Header, request: FetchRequest) -> Result<Answer, Refusal> {
-    let Fetched { response, records } = handle(context, request).await;
+pub async fn answer(
+    context: &AccessContext<'_>,
+    meter: &Meter<'_>,
+    header: &Header,
+    request: FetchRequest,
+) -> Result<Answer, Refusal> {
+    let Fetched { mut response, records } = handle(context, request, meter.fetch_allowance()).await;
+    response.throttle_time_ms = meter.throttle_time_ms();
     let lengths: Vec<usize> = records.iter().map(Piece::len).collect();
     let parts = encode_fetch_response(header.version, header.correlation_id, &response, &lengths)?;
     let mut records = records.into_iter();
@@ -47,7 +54,9 @@ pub async fn answer(context: &AccessContext<'_>, header: &Header, request: Fetch
         Part::Bytes(bytes) => Piece::Bytes(bytes),
         Part::Records(_) => records.next().expect("a part for each run of records"),
     });
-    Ok(Answer::Pieces(pieces.collect()))
+    let pieces: Vec<Piece> = pieces.collect();
+    meter.on_fetched(pieces.iter().map(Piece::len).sum());
+    Ok(Answer::Pieces(pieces))
 }
 
 /// A response, and the records of those of its partitions that have none of their own, in order.
@@ -62,12 +71,13 @@ impl From<FetchResponse> for Fetched {
     }
 }
 
-async fn handle(context: &AccessContext<'_>, request: FetchRequest) -> Fetched {
+/// `allowance` is the most bytes that the client's quota allows, or `None` if it is throttled.
+async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: Option<usize>) -> Fetched {
     if !is_consumer(context.version, &request) {
         return refuse_replica(context, request).into();
     }
     let limits = match isolation(request.isolation_level) {
-        Ok(isolation) => Limits::new(context, &request, isolation),
+        Ok(isolation) => Limits::new(context, &request, isolation, allowance.unwrap_or(0)),
         Err(error) if context.version >= 7 => return make!(FetchResponse { error_code: error.code() }).into(),
         Err(error) => return refuse_partitions(request, error).into(),
     };
@@ -77,6 +87,11 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest) -> Fetched {
         Ok(plan) => plan,
         Err(error) => return make!(FetchResponse { error_code: error.code() }).into(),
     };
+    if allowance.is_none() {
+        // The session has the new positions, and reports what has changed in its next response.
+        let session_id = if let PlanKind::Incremental { session_id, .. } = plan.kind { session_id } else { 0 };
+        return make!(FetchResponse { session_id }).into();
+    }
     let mut targets: Vec<Target> = plan.partitions.iter().map(|(key, at)| Target::new(context, key, *at)).collect();
     authorize(context, &plan, &mut targets);
     if let Some(client_rack) = &limits.client_rack {
@@ -154,8 +169,8 @@ struct Limits {
 }
 
 impl Limits {
-    fn new(context: &RequestContext<'_>, request: &FetchRequest, isolation: Isolation) -> Self {
-        let max_bytes = bytes(request.max_bytes).min(context.broker.config.replication.fetch_max_bytes);
+    fn new(context: &RequestContext<'_>, request: &FetchRequest, isolation: Isolation, allowance: usize) -> Self {
+        let max_bytes = bytes(request.max_bytes).min(context.broker.config.replication.fetch_max_bytes).min(allowance);
         Self {
             min_bytes: bytes(request.min_bytes).min(max_bytes),
             max_bytes,

@@ -64,6 +64,7 @@ mod sasl_authenticate;
 mod sasl_handshake;
 mod security_changes;
 mod sync_group;
+mod throttle_time;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
@@ -83,6 +84,8 @@ use vltava_storage::FileRegion;
 
 use crate::Broker;
 pub use crate::api::catch_up::Patience;
+use crate::api::throttle_time::ThrottleTime as _;
+use crate::quotas::Meter;
 
 /// What every handler is given besides its request.
 pub struct RequestContext<'a> {
@@ -168,6 +171,7 @@ macro_rules! handlers {
 
         async fn handle(
             principal: &Principal,
+            meter: &Meter<'_>,
             context: &RequestContext<'_>,
             header: &Header,
             body: Bytes,
@@ -178,7 +182,8 @@ macro_rules! handlers {
                     let context = &$module::ACCESS.context(context, header.api, principal);
                     let handler = |request| $module::handle(context, request);
                     // Boxed, so that a connection is as large as the request under way and not as the largest of all.
-                    let response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
+                    let mut response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
+                    response.set_throttle_time(meter.throttle_time_ms());
                     respond(header, &response)
                 })*
                 _ => Err(Refusal::NotServed { name: header.api.name() }),
@@ -243,27 +248,29 @@ handlers! {
     WriteTxnMarkersRequest => write_txn_markers,
 }
 
-/// As [`dispatch_as`], for `User:ANONYMOUS`.
+/// Begins a request of `User:ANONYMOUS`, in the order of its connection and without quotas.
 pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
     static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
-    dispatch_as(&ANONYMOUS, context, header, body).await
+    dispatch_as(&ANONYMOUS, &Meter::default(), context, header, body).await
 }
 
 /// Authorizes and begins a request of the connection's principal, in the order of its connection.
-pub async fn dispatch_as(
+pub(crate) async fn dispatch_as(
     principal: &Principal,
+    meter: &Meter<'_>,
     context: &RequestContext<'_>,
     header: &Header,
     body: Bytes,
 ) -> Result<Answer, Refusal> {
     if header.api == ApiKey::Produce {
+        meter.on_produce(body.len());
         let context = produce::ACCESS.context(context, header.api, principal);
         let request = match produce::ACCESS.admit(&context, frame::decode_body(header, body)?) {
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),
         };
         let image = catch_up::image_for_produce(&context, &request).await;
-        return produce::begin(&context.with(&RequestContext { image, ..*context }), header, request).await;
+        return produce::begin(&context.with(&RequestContext { image, ..*context }), meter, header, request).await;
     }
     if header.api == ApiKey::Fetch {
         let context = fetch::ACCESS.context(context, header.api, principal);
@@ -271,9 +278,9 @@ pub async fn dispatch_as(
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),
         };
-        return Box::pin(fetch::answer(&context, header, request)).await;
+        return Box::pin(fetch::answer(&context, meter, header, request)).await;
     }
-    handle(principal, context, header, body).await
+    handle(principal, meter, context, header, body).await
 }
 
 /// Whether requests of this key are served.

@@ -27,6 +27,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
+use crate::quotas::Meter;
 use crate::topic_creation::is_internal;
 use transactional::Verification;
 
@@ -40,7 +41,12 @@ pub const ACCESS: Access<ProduceRequest> =
     Access::per_resource(&[(Operation::Write, ResourceType::Topic), (Operation::Write, ResourceType::TransactionalId)]);
 
 /// Appends what the request brings. The answer comes later, once enough replicas have it.
-pub async fn begin(context: &AccessContext<'_>, header: &Header, request: ProduceRequest) -> Result<Answer, Refusal> {
+pub async fn begin(
+    context: &AccessContext<'_>,
+    meter: &Meter<'_>,
+    header: &Header,
+    request: ProduceRequest,
+) -> Result<Answer, Refusal> {
     let acks = acks(request.acks);
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let topics = append_all(context, acks, &request).await;
@@ -59,8 +65,10 @@ pub async fn begin(context: &AccessContext<'_>, header: &Header, request: Produc
         Ok(Acks::Leader | Acks::All) | Err(_) => {
             let acks = acks.unwrap_or(Acks::None);
             let Header { api, version, correlation_id, .. } = *header;
+            let throttle_time_ms = meter.throttle_time_ms();
             Ok(Answer::Later(Box::pin(async move {
-                let response = pending.finish(acks).await;
+                let mut response = pending.finish(acks).await;
+                response.throttle_time_ms = throttle_time_ms;
                 Ok(frame::encode_response(api, version, correlation_id, &response)?)
             })))
         }

@@ -32,6 +32,11 @@ pub fn encode(view: Option<&NodeView>) -> String {
         );
         registry.register("vltava_sasl_logins", "SASL logins of clients, by outcome", broker.broker.logins.0.clone());
         registry.register(
+            "vltava_quota_throttle_seconds",
+            "Delays imposed on clients that exceeded a quota",
+            broker.broker.quotas.throttled.clone(),
+        );
+        registry.register(
             "vltava_log_flush_duration_seconds",
             "How long it took to have on disk what one log had appended",
             broker.broker.replicas.flush_durations().clone(),

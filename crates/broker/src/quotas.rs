@@ -1,0 +1,156 @@
+//! Enforces client quotas (KIP-13, KIP-124, KIP-219).
+//!
+//! Each request gets a [`Meter`], which its handler charges. The response carries the resulting delay and is sent at
+//! once; the connection then reads no request for that long. Quotas are stored in the metadata log, and each broker
+//! enforces them on its own.
+
+mod buckets;
+
+use std::future::poll_fn;
+use std::hash::{BuildHasher as _, RandomState};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use tokio::time::Instant;
+use vltava_metadata::quotas::{ClientQuotas, QuotaKey};
+use vltava_security::Principal;
+
+use crate::config::{BrokerConfig, Values};
+use buckets::{Account, Buckets};
+
+/// The usage of all clients of one broker.
+pub struct Quotas {
+    /// Seconds of delay imposed, by quota type.
+    pub throttled: Family<QuotaLabel, Counter<f64, AtomicU64>>,
+    window: Duration,
+    burst: Duration,
+    /// Buckets are identified by a keyed hash, so that their size does not depend on names that clients choose.
+    hasher: RandomState,
+    buckets: Mutex<Buckets>,
+}
+
+/// Which quota.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct QuotaLabel {
+    pub quota: &'static str,
+}
+
+/// The quotas that apply to one request, and the delay that it has incurred.
+#[derive(Default)]
+pub(crate) struct Meter<'a> {
+    produce: Option<Charged<'a>>,
+    fetch: Option<Charged<'a>>,
+    request: Option<Charged<'a>>,
+    delay_ms: AtomicU32,
+}
+
+#[derive(Clone, Copy)]
+struct Charged<'a> {
+    quotas: &'a Quotas,
+    key: QuotaKey,
+    account: Account,
+}
+
+impl Quotas {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
+        let values = Values::new(&config.properties);
+        let window = Duration::from_secs(values.unsigned("quota.window.size.seconds"));
+        // As in Kafka, the last window is the one in progress.
+        let burst = window.saturating_mul(u32::try_from(values.int("quota.window.num") - 1).unwrap_or(0).max(1));
+        let throttled = Family::default();
+        for key in QuotaKey::ALL {
+            drop(throttled.get_or_create(&QuotaLabel { quota: key.name() }));
+        }
+        let buckets = Mutex::new(Buckets::new(burst, Instant::now()));
+        Self { throttled, window, burst, hasher: RandomState::new(), buckets }
+    }
+
+    pub(crate) fn meter(&self, stored: &ClientQuotas, principal: &Principal, client_id: Option<&str>) -> Meter<'_> {
+        let (user, client_id) = (principal.name(), client_id.unwrap_or_default());
+        let charged = |key| {
+            let quota = stored.resolve(key, user, client_id)?;
+            let owner = (quota.by_user.then_some(user), quota.by_client_id.then_some(client_id));
+            let (id, overflow_id) = (self.hasher.hash_one((key, owner)), self.hasher.hash_one(key));
+            Some(Charged { quotas: self, key, account: Account { id, overflow_id, rate: quota.limit } })
+        };
+        Meter {
+            produce: charged(QuotaKey::ProducerByteRate),
+            fetch: charged(QuotaKey::ConsumerByteRate),
+            request: charged(QuotaKey::RequestPercentage),
+            delay_ms: AtomicU32::new(0),
+        }
+    }
+}
+
+impl Meter<'_> {
+    /// Runs a request's handler, and charges the time that it occupies a thread. Time spent waiting is free.
+    pub(crate) async fn timed<T>(&self, handler: impl Future<Output = T>) -> T {
+        let mut handler = pin!(handler);
+        let Some(request) = self.request else { return handler.await };
+        // The response is encoded before this request's time is known, so it reports the delay for earlier ones.
+        // As in Kafka, one request is delayed by one window at most.
+        self.throttle(request, request.charge(0.0).min(request.quotas.window));
+        let mut busy = Duration::ZERO;
+        let output = poll_fn(|context| {
+            let begun = Instant::now();
+            let polled = handler.as_mut().poll(context);
+            busy += begun.elapsed();
+            polled
+        })
+        .await;
+        request.charge(busy.as_secs_f64() * 100.0);
+        output
+    }
+
+    pub(crate) fn on_produce(&self, request_bytes: usize) {
+        if let Some(produce) = self.produce {
+            self.throttle(produce, produce.charge(request_bytes as f64));
+        }
+    }
+
+    /// How many bytes of records a Fetch may read, or `None` if it is throttled and must carry none.
+    pub(crate) fn fetch_allowance(&self) -> Option<usize> {
+        if let Some(fetch) = self.fetch {
+            self.throttle(fetch, fetch.charge(0.0));
+        }
+        let one_burst = |fetch: Charged<'_>| (fetch.account.rate * fetch.quotas.burst.as_secs_f64()) as usize;
+        self.delay().is_zero().then(|| self.fetch.map_or(usize::MAX, one_burst))
+    }
+
+    /// Any excess throttles the client's next Fetch.
+    pub(crate) fn on_fetched(&self, response_bytes: usize) {
+        if let Some(fetch) = self.fetch {
+            fetch.charge(response_bytes as f64);
+        }
+    }
+
+    /// How long the connection must read no request.
+    pub(crate) fn delay(&self) -> Duration {
+        Duration::from_millis(self.delay_ms.load(Ordering::Relaxed).into())
+    }
+
+    /// The delay, for the response.
+    pub(crate) fn throttle_time_ms(&self) -> i32 {
+        self.delay_ms.load(Ordering::Relaxed).cast_signed()
+    }
+
+    fn throttle(&self, charged: Charged<'_>, delay: Duration) {
+        let delay_ms = u32::try_from(delay.as_millis()).expect("a delay is at most MAX_DELAY");
+        if delay_ms > 0 {
+            self.delay_ms.fetch_max(delay_ms, Ordering::Relaxed);
+            let label = QuotaLabel { quota: charged.key.name() };
+            charged.quotas.throttled.get_or_create(&label).inc_by(delay.as_secs_f64());
+        }
+    }
+}
+
+impl Charged<'_> {
+    fn charge(self, amount: f64) -> Duration {
+        self.quotas.buckets.lock().charge(self.account, amount, Instant::now())
+    }
+}

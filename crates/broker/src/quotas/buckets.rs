@@ -1,0 +1,149 @@
+//! Token buckets for client quotas. Pure: the time is an argument.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Clients choose their ids, so the number of buckets needs a limit.
+const MAX_BUCKETS: usize = 100_000;
+
+/// A full table is searched for unused buckets at most this often.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest single delay. It bounds how long a connection that its client has closed stays open.
+const MAX_DELAY: Duration = Duration::from_secs(600);
+
+/// A bucket, and the quota that it is charged against.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Account {
+    /// Identifies the quota type and the clients that share the bucket.
+    pub id: u64,
+    /// The bucket to use while the table is full.
+    pub overflow_id: u64,
+    /// Units per second; positive.
+    pub rate: f64,
+}
+
+/// All buckets of one broker.
+pub(super) struct Buckets {
+    /// A client that was idle may use its quota for this much time at once.
+    burst: Duration,
+    buckets: HashMap<u64, Bucket>,
+    next_sweep: Instant,
+}
+
+/// A missing bucket is equivalent to one without usage.
+#[derive(Clone, Copy)]
+struct Bucket {
+    /// Usage that the quota has not yet paid for.
+    used: f64,
+    rate: f64,
+    at: Instant,
+}
+
+impl Bucket {
+    fn used_at(&self, now: Instant) -> f64 {
+        (self.used - now.saturating_duration_since(self.at).as_secs_f64() * self.rate).max(0.0)
+    }
+}
+
+impl Buckets {
+    pub fn new(burst: Duration, now: Instant) -> Self {
+        Self { burst, buckets: HashMap::new(), next_sweep: now }
+    }
+
+    /// Adds `amount` to an account's usage. Returns how long its clients must wait to be within their quota.
+    pub fn charge(&mut self, account: Account, amount: f64, now: Instant) -> Duration {
+        let id = if self.has_room_for(account.id, now) { account.id } else { account.overflow_id };
+        let bucket = self.buckets.entry(id).or_insert(Bucket { used: 0.0, rate: account.rate, at: now });
+        // Usage within the burst of a higher quota must not turn into a long delay when the quota is lowered.
+        let carried = bucket.used_at(now) * (account.rate / bucket.rate).min(1.0);
+        *bucket = Bucket { used: carried + amount, rate: account.rate, at: now.max(bucket.at) };
+        let backlog = Duration::try_from_secs_f64(bucket.used / bucket.rate).unwrap_or(Duration::MAX);
+        backlog.saturating_sub(self.burst).min(MAX_DELAY)
+    }
+
+    fn has_room_for(&mut self, id: u64, now: Instant) -> bool {
+        if self.buckets.len() >= MAX_BUCKETS && now >= self.next_sweep {
+            self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);
+            self.next_sweep = now + SWEEP_INTERVAL;
+        }
+        self.buckets.len() < MAX_BUCKETS || self.buckets.contains_key(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn account(id: u64, rate: f64) -> Account {
+        Account { id, overflow_id: u64::MAX, rate }
+    }
+
+    fn buckets() -> (Buckets, Instant) {
+        let now = Instant::now();
+        (Buckets::new(10 * SECOND, now), now)
+    }
+
+    #[test]
+    fn the_delay_is_the_excess_over_the_burst_divided_by_the_quota() {
+        let (mut buckets, now) = buckets();
+        assert_eq!(buckets.charge(account(1, 100.0), 1000.0, now), Duration::ZERO);
+        assert_eq!(buckets.charge(account(1, 100.0), 300.0, now), 3 * SECOND);
+        assert_eq!(buckets.charge(account(2, 100.0), 300.0, now), Duration::ZERO);
+        assert_eq!(buckets.charge(account(1, 100.0), 0.0, now + 2 * SECOND), SECOND);
+    }
+
+    #[test]
+    fn idle_time_saves_one_burst_at_most() {
+        let (mut buckets, now) = buckets();
+        buckets.charge(account(1, 100.0), 1.0, now);
+        assert_eq!(buckets.charge(account(1, 100.0), 1100.0, now + 3600 * SECOND), SECOND);
+    }
+
+    #[test]
+    fn a_client_that_waits_as_told_gets_its_quota() {
+        let (mut buckets, start) = buckets();
+        let (mut now, mut sent) = (start, 0.0);
+        for size in [1.0, 700.0, 16_384.0, 90.0].into_iter().cycle().take(4000) {
+            sent += size;
+            now += buckets.charge(account(1, 1000.0), size, now);
+        }
+        let rate = sent / ((now - start).as_secs_f64() + 10.0);
+        assert!((rate - 1000.0).abs() < 0.01, "{rate}");
+    }
+
+    #[test]
+    fn a_changed_quota_applies_at_once_and_not_to_the_past() {
+        let (mut buckets, now) = buckets();
+        assert_eq!(buckets.charge(account(1, 1024.0), 12_288.0, now), 2 * SECOND);
+        assert_eq!(buckets.charge(account(1, 1.0), 0.0, now), 2 * SECOND);
+        assert_eq!(buckets.charge(account(1, 1024.0), 0.0, now), Duration::ZERO);
+    }
+
+    #[test]
+    fn extreme_quotas_give_bounded_delays() {
+        let (mut buckets, now) = buckets();
+        assert_eq!(buckets.charge(account(1, f64::MIN_POSITIVE), 1e9, now), MAX_DELAY);
+        assert_eq!(buckets.charge(account(2, f64::MAX), 1e9, now), Duration::ZERO);
+        assert_eq!(buckets.charge(account(2, f64::MAX), 1e9, now + 5 * SECOND), Duration::ZERO);
+    }
+
+    #[test]
+    fn new_clients_share_a_bucket_while_the_table_is_full() {
+        let (mut buckets, now) = buckets();
+        let full = MAX_BUCKETS as u64;
+        for id in 0..full {
+            buckets.charge(account(id, 100.0), 100.0, now);
+        }
+        assert_eq!(buckets.charge(account(full, 100.0), 1000.0, now), Duration::ZERO);
+        assert_eq!(buckets.charge(account(full + 1, 100.0), 100.0, now), SECOND);
+        assert_eq!(buckets.buckets.len(), MAX_BUCKETS + 1);
+
+        assert_eq!(buckets.charge(account(full + 2, 100.0), 1000.0, now + 2 * SECOND), Duration::ZERO);
+        assert_eq!(buckets.buckets.len(), 2);
+    }
+}

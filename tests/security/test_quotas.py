@@ -1,0 +1,183 @@
+"""Quotas delay clients and lose nothing. Times are checked from below only, so a slow machine cannot fail a test."""
+
+import itertools
+import struct
+import time
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from harness import wire
+from harness.processes import Cluster, wait_for
+from harness.quotas import set_quota
+
+FETCH = 1
+BURST_SECONDS = 1
+NUMBERS = itertools.count()
+
+
+class NamedConnection(wire.Connection):
+    def __init__(self, broker, client_id):
+        super().__init__(broker.port, timeout=60)
+        self.client_id = client_id
+
+    def send(self, api_key, version, body, flexible=False):
+        assert not flexible
+        self.correlation_id += 1
+        frame = struct.pack(">hhi", api_key, version, self.correlation_id) + wire.string(self.client_id) + body
+        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
+        return self.correlation_id
+
+    def produce(self, topic, size):
+        """Returns the throttle time in seconds."""
+        reader = self.call(wire.PRODUCE, 3, wire.produce_body(topic, 0, wire.record_batch([b"x" * size])))
+        assert wire.produce_result(reader)[0] == "NONE"
+        reader.int64()
+        return reader.int32() / 1000
+
+    def fetch(self, topic, session=(0, -1)):
+        """Fetches from offset 0. Returns the throttle time in seconds, the session id and the response's size."""
+        body = struct.pack(">iiiibiii", -1, 0, 0, 1 << 20, 0, *session, 1) + wire.string(topic)
+        reader = self.call(FETCH, 7, body + struct.pack(">iiqqii", 1, 0, 0, -1, 1 << 20, 0))
+        throttle, error, session_id = reader.int32(), reader.int16(), reader.int32()
+        assert error == 0
+        return throttle / 1000, session_id, len(reader.data)
+
+    def metadata(self):
+        """Returns the throttle time in seconds."""
+        return self.call(wire.METADATA, 4, struct.pack(">ib", -1, 0)).int32() / 1000
+
+
+@pytest.fixture(scope="module")
+def single(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("quotas"), 1, quota_window_num=str(BURST_SECONDS + 1))
+    try:
+        yield cluster.start()
+    finally:
+        cluster.destroy()
+
+
+@pytest.fixture
+def broker(single):
+    return single.brokers[0]
+
+
+@pytest.fixture
+def topic(single):
+    name = f"topic-{next(NUMBERS)}"
+    single.ask(lambda connection: wire.metadata(connection, [name], create=True))
+    single.wait_in_sync(name)
+    return name
+
+
+@pytest.fixture
+def limit(broker):
+    """Sets a quota for the duration of the test."""
+    limits = []
+
+    def set_limit(entity, key, value):
+        limits.append((entity, key))
+        with broker.connect() as connection:
+            set_quota(connection, entity, key, value)
+
+    yield set_limit
+    for entity, key in list(limits):
+        set_limit(entity, key, None)
+
+
+def throttled_seconds(broker, quota):
+    prefix = f'vltava_quota_throttle_seconds_total{{quota="{quota}"}} '
+    [line] = [line for line in broker.get("/metrics")[1].splitlines() if line.startswith(prefix)]
+    return float(line.removeprefix(prefix))
+
+
+def test_a_producer_is_answered_at_once_and_then_not_read(broker, topic, limit):
+    limit({"client-id": "fast"}, "producer_byte_rate", 10_000)
+    before = throttled_seconds(broker, "producer_byte_rate")
+    with NamedConnection(broker, "fast") as limited, NamedConnection(broker, "other") as other:
+        begun = time.monotonic()
+        assert limited.produce(topic, 30_000) == pytest.approx(3 - BURST_SECONDS, abs=0.05)
+        assert other.produce(topic, 30_000) == 0
+        assert limited.metadata() == 0
+        assert time.monotonic() - begun >= 3 - BURST_SECONDS
+    assert throttled_seconds(broker, "producer_byte_rate") - before == pytest.approx(3 - BURST_SECONDS, abs=0.05)
+
+
+def test_a_user_shares_one_quota_and_default_client_ids_have_one_each(broker, topic, limit):
+    limit({"client-id": None}, "producer_byte_rate", 100)
+    with NamedConnection(broker, "a") as first, NamedConnection(broker, "b") as second:
+        assert first.produce(topic, 10_000) == pytest.approx(second.produce(topic, 10_000), abs=0.05)
+
+    limit({"user": "ANONYMOUS"}, "producer_byte_rate", 100)
+    with NamedConnection(broker, "c") as first, NamedConnection(broker, "d") as second:
+        assert first.produce(topic, 10_000) * 1.5 < second.produce(topic, 10_000)
+
+
+def test_a_throttled_fetch_has_no_records_and_keeps_its_session(broker, topic, limit):
+    with NamedConnection(broker, "writer") as writer:
+        writer.produce(topic, 50_000)
+    limit({"client-id": "reader"}, "consumer_byte_rate", 500)
+    with NamedConnection(broker, "reader") as first:
+        throttle, session, size = first.fetch(topic, (0, 0))
+        assert (throttle, session != 0, size > 50_000) == (0, True, True)
+        throttle, same_session, size = first.fetch(topic, (session, 1))
+        assert (throttle > 50, same_session, size < 100) == (True, session, True)
+    with NamedConnection(broker, "reader") as reconnected:
+        throttle, no_session, size = reconnected.fetch(topic, (0, 0))
+        assert (throttle > 50, no_session, size < 100) == (True, 0, True)
+
+    limit({"client-id": "reader"}, "consumer_byte_rate", None)
+    with NamedConnection(broker, "reader") as unlimited:
+        throttle, same_session, size = unlimited.fetch(topic, (session, 2))
+        assert (throttle, same_session, size > 50_000) == (0, session, True)
+
+
+def test_the_request_quota_delays_any_request_by_one_window_at_most(broker, limit):
+    limit({"client-id": "busy"}, "request_percentage", 0.00001)
+    with NamedConnection(broker, "busy") as limited, NamedConnection(broker, "other") as other:
+        begun = time.monotonic()
+        assert [limited.metadata() for _ in range(3)] == [0, 1, 1]
+        assert time.monotonic() - begun >= 1
+        assert [other.metadata() for _ in range(3)] == [0, 0, 0]
+
+
+def test_a_throttled_connection_does_not_delay_a_shutdown(broker, topic, limit, single):
+    limit({"client-id": "tiny"}, "producer_byte_rate", 1)
+    with NamedConnection(broker, "tiny") as limited:
+        assert limited.produce(topic, 10_000) == 600
+        broker.stop()
+    broker.start()
+    single.wait_ready()
+    single.wait_in_sync(topic)
+    with NamedConnection(broker, "tiny") as limited:
+        assert limited.produce(topic, 10_000) == 600
+
+
+def test_librdkafka_gets_every_record_no_faster_than_its_quotas(single, topic, limit):
+    rate, values = 100_000, [b"%04d" % number + b"x" * 996 for number in range(400)]
+    shortest = len(values) * 1000 / rate - BURST_SECONDS - 0.5
+    throttles = []
+    settings = {"bootstrap.servers": single.bootstrap, "client.id": "app", "throttle_cb": throttles.append}
+    limit({"user": None, "client-id": "app"}, "producer_byte_rate", rate)
+    limit({"user": None, "client-id": "app"}, "consumer_byte_rate", rate)
+
+    producer = Producer({**settings, "batch.size": 20_000, "enable.idempotence": True})
+    begun = time.monotonic()
+    for value in values:
+        producer.produce(topic, value)
+    assert producer.flush(60) == 0
+    assert time.monotonic() - begun >= shortest
+    assert any(event.throttle_time > 0 for event in throttles)
+
+    consumer = Consumer({**settings, "group.id": "app", "max.partition.fetch.bytes": 20_000})
+    begun, received = time.monotonic(), []
+    consumer.assign([TopicPartition(topic, 0, 0)])
+
+    def has_all():
+        received.extend(message.value() for message in consumer.consume(len(values), 0.1))
+        return len(received) >= len(values)
+
+    wait_for("all records", has_all, timeout=60)
+    assert time.monotonic() - begun >= shortest
+    assert received == values
+    consumer.close()
