@@ -8,7 +8,7 @@ mod buckets;
 
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, RandomState};
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -89,8 +89,7 @@ impl Quotas {
 
 impl Meter<'_> {
     /// Runs a request's handler, and charges the time that it occupies a thread. Time spent waiting is free.
-    pub(crate) async fn timed<T>(&self, handler: impl Future<Output = T>) -> T {
-        let mut handler = pin!(handler);
+    pub(crate) async fn timed<T>(&self, mut handler: Pin<&mut impl Future<Output = T>>) -> T {
         let Some(request) = self.request else { return handler.await };
         // The response is encoded before this request's time is known, so it reports the delay for earlier ones.
         // As in Kafka, one request is delayed by one window at most.

@@ -8,6 +8,8 @@ pub trait ThrottleTime {
 }
 
 impl ThrottleTime for DescribeQuorumResponse {}
+impl ThrottleTime for SaslAuthenticateResponse {}
+impl ThrottleTime for SaslHandshakeResponse {}
 impl ThrottleTime for WriteTxnMarkersResponse {}
 
 macro_rules! with_throttle_time {

@@ -15,6 +15,7 @@ mod reader;
 mod writer;
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +39,7 @@ pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{AnswerQueue, answer_queue};
 use crate::network::stopped;
+use crate::quotas::Meter;
 
 /// A connection whose client leaves more than this unread begins no further request.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
@@ -184,12 +186,14 @@ async fn answer_requests<R: AsyncRead + Unpin>(
             }
             session.check(broker, info)?;
         }
+        let mut meter = Meter::default();
         let answer = match incoming {
             Ok(Incoming::Request { header, .. }) if !discovery.admit(broker, header.api).await => {
                 return Err(Ended::CutOff);
             }
             Ok(Incoming::Request { header, body }) => {
-                begin(broker, info, &principal, &patience, &header, body)
+                meter = broker.quotas.meter(&broker.image().client_quotas, &principal, header.client_id.as_deref());
+                begin(broker, info, &principal, &meter, &patience, &header, body)
                     .await
                     .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?
             }
@@ -202,6 +206,9 @@ async fn answer_requests<R: AsyncRead + Unpin>(
         };
         drop(room);
         answers.send(answer).await;
+        if !meter.delay().is_zero() && tokio::time::timeout(meter.delay(), stopped(stopping)).await.is_ok() {
+            return Ok(());
+        }
     }
 }
 
@@ -226,6 +233,7 @@ async fn begin(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
     principal: &Principal,
+    meter: &Meter<'_>,
     patience: &Patience,
     header: &Header,
     body: Bytes,
@@ -240,7 +248,7 @@ async fn begin(
         connection: info,
         patience,
     };
-    let answer = api::dispatch_as(principal, &context, header, body).await?;
+    let answer = meter.timed(pin!(api::dispatch_as(principal, meter, &context, header, body))).await?;
     let Answer::Later(later) = answer else {
         broker.metrics.on_answered(api, begun.elapsed());
         return Ok(answer);

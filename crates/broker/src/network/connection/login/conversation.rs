@@ -22,6 +22,7 @@ use crate::api::{Answer, Patience, api_versions};
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::ReadError;
 use crate::network::connection::{MAX_UNWRITTEN_BYTES, begin};
+use crate::quotas::Meter;
 use crate::security::scram_credential;
 
 /// One login in progress.
@@ -113,8 +114,8 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                 Incoming::Request { header, body } if header.api == ApiKey::SaslHandshake => return Ok((header, body)),
                 Incoming::Request { header, body } if header.api == ApiKey::ApiVersions && !knows_versions => {
                     let Channel { broker, info, .. } = *self.channel;
-                    let answer =
-                        begin(broker, info, &Principal::anonymous(), &Patience::default(), &header, body).await;
+                    let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default());
+                    let answer = begin(broker, info, &anonymous, &no_quotas, &Patience::default(), &header, body).await;
                     let answer = answer.map_err(Failure::new)?;
                     // The error code follows the length and the correlation id in every version.
                     knows_versions = matches!(&answer, Answer::Frame(frame) if frame[8..10] == [0, 0]);
