@@ -740,17 +740,17 @@ async fn api_versions_in_every_version() {
         Produce 0-13, Fetch 4-18, ListOffsets 1-11, Metadata 0-13
         OffsetCommit 2-10, OffsetFetch 1-10, FindCoordinator 0-6, JoinGroup 0-9
         Heartbeat 0-4, LeaveGroup 0-5, SyncGroup 0-5, DescribeGroups 0-6
-        ListGroups 0-5, ApiVersions 0-4, CreateTopics 2-7, DeleteTopics 1-6
-        DeleteRecords 0-2, InitProducerId 0-5, OffsetForLeaderEpoch 2-4, AddPartitionsToTxn 0-5
-        AddOffsetsToTxn 0-4, EndTxn 0-5, WriteTxnMarkers 1-2, TxnOffsetCommit 0-5
-        DescribeAcls 1-3, CreateAcls 1-3, DeleteAcls 1-3, DescribeConfigs 1-4
-        AlterConfigs 0-2, AlterReplicaLogDirs 1-2, DescribeLogDirs 1-5, CreatePartitions 0-3
-        DeleteGroups 0-2, ElectLeaders 0-2, IncrementalAlterConfigs 0-1, AlterPartitionReassignments 0-1
-        ListPartitionReassignments 0-0, OffsetDelete 0-0, DescribeClientQuotas 0-1, AlterClientQuotas 0-1
-        DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0, DescribeQuorum 0-2, UpdateFeatures 0-2
-        DescribeCluster 0-2, DescribeProducers 0-0, UnregisterBroker 0-0, DescribeTransactions 0-0
-        ListTransactions 0-2, ConsumerGroupHeartbeat 0-1, ConsumerGroupDescribe 0-1, ListConfigResources 0-1
-        DescribeTopicPartitions 0-0, "#]]
+        ListGroups 0-5, SaslHandshake 0-1, ApiVersions 0-4, CreateTopics 2-7
+        DeleteTopics 1-6, DeleteRecords 0-2, InitProducerId 0-5, OffsetForLeaderEpoch 2-4
+        AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5, WriteTxnMarkers 1-2
+        TxnOffsetCommit 0-5, DescribeAcls 1-3, CreateAcls 1-3, DeleteAcls 1-3
+        DescribeConfigs 1-4, AlterConfigs 0-2, AlterReplicaLogDirs 1-2, DescribeLogDirs 1-5
+        SaslAuthenticate 0-2, CreatePartitions 0-3, DeleteGroups 0-2, ElectLeaders 0-2
+        IncrementalAlterConfigs 0-1, AlterPartitionReassignments 0-1, ListPartitionReassignments 0-0, OffsetDelete 0-0
+        DescribeClientQuotas 0-1, AlterClientQuotas 0-1, DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0
+        DescribeQuorum 0-2, UpdateFeatures 0-2, DescribeCluster 0-2, DescribeProducers 0-0
+        UnregisterBroker 0-0, DescribeTransactions 0-0, ListTransactions 0-2, ConsumerGroupHeartbeat 0-1
+        ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, "#]]
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
