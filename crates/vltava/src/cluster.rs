@@ -4,6 +4,8 @@
 //! every broker serves, and then only watches. Brokers run in process groups of their own, so that Ctrl-C reaches the
 //! parent alone and stops them in an orderly way; should the parent be killed, the kernel tells them (see `serve`).
 
+mod secure;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -12,49 +14,81 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
+use vltava_client::{ClientError, Security};
 use vltava_host::{fs, net};
 
 use crate::ClusterArguments;
 use crate::settings::split_override;
 use crate::signals::Signals;
+use secure::Secrets;
 
 /// How long brokers may take to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub const DEFAULT_DATA_DIR: &str = "vltava-cluster";
+/// How long brokers may refuse the administrator's login before it is taken to be outdated, and not just being created.
+const LOGIN_PATIENCE: Duration = Duration::from_secs(15);
+
+pub const DEFAULT_DATA_DIR: &str = vltava_cli::connect::local_cluster::DEFAULT_DATA_DIR;
 pub const DEFAULT_BROKERS: u16 = 3;
 pub const DEFAULT_BASE_PORT: u16 = 9092;
 
 pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
-    let plans = plan(arguments)?;
+    // Bad arguments are reported before any file is written.
+    plan(arguments, None)?;
     // One thread: the kernel ties "the parent died" to the thread that started the child.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut signals = Signals::new()?;
+        // Before the files change: they may be those of a running cluster.
         check_ports(arguments).await?;
+        let (plans, security) = prepare(arguments)?;
         let mut brokers = Vec::with_capacity(plans.len());
         for plan in plans {
             brokers.push(Broker::start(plan).await?);
         }
-        let outcome = supervise(arguments, &mut brokers, &mut signals).await;
+        let outcome = supervise(arguments, &mut brokers, &security, &mut signals).await;
         stop(&mut brokers, &mut signals).await;
         outcome
     })
 }
 
+/// The brokers' plans, and how a client connects to them.
+fn prepare(arguments: &ClusterArguments) -> anyhow::Result<(Vec<Plan>, Security)> {
+    if !arguments.secure {
+        secure::refuse_if_secured(&arguments.data_dir)?;
+        // What a secured cluster left here would misdirect the other commands.
+        secure::remove_client_properties(&arguments.data_dir)?;
+        return Ok((plan(arguments, None)?, Security::default()));
+    }
+    let secrets = Secrets::prepare(&arguments.data_dir, arguments.host)?;
+    let plans = plan(arguments, Some(&secrets))?;
+    let addresses: Vec<String> = plans.iter().map(|plan| plan.address(arguments.host)).collect();
+    let security = secrets.write_client_properties(&addresses.join(","))?;
+    tracing::info!("clients connect with --command-config {}", secrets.client_properties.display());
+    Ok((plans, security))
+}
+
 /// What one broker is to be.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Plan {
     node_id: u16,
     client_port: u16,
     properties: String,
     directory: PathBuf,
     log_file: PathBuf,
+    /// Whether the properties hold a password.
+    is_secret: bool,
+}
+
+impl Plan {
+    fn address(&self, host: IpAddr) -> String {
+        std::net::SocketAddr::new(host, self.client_port).to_string()
+    }
 }
 
 /// Node ids from 1; client ports from the base port; the ports of the quorum after those of the clients, and
 /// then those for probes and metrics.
-pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
+pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::Result<Vec<Plan>> {
     let count = arguments.brokers;
     let host = match arguments.host {
         IpAddr::V4(address) => address.to_string(),
@@ -74,6 +108,7 @@ pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
     let peer_port = |index: u16| arguments.base_port + count + index;
     let http_port = |index: u16| http_port(arguments.base_port, count, index);
     let voters: Vec<String> = (0..count).map(|index| format!("{}@{host}:{}", index + 1, peer_port(index))).collect();
+    let (for_clients, for_nodes) = if secrets.is_some() { ("SASL_SSL", "SSL") } else { ("PLAINTEXT", "PLAINTEXT") };
     let plans = (0..count).map(|index| {
         let node_id = index + 1;
         let client_port = arguments.base_port + index;
@@ -81,10 +116,10 @@ pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
         let mut settings = vec![
             ("node.id", node_id.to_string()),
             ("process.roles", "broker,controller".to_owned()),
-            ("listeners", format!("PLAINTEXT://{host}:{client_port},CONTROLLER://{host}:{}", peer_port(index))),
-            ("advertised.listeners", format!("PLAINTEXT://{host}:{client_port}")),
-            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned()),
-            ("inter.broker.listener.name", "PLAINTEXT".to_owned()),
+            ("listeners", format!("{for_clients}://{host}:{client_port},CONTROLLER://{host}:{}", peer_port(index))),
+            ("advertised.listeners", format!("{for_clients}://{host}:{client_port}")),
+            ("listener.security.protocol.map", format!("{for_clients}:{for_clients},CONTROLLER:{for_nodes}")),
+            ("inter.broker.listener.name", for_clients.to_owned()),
             ("controller.listener.names", "CONTROLLER".to_owned()),
             ("controller.quorum.voters", voters.join(",")),
             ("log.dirs", directory.join("data").display().to_string()),
@@ -95,6 +130,7 @@ pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
             // An acknowledged record is on two brokers at least, wherever there are three.
             ("min.insync.replicas", if count >= 3 { "2" } else { "1" }.to_owned()),
         ];
+        settings.extend(secrets.into_iter().flat_map(Secrets::node_settings));
         settings.retain(|(name, _)| !overrides.iter().any(|(other, _)| other == name));
         let mut properties = String::from("# Written by `vltava cluster` at each start; change it with --override.\n");
         for (name, value) in settings.iter().map(|(name, value)| (*name, value.as_str())) {
@@ -104,7 +140,7 @@ pub fn plan(arguments: &ClusterArguments) -> anyhow::Result<Vec<Plan>> {
             properties.push_str(&format!("{name}={}\n", escape(value)));
         }
         let log_file = data_dir.join("logs").join(format!("broker-{node_id}.log"));
-        Plan { node_id, client_port, properties, directory, log_file }
+        Plan { node_id, client_port, properties, directory, log_file, is_secret: secrets.is_some() }
     });
     Ok(plans.collect())
 }
@@ -172,7 +208,11 @@ impl Broker {
             fs::create_dir_all(logs).with_context(|| data(logs))?;
         }
         let file = plan.directory.join("server.properties");
-        fs::write(&file, &plan.properties).with_context(|| data(&file))?;
+        if plan.is_secret {
+            secure::write_private(&file, &plan.properties)?;
+        } else {
+            fs::write(&file, &plan.properties).with_context(|| data(&file))?;
+        }
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
@@ -260,12 +300,16 @@ impl Broker {
 
 /// Where clients reach the brokers.
 pub fn bootstrap(arguments: &ClusterArguments, brokers: &[Broker]) -> Vec<String> {
-    let address = |broker: &Broker| std::net::SocketAddr::new(arguments.host, broker.plan.client_port).to_string();
-    brokers.iter().map(address).collect()
+    brokers.iter().map(|broker| broker.plan.address(arguments.host)).collect()
 }
 
 /// Waits for readiness, announces it, and then watches until a signal, or until no broker is left.
-async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], signals: &mut Signals) -> anyhow::Result<()> {
+async fn supervise(
+    arguments: &ClusterArguments,
+    brokers: &mut [Broker],
+    security: &Security,
+    signals: &mut Signals,
+) -> anyhow::Result<()> {
     let bootstrap = bootstrap(arguments, brokers);
     let deadline = Instant::now() + Duration::from_secs(arguments.start_timeout);
     tokio::select! {
@@ -274,7 +318,7 @@ async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], signals
             tracing::info!(signal, "stopping before the cluster was ready");
             return Ok(());
         }
-        ready = wait_until_ready(brokers, &bootstrap, deadline) => ready?,
+        ready = wait_until_ready(brokers, &bootstrap, security, deadline) => ready?,
     }
     brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
     println!("bootstrap.servers={}", bootstrap.join(","));
@@ -303,7 +347,13 @@ async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], signals
 }
 
 /// Ready means that every broker, asked for itself, knows all of them as live.
-pub async fn wait_until_ready(brokers: &mut [Broker], bootstrap: &[String], deadline: Instant) -> anyhow::Result<()> {
+pub async fn wait_until_ready(
+    brokers: &mut [Broker],
+    bootstrap: &[String],
+    security: &Security,
+    deadline: Instant,
+) -> anyhow::Result<()> {
+    let mut refused_since = None;
     loop {
         for broker in brokers.iter_mut() {
             if let Some(status) = broker.newly_ended() {
@@ -317,16 +367,23 @@ pub async fn wait_until_ready(brokers: &mut [Broker], bootstrap: &[String], dead
         }
         let mut behind = None;
         for address in bootstrap {
-            let live = crate::ready::live_brokers(address).await;
-            if live != Some(brokers.len()) {
+            let live = crate::ready::live_brokers(address, security).await;
+            if !live.as_ref().is_ok_and(|live| *live == brokers.len()) {
                 behind = Some((address, live));
                 break;
             }
         }
         let Some((address, live)) = behind else { return Ok(()) };
+        if let Err(ClientError::Authentication(cause)) = &live {
+            // The administrator's password may have been changed, which is no reason to stop the cluster.
+            if refused_since.get_or_insert_with(Instant::now).elapsed() >= LOGIN_PATIENCE {
+                tracing::warn!("the brokers run, but client.properties needs correcting: {cause}");
+                return Ok(());
+            }
+        }
         if Instant::now() >= deadline {
             let known = live.map_or_else(
-                || "does not answer".to_owned(),
+                |error| format!("does not answer ({error})"),
                 |live| format!("knows {live} of {} brokers as live", brokers.len()),
             );
             bail!("the cluster was not ready in time: the broker at {address} {known}");
@@ -380,12 +437,14 @@ mod tests {
             host: [127, 0, 0, 1].into(),
             overrides: overrides.iter().map(|pair| (*pair).to_owned()).collect(),
             start_timeout: 1,
+            secure: false,
         }
     }
 
     #[test]
     fn ports_of_the_quorum_follow_those_of_the_clients() {
-        let plans = plan(&arguments(3, 9092, &["min.insync.replicas=1", "log.retention.hours=1"])).expect("valid");
+        let plans =
+            plan(&arguments(3, 9092, &["min.insync.replicas=1", "log.retention.hours=1"]), None).expect("valid");
         expect![[r#"
             # Written by `vltava cluster` at each start; change it with --override.
             node.id=3
@@ -409,6 +468,6 @@ mod tests {
     #[test]
     fn ports_out_of_range_are_refused() {
         expect!["ports 65533 to 65541 are needed, which is out of range: choose another --base-port"]
-            .assert_eq(&plan(&arguments(3, 65533, &[])).expect_err("out of range").to_string());
+            .assert_eq(&plan(&arguments(3, 65533, &[]), None).err().expect("out of range").to_string());
     }
 }

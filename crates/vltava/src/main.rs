@@ -114,6 +114,9 @@ pub struct ClusterArguments {
     /// How long to wait for all brokers to be ready.
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     start_timeout: u64,
+    /// Require TLS, SCRAM logins and ACLs. Makes certificates, the user `admin` and its `client.properties`.
+    #[arg(long)]
+    secure: bool,
 }
 
 fn main() -> ExitCode {

@@ -70,8 +70,9 @@ async fn run_in(
         host: IpAddr::V4(Ipv4Addr::LOCALHOST),
         overrides: overrides.iter().map(ToString::to_string).collect(),
         start_timeout: PATIENCE.as_secs(),
+        secure: false,
     };
-    let plans = cluster::plan(&cluster)?;
+    let plans = cluster::plan(&cluster, None)?;
     cluster::check_ports(&cluster).await?;
     println!("starting {BROKERS} brokers in {}", data_dir.display());
     let mut brokers = Vec::new();
@@ -80,7 +81,13 @@ async fn run_in(
     }
     let work = async {
         let bootstrap = cluster::bootstrap(&cluster, &brokers);
-        cluster::wait_until_ready(&mut brokers, &bootstrap, Instant::now() + PATIENCE).await?;
+        cluster::wait_until_ready(
+            &mut brokers,
+            &bootstrap,
+            &vltava_client::Security::default(),
+            Instant::now() + PATIENCE,
+        )
+        .await?;
         demo(&mut brokers, &bootstrap.join(",")).await
     };
     let outcome = tokio::select! {
