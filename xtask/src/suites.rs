@@ -30,6 +30,8 @@ pub enum Suite {
     Cli,
     /// TLS, SASL, ACLs and quotas, with real brokers and clients.
     Security,
+    /// kafka-python 2.0.2 and librdkafka 2.5.3 over TLS, with each SASL mechanism.
+    OldSecureClients,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
     /// The same requests and settings, sent to Vltava and to Apache Kafka.
@@ -80,7 +82,7 @@ impl Suite {
     ];
 
     /// What `just test-long` runs.
-    pub const LONG: &[Self] = &[Self::KafkaPython2, Self::Confluent2_6, Self::LongSim, Self::LongChaos];
+    pub const LONG: &[Self] = &[Self::KafkaPython2, Self::Confluent2_6, Self::OldSecureClients, Self::LongSim, Self::LongChaos];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
     pub const fn is_processor_bound(self) -> bool {
@@ -107,6 +109,7 @@ impl Suite {
             Self::Chaos => "Chaos with a checked history",
             Self::Cli => "Command line beside Kafka's tools 4.3.1",
             Self::Security => "Security: TLS, SASL, ACLs and quotas",
+            Self::OldSecureClients => "Old clients with TLS and SASL",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::KafkaPython => "kafka-python 3.0.12",
             Self::KafkaPython2 => "kafka-python 2.0.2",
@@ -133,7 +136,17 @@ impl Suite {
             Self::Sim => sim(&["--", "--skip", OMITTED_SYNCS_TEST].map(str::to_owned))
                 .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
-            Self::Security => run(&mut process_tests("security")?),
+            Self::Security => {
+                install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?;
+                install::kafkajs()?;
+                run(process_tests("security")?.env("CLIENTS", target().join("clients")))
+            }
+            Self::OldSecureClients => {
+                install::python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON)?;
+                install::python("confluent-kafka-2.5.3", install::OLD_SCRAM_CONFLUENT)?;
+                let mut tests = process_tests("security")?;
+                run(tests.args(["-k", "test_clients.py"]).env("CLIENTS", target().join("clients")).env("OLD_CLIENTS", "1"))
+            }
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
