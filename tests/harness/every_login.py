@@ -1,16 +1,16 @@
 """One broker that accepts every kind of login, for tests of clients and tools.
 
-The listener CLIENT is SASL_SSL with all mechanisms, and MUTUAL is SSL with client certificates. Only `alice` and `admin`
-have any rights, so a request that succeeds also shows that the login gave the right principal.
+The listener CLIENT is SASL_SSL with all mechanisms, and MUTUAL is SSL with client certificates. Only `alice` and
+`admin` have any rights, so a request that succeeds also shows that the login gave the right principal.
 """
 
-import base64
 import json
 import time
 from pathlib import Path
 
 from . import certificates
 from .processes import free_ports
+from .sasl import base64url
 from .secure import SecureCluster, password
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
@@ -44,14 +44,14 @@ class EveryLogin(SecureCluster):
         key, signed, signature = (self.directory / name for name in ("issuer.key", "signed", "signature"))
         certificates.openssl("genrsa", "-out", key, "2048")
         modulus = bytes.fromhex(certificates.openssl("rsa", "-in", key, "-noout", "-modulus").partition("=")[2])
-        public = {"kty": "RSA", "kid": "one", "alg": "RS256", "use": "sig", "n": encode(modulus), "e": "AQAB"}
+        public = {"kty": "RSA", "kid": "one", "alg": "RS256", "use": "sig", "n": base64url(modulus), "e": "AQAB"}
         (self.directory / "keys.json").write_text(json.dumps({"keys": [public]}))
         now = int(time.time())
         claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": subject, "iat": now, "exp": now + 3600}
         parts = ({"alg": "RS256", "typ": "JWT", "kid": "one"}, claims)
-        signed.write_text(".".join(encode(json.dumps(part).encode()) for part in parts))
+        signed.write_text(".".join(map(base64url, parts)))
         certificates.openssl("dgst", "-sha256", "-sign", key, "-out", signature, signed)
-        return f"{signed.read_text()}.{encode(signature.read_bytes())}"
+        return f"{signed.read_text()}.{base64url(signature.read_bytes())}"
 
     def properties(self, mechanism: str | None) -> dict[str, str]:
         """The settings with which a Java client or our tools act as `alice`; by certificate without a mechanism."""
@@ -73,7 +73,3 @@ class EveryLogin(SecureCluster):
 def write_properties(file: Path, settings: dict[str, str]) -> Path:
     file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     return file
-
-
-def encode(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")

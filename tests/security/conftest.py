@@ -5,12 +5,22 @@ from collections.abc import Iterator
 import pytest
 
 from harness import certificates
+from harness.every_login import EveryLogin
 from harness.processes import Broker
 
 
 @pytest.fixture(scope="session")
 def authority() -> certificates.Authority:
     return certificates.shared()
+
+
+@pytest.fixture(scope="session")
+def every_login(tmp_path_factory) -> Iterator[EveryLogin]:
+    cluster = EveryLogin(tmp_path_factory.mktemp("every-login"))
+    try:
+        yield cluster.start()
+    finally:
+        cluster.destroy()
 
 
 @pytest.fixture

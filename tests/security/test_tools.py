@@ -20,7 +20,7 @@ def run(line, stdin="", code=0, **variables):
     done = subprocess.run([binary(), *shlex.split(line)], input=stdin, capture_output=True, text=True, timeout=120,
                           env=os.environ | variables)
     assert done.returncode == code, done
-    return done.stderr if code else done.stdout
+    return done.stdout + done.stderr if code else done.stdout
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +52,7 @@ def test_every_login_serves_admin_transactions_and_groups(every_login, tmp_path,
     ("kafka-log-dirs {} --describe", "tools-0"),
     ("kafka-broker-api-versions {}", "SaslAuthenticate(36): 0 to 2"),
     ("kafka-cluster cluster-id {}", "Cluster ID"),
-    ("kafka-features {} describe", "metadata.version"),
+    ("kafka-features {} describe", "transaction.version"),
     ("kafka-metadata-quorum {} describe --status", "LeaderId"),
     ("kafka-transactions {} list", "TransactionalId"),
     ("kafka-reassign-partitions {} --list", "No partition reassignments"),

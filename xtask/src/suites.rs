@@ -82,7 +82,8 @@ impl Suite {
     ];
 
     /// What `just test-long` runs.
-    pub const LONG: &[Self] = &[Self::KafkaPython2, Self::Confluent2_6, Self::OldSecureClients, Self::LongSim, Self::LongChaos];
+    pub const LONG: &[Self] =
+        &[Self::KafkaPython2, Self::Confluent2_6, Self::OldSecureClients, Self::LongSim, Self::LongChaos];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
     pub const fn is_processor_bound(self) -> bool {
@@ -145,7 +146,10 @@ impl Suite {
                 install::python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON)?;
                 install::python("confluent-kafka-2.5.3", install::OLD_SCRAM_CONFLUENT)?;
                 let mut tests = process_tests("security")?;
-                run(tests.args(["-k", "test_clients.py"]).env("CLIENTS", target().join("clients")).env("OLD_CLIENTS", "1"))
+                run(tests
+                    .args(["-k", "test_clients.py"])
+                    .env("CLIENTS", target().join("clients"))
+                    .env("OLD_CLIENTS", "1"))
             }
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),

@@ -134,6 +134,9 @@ async fn show_records(
             _ = terminate.recv() => return Ok(0),
             records = consumer.poll(patience) => match records {
                 Ok(records) => records,
+                Err(ConsumeError::Client(vltava_client::ClientError::Authentication(cause))) => {
+                    return Err(Failure::Message(cause));
+                }
                 Err(error) => {
                     console.complain(format_args!("ERROR Error processing message, terminating consumer process: {error}"))?;
                     return Ok(0);

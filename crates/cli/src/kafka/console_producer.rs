@@ -183,8 +183,11 @@ async fn send_lines(
         } else {
             send(producer, record, number, errors.clone()).await
         };
-        if let Err(error) = outcome {
-            report(number, &error, console)?;
+        match outcome {
+            Ok(()) => {}
+            // Every further line would be another failed login.
+            Err(ProduceError::Authentication(cause)) => break Err(Failure::Message(cause)),
+            Err(error) => report(number, &error, console)?,
         }
     };
     producer.flush().await;

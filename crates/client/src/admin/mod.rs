@@ -153,9 +153,11 @@ impl Admin {
     async fn reach_before(&mut self, deadline: Instant, on_wait: impl FnOnce(&ClientError)) -> Result<(), ClientError> {
         let mut on_wait = Some(on_wait);
         self.backoff = MIN_BACKOFF;
+        let mut last_error = ClientError::TimedOut;
         loop {
             let attempt = timeout_at(deadline, self.client.metadata(Some(&[]), false)).await;
-            let error = match attempt.unwrap_or(Err(ClientError::TimedOut)) {
+            // An attempt that the deadline cuts short says less than the one before it.
+            let error = match attempt.unwrap_or(Err(last_error)) {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
             };
@@ -168,6 +170,7 @@ impl Admin {
             if !self.pause_before(deadline).await {
                 return Err(error);
             }
+            last_error = error;
         }
     }
 
