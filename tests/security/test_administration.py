@@ -134,6 +134,16 @@ def test_librdkafka_administers_acls(broker):
     assert admin.describe_acls(applying).result(60) == []
 
 
+def test_requests_beyond_the_limits_are_refused_whole(broker):
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    fields = (ResourcePatternType.LITERAL, "User:many", "*", AclOperation.READ, AclPermissionType.ALLOW)
+    acls = [AclBinding(ResourceType.GROUP, f"many-{number}", *fields) for number in range(10_001)]
+    assert all("at most 10000" in str(future.exception(90)) for future in admin.create_acls(acls).values())
+    assert run(broker, "acls list --principal many") == []
+    assert not any(future.exception(90) for future in admin.create_acls(acls[1:]).values())
+    assert len(run(broker, "acls delete --principal many")) == 10_000
+
+
 def test_a_password_works_until_it_is_changed_or_deleted(broker):
     run(broker, "users create alice", "pässword one\n".encode())
     assert logs_in(broker, "alice", "pässword one") and logs_in(broker, "alice", "pässword one", "SCRAM-SHA-512")
