@@ -47,7 +47,7 @@ def test_changes_that_would_not_apply_or_would_do_harm_are_refused(make_cluster)
     for setting, reason in [
         (f"listeners=PLAINTEXT://{broker.address}", "restart the broker"),
         ("num.io.threads=9", "no effect"),
-        ("ssl.client.auth=required", "no effect"),
+        ("ssl.client.auth=required", "restart the broker"),
         ("listener.name.plaintext.max.connections=5", "no effect"),
         ("unclean.leader.election.enable=true", "not to one broker"),
         ("vltava.durabilty=flush", "not a Vltava setting"),

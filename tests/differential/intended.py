@@ -19,6 +19,11 @@ SETTINGS: list[Intended] = [
         case=r"(ssl\.|sasl\.|delegation\.token\.|authorizer\.|security\.providers|connections\.max\.reauth).*",
     ),
     Intended(
+        reason="A TLS or SASL setting is checked only if a listener uses it.",
+        subject="setting", path="starts", kafka="False", vltava="True",
+        case=r"(ssl|sasl)\.[\w.]+\.class=nonsense|connection\.failed\.authentication\.delay\.ms=.*",
+    ),
+    Intended(
         reason="An empty security setting counts as unset.",
         subject="setting", path="starts", vltava="True",
         case=r"((ssl|sasl|delegation\.token|principal|connections\.max\.reauth)\.[\w.]+|.*\.policy\.class\.name)=",

@@ -167,8 +167,9 @@ class SecureCluster(Cluster):
 
 
 def listener_jaas(listener: str) -> dict[str, str]:
+    users = (NODE_USER, *USERS)
     return {
-        f"listener.name.{listener}.{mechanism.lower()}.sasl.jaas.config": jaas(mechanism, NODE_USER, (NODE_USER, *USERS))
+        f"listener.name.{listener}.{mechanism.lower()}.sasl.jaas.config": jaas(mechanism, NODE_USER, users)
         for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
     }
 

@@ -112,7 +112,7 @@ def test_each_service_refuses_a_client_that_is_no_node(tmp_path, nodes, protocol
             assert wire.metadata(connection, [])["brokers"] == [1]
             assert call(connection, planes[0], path) is None, f"{path} after a client's login"
     if node.uses_sasl:
-        assert "invalid credentials" in introduce(node, port, b"\0node\0wrong-secret")[1]
+        assert "Invalid username or password" in introduce(node, port, b"\0node\0wrong-secret")[1]
     assert "-secret" not in broker.log_text()
 
 
@@ -156,6 +156,16 @@ SMALL = {"num_partitions": "3", "transaction_state_log_num_partitions": "1", "mi
 ], ids=["certificates", "scram-on-a-shared-port", "separate-controller"])
 def test_secured_nodes_form_a_cluster_and_replicate(tmp_path, nodes, options):
     replicate(start(nodes, SecureCluster(tmp_path, 2, **options, **SMALL)))
+
+
+def test_nodes_with_their_own_scram_users_form_a_new_cluster(tmp_path, nodes):
+    users = ",".join(f"SCRAM-SHA-256=[name=node-{n},password={secure.password(f'node-{n}')}]" for n in (1, 2))
+    cluster = SecureCluster(tmp_path, 2, node_mechanism="SCRAM-SHA-256", vltava_scram_initial_users=users, **SMALL)
+    for node in cluster.nodes:
+        login = secure.jaas("SCRAM-SHA-256", f"node-{node.node_id}")
+        node.settings["listener.name.controller.scram-sha-256.sasl.jaas.config"] = login
+    start(nodes, cluster).destroy()
+    replicate(cluster.start())
 
 
 def test_a_controller_without_credentials_leads_secured_brokers(tmp_path, nodes):

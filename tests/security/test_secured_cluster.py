@@ -6,7 +6,8 @@ import threading
 import time
 
 import pytest
-from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType
+from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic
+from confluent_kafka.admin import ResourcePatternType as Pattern
 from confluent_kafka.admin import ResourceType as Resource
 
 from harness import certificates, history, secure, wire
@@ -107,7 +108,8 @@ class DeniedWriter:
             try:
                 with access.connect(port) as connection:
                     while not self.stopping.is_set():
-                        self.results += [wire.produce(connection, TOPIC, index, batch)[0] for index in range(PARTITIONS)]
+                        for partition in range(PARTITIONS):
+                            self.results.append(wire.produce(connection, TOPIC, partition, batch)[0])
                         time.sleep(0.02)
             except (OSError, wire.ConnectionClosed):
                 continue
@@ -129,7 +131,7 @@ def test_a_secured_cluster_survives_killed_leaders_and_new_certificates(tmp_path
     nodes += cluster.nodes
     cluster.start()
     admin = create_topic(cluster, cluster.access("admin").librdkafka())
-    acl = AclBinding(Resource.TOPIC, TOPIC, ResourcePatternType.LITERAL, "User:alice", "*", AclOperation.ALL,
+    acl = AclBinding(Resource.TOPIC, TOPIC, Pattern.LITERAL, "User:alice", "*", AclOperation.ALL,
                      AclPermissionType.ALLOW)
     admin.create_acls([acl])[acl].result(60)
 

@@ -10,6 +10,7 @@ use vltava_peer::gate::{FindScramUser, Gate, Nodes};
 use vltava_peer::listener::SecuredListener;
 use vltava_peer::security::Credentials;
 use vltava_peer::server::Acceptor;
+use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_security::sasl::{self, JaasFile, ScramCredential};
 use vltava_security::tls::{self, CertificateInfo};
 
@@ -143,8 +144,18 @@ impl Security {
 
     fn scram_users(&self) -> FindScramUser {
         let images = Arc::clone(&self.images);
+        // A malformed list stops the start elsewhere.
+        let initial_users =
+            self.config.properties.get(INITIAL_USERS).and_then(|list| InitialUser::parse_list(list).ok());
+        let initial_users: Vec<_> = initial_users.into_iter().flatten().map(|user| (user.credential(), user)).collect();
         Arc::new(move |mechanism, user| {
             let image = Arc::clone(&images.get()?.borrow());
+            if !image.scram_credentials.has_initial_users() {
+                let found = initial_users.iter().find(|(_, known)| known.mechanism == mechanism && known.name == user);
+                if let Some((credential, _)) = found {
+                    return Some(credential.clone());
+                }
+            }
             scram_credential(&image, mechanism, user)
         })
     }

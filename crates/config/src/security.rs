@@ -98,6 +98,10 @@ pub(super) fn check_setting(reader: &mut Reader, config: &ConfigDef, name: &str,
         // Any text is a valid password, so this shows no secret.
         return reader.problem(error.to_string().replacen(config.name, name, 1));
     }
+    // Otherwise the rest of a key would be logged as names of unknown settings.
+    if config.is_sensitive() && value.starts_with("-----BEGIN") && !value.contains("-----END") {
+        return reader.problem(format!("{name} has no -----END line: end each line of PEM text with a backslash"));
+    }
     if config.name != name {
         return check_prefix(reader, config, name);
     }

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{sleep, timeout};
-use vltava_host::net::TcpListener;
-use vltava_host::{random, task};
+use vltava_host::net::{TcpListener, TcpStream};
+use vltava_host::{fs, random, task};
 use vltava_security::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step};
 use vltava_security::{AUDIT, Principal};
 
@@ -26,6 +26,9 @@ use crate::transport::Transport;
 /// A node that has not logged in after this is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The most connections of a secured listener that are in their handshake.
+const MAX_PENDING_CONNECTIONS: usize = 4096;
+
 /// Finds a SCRAM user other than the node's own.
 pub type FindScramUser = Arc<dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Send + Sync>;
 
@@ -36,6 +39,8 @@ pub struct Gate {
     listener: Arc<SecuredListener>,
     /// `None` admits every peer.
     nodes: Option<Arc<Nodes>>,
+    /// On a secured listener, a permit for each connection that is not known yet to be a client's or a node's.
+    pending: Option<Arc<Semaphore>>,
 }
 
 /// Who is a node on one listener.
@@ -54,30 +59,33 @@ impl Gate {
     /// Admits the peers that authenticate on `listener` as one of `nodes`.
     #[must_use]
     pub fn new(acceptor: Acceptor, listener: Arc<SecuredListener>, nodes: Nodes) -> Self {
-        Self { acceptor, listener, nodes: Some(Arc::new(nodes)) }
+        Self { nodes: Some(Arc::new(nodes)), ..Self::open(acceptor, listener) }
     }
 
     /// Admits every peer: for PLAINTEXT, and for TLS without client certificates on a port that only nodes use.
     #[must_use]
-    pub const fn open(acceptor: Acceptor, listener: Arc<SecuredListener>) -> Self {
-        Self { acceptor, listener, nodes: None }
+    pub fn open(acceptor: Acceptor, listener: Arc<SecuredListener>) -> Self {
+        let permits = || Arc::new(Semaphore::new((fs::max_open_files() / 16).min(MAX_PENDING_CONNECTIONS)));
+        Self { acceptor, pending: (!listener.is_plaintext()).then(permits), listener, nodes: None }
     }
 
-    /// Takes the connection if it asks for gRPC, and serves it if it is a node's. Any other connection comes back with
-    /// the bytes already read. `principal` is what [`SecuredListener::accept`] found.
+    /// Runs the listener's TLS handshake, then takes the connection if it asks for gRPC, and serves it if it is a
+    /// node's. Any other connection comes back, with its principal and the bytes already read.
     pub async fn offer(
         &self,
-        mut connection: Transport,
-        principal: &Principal,
+        stream: TcpStream,
         from: SocketAddr,
-    ) -> io::Result<Option<(Transport, Vec<u8>)>> {
+    ) -> io::Result<Option<(Transport, Principal, Vec<u8>)>> {
+        let pending = self.pending.as_ref().map(|pending| pending.try_acquire()).transpose();
+        let _pending = pending.map_err(|_| io::Error::other("too many connections have not authenticated yet"))?;
+        let (mut connection, principal) = self.listener.accept(stream, from).await?;
         let mut first_bytes = read_first_bytes(&mut connection).await?;
         let is_grpc = plane_of(&first_bytes).is_some() || first_bytes == callback::PREAMBLE;
         if first_bytes == handshake::PREAMBLE {
-            timeout(LOGIN_TIMEOUT, Box::pin(self.log_in(&mut connection, principal, from))).await??;
+            timeout(LOGIN_TIMEOUT, Box::pin(self.log_in(&mut connection, &principal, from))).await??;
             first_bytes = read_first_bytes(&mut connection).await?;
         } else if !is_grpc {
-            return Ok(Some((connection, first_bytes)));
+            return Ok(Some((connection, principal, first_bytes)));
         } else if self.nodes.is_some() {
             return Err(self.refusal(from, "the peer did not authenticate"));
         }
@@ -103,16 +111,12 @@ impl Gate {
             };
             let gate = self.clone();
             task::spawn(async move {
-                let offered = async {
-                    let (connection, principal) = gate.listener.accept(stream, from).await?;
-                    gate.offer(connection, &principal, from).await
-                };
-                match offered.await {
+                match gate.offer(stream, from).await {
                     Ok(None) => {}
-                    Ok(Some((_, first_bytes))) if first_bytes.len() < handshake::PREAMBLE.len() => {
+                    Ok(Some((_, _, first_bytes))) if first_bytes.len() < handshake::PREAMBLE.len() => {
                         tracing::debug!(%from, "closed a silent connection");
                     }
-                    Ok(Some((_, first_bytes))) => {
+                    Ok(Some((_, _, first_bytes))) => {
                         tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
                     }
                     Err(error) => tracing::debug!(%from, %error, "closed a connection"),

@@ -26,7 +26,7 @@ pub async fn take_reloads(
             None => others.push(operation),
             Some(_) if validate_only => {}
             Some(tls) => {
-                let reloaded = task::blocking(move || tls.reload()).await;
+                let reloaded = task::blocking(move || tls.force_reload()).await;
                 reloaded.map_err(|error| refuse(ErrorCode::InvalidRequest, error.to_string()))?;
             }
         }

@@ -216,20 +216,22 @@ async fn receive(
         }
         admitted.ok()
     };
-    // The limits do not apply to nodes, so on a shared listener the slot is taken only after the first bytes.
-    let slot = if entrance.gate.is_none() { take_slot() } else { None };
-    if entrance.gate.is_none() && slot.is_none() {
-        return Ok(None);
-    }
-    let (transport, principal) = entrance.listener.accept(stream, info.peer).await?;
-    let offered = match &entrance.gate {
-        Some(gate) => gate.offer(transport, &principal, info.peer).await?,
-        None => Some((transport, Vec::new())),
+    let ((transport, principal, first_bytes), slot) = match &entrance.gate {
+        // The limits do not apply to nodes, so on a shared listener the slot is taken only after the first bytes.
+        Some(gate) => {
+            let Some(offered) = gate.offer(stream, info.peer).await? else { return Ok(None) };
+            let Some(slot) = take_slot() else { return Ok(None) };
+            (offered, slot)
+        }
+        None => {
+            let Some(slot) = take_slot() else { return Ok(None) };
+            let (transport, principal) = entrance.listener.accept(stream, info.peer).await?;
+            ((transport, principal, Vec::new()), slot)
+        }
     };
-    let Some((transport, first_bytes)) = offered else { return Ok(None) };
     let first_bytes = BytesMut::from(&first_bytes[..]);
     let accepted = Accepted { transport, first_bytes, principal, sasl: entrance.listener.sasl().cloned() };
-    Ok(slot.or_else(take_slot).map(|slot| (accepted, slot)))
+    Ok(Some((accepted, slot)))
 }
 
 /// The broker, once clients may be served.

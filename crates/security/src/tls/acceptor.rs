@@ -93,6 +93,11 @@ impl Acceptor {
         self.config.reload()
     }
 
+    /// Loads the files even if they have not changed, so that a bad one is an error every time. Blocks on the disk.
+    pub fn force_reload(&self) -> Result<(), ConfigError> {
+        self.config.read_files(true).map(drop)
+    }
+
     #[must_use]
     pub const fn client_auth(&self) -> ClientAuth {
         self.client_auth

@@ -56,9 +56,14 @@ impl<C: Send + Sync + 'static> Reloading<C> {
 
     /// Returns whether changed files were loaded. Blocks on the disk.
     pub fn reload(&self) -> Result<bool, ConfigError> {
+        self.read_files(false)
+    }
+
+    /// With `force`, files that have not changed since the last attempt are loaded too.
+    pub fn read_files(&self, force: bool) -> Result<bool, ConfigError> {
         let mut last_read = self.last_read.lock();
         let read = Contents::read(&self.settings);
-        if read == *last_read {
+        if read == *last_read && !force {
             return Ok(false);
         }
         *last_read = read;
