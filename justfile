@@ -36,6 +36,10 @@ rolling-upgrade *old_binary:
 bench-transactions *arguments:
     cargo xtask bench-transactions {{arguments}}
 
+# Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
+bench-tls *arguments:
+    cargo xtask bench-tls {{arguments}}
+
 # Build the release tarball in target/tarball.
 dist:
     cargo xtask dist

@@ -79,6 +79,12 @@ enum Task {
         /// A binary of the last release. By default it is built from the git history.
         old: Option<PathBuf>,
     },
+    /// Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
+    BenchTls {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure transactions beside Apache Kafka's.
     BenchTransactions {
         /// Passed on to the script.
@@ -182,7 +188,8 @@ fn main() -> ExitCode {
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::RollingUpgrade { old } => upgrade::roll(old),
-        Task::BenchTransactions { arguments } => bench_transactions(&arguments),
+        Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
+        Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),
         Task::Containers => containers(),
@@ -249,9 +256,10 @@ fn beside_kafka(arguments: &[String]) -> anyhow::Result<()> {
         .env("PYTHONDONTWRITEBYTECODE", "1"))
 }
 
-fn bench_transactions(arguments: &[String]) -> anyhow::Result<()> {
+/// Runs a Python module of `tests/` with a release build and Kafka's jars.
+fn bench(module: &str, arguments: &[String]) -> anyhow::Result<()> {
     run(Command::new(install::python("confluent-kafka", install::NEWEST_CONFLUENT)?)
-        .args(["-B", "-m", "performance.transactions"])
+        .args(["-B", "-m", module])
         .current_dir(root().join("tests"))
         .args(arguments)
         .env("VLTAVA_BINARY", cluster::build_release()?)
