@@ -62,6 +62,12 @@ groups:
         annotations:
           summary: "one flush in a hundred of {{ $labels.log_dir }} on {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
 
+      - alert: CertificateExpiring
+        # Trust stores often keep authorities that nothing uses any more, so only key stores count.
+        expr: vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() < 14 * 86400
+        annotations:
+          summary: "the certificate {{ $labels.subject }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
       - alert: GroupLate
         expr: max by (group, topic) (vltava_group_lag_seconds) > 300
         for: 5m

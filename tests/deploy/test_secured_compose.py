@@ -1,0 +1,73 @@
+"""Brokers with the environment and the secrets of deploy/compose/secured.yml, as processes on loopback."""
+
+import os
+import socket
+import ssl
+import subprocess
+from pathlib import Path
+
+import yaml
+
+from harness.processes import binary, free_ports, wait_for
+
+COMPOSE = Path(__file__).resolve().parents[2] / "deploy/compose"
+
+
+def environment(service: dict, directory: Path, ports: dict[str, list[int]]) -> dict[str, str]:
+    """The service's variables. Only addresses and the paths of volumes are replaced."""
+    variables = {name: str(value) for name, value in service["environment"].items()}
+    host = service["hostname"]
+    secrets = directory / next(volume for volume in service["volumes"] if "/etc/kafka/secrets" in volume).split(":")[0]
+    for name, value in variables.items():
+        is_file = name.endswith(("_FILENAME", "_CREDENTIALS"))
+        variables[name] = str(secrets / value) if is_file else value.replace("/etc/kafka/secrets", str(secrets))
+    names = ("INTERNAL", "EXTERNAL", "CONTROLLER")
+    listeners = [f"{name}://127.0.0.1:{port}" for name, port in zip(names, ports[host], strict=True)]
+    voters = variables["KAFKA_CONTROLLER_QUORUM_VOTERS"]
+    for other, (_, _, port) in ports.items():
+        voters = voters.replace(f"{other}:29093", f"127.0.0.1:{port}")
+    return variables | {
+        "KAFKA_LISTENERS": ",".join(listeners), "KAFKA_ADVERTISED_LISTENERS": ",".join(listeners[:2]),
+        "KAFKA_CONTROLLER_QUORUM_VOTERS": voters, "KAFKA_LOG_DIRS": str(directory / host),
+        "KAFKA_VLTAVA_HTTP_LISTENER": "",
+    }
+
+
+def test_the_brokers_form_a_cluster_that_needs_a_login_and_takes_renewed_certificates(tmp_path):
+    secrets = tmp_path / "secrets"
+    subprocess.run([COMPOSE / "make-secrets", secrets], check=True)
+    services = yaml.safe_load((COMPOSE / "secured.yml").read_text())["services"]
+    free = iter(free_ports(9))
+    ports = {name: [next(free) for _ in range(3)] for name in services}
+    port = ports["broker-1"][1]
+
+    def topics(*arguments: str | Path) -> subprocess.CompletedProcess:
+        command = [binary(), "kafka-topics", "--bootstrap-server", f"127.0.0.1:{port}", *arguments]
+        return subprocess.run(command, capture_output=True, text=True, timeout=120)
+
+    def certificate() -> bytes:
+        context = ssl.create_default_context(cafile=secrets / "ca.pem")
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        with context.wrap_socket(socket.create_connection(("127.0.0.1", port), 30), server_hostname="broker-1") as tls:
+            return tls.getpeercert(True)
+
+    serve = [binary(), "serve", "--parent", str(os.getpid())]
+    brokers = [subprocess.Popen(serve, env=environment(service, tmp_path, ports)) for service in services.values()]
+    try:
+        first = wait_for("the listener", certificate)
+        admin = ("--command-config", secrets / "admin.properties")
+        wait_for("a topic on three brokers", lambda: topics(*admin, "--create", "--topic", "t").returncode == 0, 90)
+        assert "ReplicationFactor: 3" in topics(*admin, "--describe", "--topic", "t").stdout
+
+        wrong = tmp_path / "wrong.properties"
+        wrong.write_text((secrets / "admin.properties").read_text().replace('password="', 'password="x'))
+        refused = topics("--command-config", wrong, "--list")
+        assert refused.returncode == 1 and "Invalid username or password" in refused.stdout + refused.stderr
+
+        subprocess.run([COMPOSE / "make-secrets", secrets], check=True)
+        wait_for("the renewed certificate", lambda: certificate() != first)
+        assert topics(*admin, "--list").stdout.split() == ["t"]
+    finally:
+        for broker in brokers:
+            broker.kill()
+            broker.wait()
