@@ -322,6 +322,10 @@ async fn supervise(
     }
     brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
     println!("bootstrap.servers={}", bootstrap.join(","));
+    let console = |broker: &Broker| crate::console::url(&broker.plan.directory.join("server.properties"));
+    if let Some(url) = brokers.iter().find_map(console) {
+        tracing::info!("console at {url}");
+    }
     loop {
         tokio::select! {
             biased;

@@ -1,16 +1,18 @@
-//! HTTP for probes and for Prometheus: `/livez`, `/readyz`, `/metrics`.
+//! HTTP for probes and for Prometheus: `/livez`, `/readyz`, `/metrics`. The web console shares the listener.
 //!
 //! Bound before anything else of the node starts, so that a broker that reads its logs again after a crash is seen to
 //! live. Bounded: so many connections, each with a small head, an answer of what is known, and a time limit.
 
 use std::convert::Infallible;
 use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -18,15 +20,22 @@ use tokio::sync::{Semaphore, watch};
 use vltava::node::NodeView;
 use vltava::node::metrics;
 use vltava_broker::config::HttpListener;
+use vltava_console::{Body, Console};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{net, task};
 use vltava_storage::LoadProgress;
 
-/// Connections at one time; probes and a scraper need a handful.
-const MAX_CONNECTIONS: usize = 64;
+/// Connections at one time; probes and a scraper need a handful, and each browser six.
+const MAX_CONNECTIONS: usize = 256;
 
-/// A connection ends after this long, whatever it does.
+/// With fewer free connections than this, browsers keep none open, so that probes always find one.
+const RESERVED_CONNECTIONS: usize = 160;
+
+/// A connection takes no further request after this long.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How much longer the request in progress may take.
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The largest head of a request.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
@@ -46,7 +55,11 @@ pub enum Phase {
 
 /// Binds the listener and answers from now on. `None` if it is switched off, or if nobody asked for it and its port is
 /// taken, by another broker on this machine as a rule.
-pub async fn start(listener: Option<&HttpListener>, phase: watch::Receiver<Phase>) -> io::Result<Option<()>> {
+pub async fn start(
+    listener: Option<&HttpListener>,
+    phase: watch::Receiver<Phase>,
+    console: Option<Console>,
+) -> io::Result<Option<()>> {
     let Some(HttpListener { address, is_default }) = listener else { return Ok(None) };
     let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
     let socket = match net::bind(host, address.port).await {
@@ -58,21 +71,29 @@ pub async fn start(listener: Option<&HttpListener>, phase: watch::Receiver<Phase
         Err(error) => return Err(io::Error::new(error.kind(), format!("vltava.http.listener {address}: {error}"))),
     };
     tracing::info!("health and metrics at http://{}/livez, /readyz and /metrics", socket.local_addr()?);
-    task::spawn(accept(socket, phase));
+    if console.is_some() {
+        let mut address = socket.local_addr()?;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        tracing::info!("console at http://{address}/");
+    }
+    task::spawn(accept(socket, phase, console));
     Ok(Some(()))
 }
 
-async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>) {
+async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>, console: Option<Console>) {
     let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let permit = Arc::clone(&connections).acquire_owned().await.expect("the semaphore is never closed");
         match socket.accept().await {
             Ok((stream, _)) => {
-                let phase = phase.clone();
+                let (phase, console, connections) = (phase.clone(), console.clone(), Arc::clone(&connections));
                 task::spawn(async move {
                     let _permit = permit;
                     // A client that is slow or gone is no concern of ours.
-                    let _ = tokio::time::timeout(CONNECTION_TIMEOUT, serve(stream, phase)).await;
+                    let serving = serve(stream, phase, console.as_ref(), &connections);
+                    let _ = tokio::time::timeout(CONNECTION_TIMEOUT + LAST_REQUEST_TIMEOUT, serving).await;
                 });
             }
             Err(error) => {
@@ -83,17 +104,40 @@ async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>) {
     }
 }
 
-async fn serve(stream: TcpStream, phase: watch::Receiver<Phase>) -> Result<(), hyper::Error> {
+async fn serve(
+    stream: TcpStream,
+    phase: watch::Receiver<Phase>,
+    console: Option<&Console>,
+    connections: &Semaphore,
+) -> Result<(), hyper::Error> {
     let answer = |request: Request<Incoming>| {
-        let phase = phase.borrow().clone();
-        async move { Ok::<_, Infallible>(answer(request.method(), request.uri().path(), &phase)) }
+        let phase = &phase;
+        async move {
+            let Some(console) = console.filter(|_| Console::serves(request.uri().path())) else {
+                let phase = phase.borrow().clone();
+                return Ok::<_, Infallible>(answer(request.method(), request.uri().path(), &phase).map(Body::new));
+            };
+            let mut response = console.answer(request.map(Body::new)).await;
+            if connections.available_permits() < RESERVED_CONNECTIONS {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok(response)
+        }
     };
-    hyper::server::conn::http1::Builder::new()
+    // A tail's lines are small. Without this option they would only arrive later.
+    let _ = stream.set_nodelay(true);
+    let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(CONNECTION_TIMEOUT)
         .max_buf_size(MAX_HEAD_BYTES)
-        .serve_connection(TokioIo::new(stream), service_fn(answer))
-        .await
+        .serve_connection(TokioIo::new(stream), service_fn(answer));
+    let mut connection = pin!(connection);
+    // Browsers repeat a request whose connection is cut, and a record would be written twice.
+    if let Ok(ended) = tokio::time::timeout(CONNECTION_TIMEOUT, connection.as_mut()).await {
+        return ended;
+    }
+    connection.as_mut().graceful_shutdown();
+    connection.await
 }
 
 fn answer(method: &Method, path: &str, phase: &Phase) -> Response<Full<Bytes>> {
@@ -112,6 +156,10 @@ fn answer(method: &Method, path: &str, phase: &Phase) -> Response<Full<Bytes>> {
             response.headers_mut().insert(CONTENT_TYPE, OPENMETRICS.parse().expect("a header value"));
             response
         }
+        "/" => text(
+            StatusCode::NOT_FOUND,
+            "there are /livez, /readyz and /metrics; the console is off (vltava.console.enable)\n".to_owned(),
+        ),
         _ => text(StatusCode::NOT_FOUND, "there are /livez, /readyz and /metrics\n".to_owned()),
     }
 }

@@ -1,6 +1,7 @@
 //! The `vltava` binary: reads the command line and runs nodes.
 
 mod cluster;
+mod console;
 mod demo;
 mod environment;
 mod health;

@@ -41,7 +41,7 @@ async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
     let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
-    http::start(config.http.as_ref(), phases).await?;
+    http::start(config.http.as_ref(), phases, crate::console::from_config(&config)?).await?;
     let mut node = tokio::select! {
         biased;
         signal = signals.next() => {

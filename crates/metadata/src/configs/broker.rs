@@ -518,6 +518,19 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(1)
         .honoured()
         .says("The broker stops reading a connection that has this many requests in flight."),
+    string("vltava.console.connect.url", "", Low)
+        .honoured()
+        .says("The REST API of a Connect worker whose status the console shows, as http://host:port."),
+    string("vltava.console.enable", "auto", Medium)
+        .one_of(&["auto", "true", "false"])
+        .honoured()
+        .says("Whether vltava.http.listener serves the web console. With auto, only if it is bound to loopback."),
+    list("vltava.console.hosts", "", Low)
+        .honoured()
+        .says("Further host names under which browsers may open the console, such as a proxy's."),
+    string("vltava.console.listener.name", "", Low)
+        .honoured()
+        .says("The client listener that the console connects to. By default a SASL listener, or else the inter-broker one."),
     long("vltava.controlled.shutdown.timeout.ms", "10000", Medium)
         .at_least(0)
         .honoured()
@@ -533,7 +546,7 @@ const GENERAL: &[ConfigDef] = &[
         .says("Whether a replica acknowledges a batch once it is on disk, or once it is in the page cache."),
     string("vltava.http.listener", "localhost:9644", Medium)
         .honoured()
-        .says("Where /livez, /readyz and /metrics are served, as host:port. Empty disables them."),
+        .says("Where /livez, /readyz, /metrics and the console are served, as host:port. Empty disables them."),
     unset_string("vltava.audit.log.file", Medium)
         .honoured()
         .says("The file that gets the audit log, as JSON lines. Without one, audit events go to standard error."),

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use tokio::time::Instant;
-use vltava_host::{fs, random};
+use vltava_console::{Access, Config, Console};
+use vltava_host::{fs, net, random, task};
 
 use super::{BROKERS, PATIENCE};
 use crate::ClusterArguments;
@@ -88,6 +89,10 @@ async fn run_in(
             Instant::now() + PATIENCE,
         )
         .await?;
+        // This process serves the console, since any broker may be killed.
+        let socket = net::bind("127.0.0.1", 0).await?;
+        println!("console at http://{}/", socket.local_addr()?);
+        task::spawn(Console::new(Config::new(Ok(Access::plaintext(&bootstrap.join(","))))).serve(socket));
         demo(&mut brokers, &bootstrap.join(",")).await
     };
     let outcome = tokio::select! {

@@ -1,0 +1,114 @@
+// The shell: session, navigation, theme and routing.
+
+import { get, pause, post, setToken } from "./api.js";
+import { connectPage } from "./connect.js";
+import { h, render } from "./dom.js";
+import { sentence } from "./format.js";
+import { groupPage, groupsPage } from "./groups.js";
+import { loginPage, standalone } from "./login.js";
+import { Monitor } from "./monitor.js";
+import { overviewPage } from "./overview.js";
+import { securityPage } from "./security.js";
+import { topicPage } from "./topic.js";
+import { topicsPage } from "./topics.js";
+import { transactionsPage } from "./transactions.js";
+import { badge, button, failure, heading, href, toast } from "./widgets.js";
+
+const THEME = "vltava-theme";
+const RETRY_MS = 2000;
+
+/** By path: the navigation entry and the page. */
+const ROUTES = new Map([
+  ["", ["Overview", overviewPage]],
+  ["topics", ["Topics", topicsPage]],
+  ["topic", ["Topics", topicPage]],
+  ["groups", ["Groups", groupsPage]],
+  ["group", ["Groups", groupPage]],
+  ["transactions", ["Transactions", transactionsPage]],
+  ["security", ["Security", securityPage]],
+  ["connect", ["Connect", connectPage]],
+]);
+const NOT_FOUND = [null, () => [heading("Not found"), h("p.empty", "The console has no such page.")]];
+
+const app = document.getElementById("app");
+const theme = document.documentElement.dataset;
+
+theme.theme = localStorage.getItem(THEME) ?? (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light");
+addEventListener("keydown", (event) => {
+  const search = document.querySelector("input[type=search]");
+  if (event.key === "/" && search && !event.target.closest("input, textarea, select, dialog")) {
+    event.preventDefault();
+    search.focus();
+  }
+});
+start();
+
+async function start() {
+  for (;;) {
+    try {
+      const session = await get("session");
+      if (!session.mechanisms) return shell(session);
+      await new Promise((loggedIn) => loginPage(app, session.mechanisms, loggedIn));
+    } catch (error) {
+      render(app, standalone("The console is not available", failure(error)));
+      await pause(RETRY_MS);
+    }
+  }
+}
+
+function shell(session) {
+  const [navigation, health, banner] = [h("nav", { "aria-label": "Main" }), h("div"), h("div")];
+  const main = h("main.stack", { tabindex: -1 });
+  const monitor = new Monitor();
+  let page = new AbortController();
+
+  const logOut = () => post("logout").then(() => {
+    setToken(null);
+    location.reload();
+  }, (error) => toast(sentence(error.message)));
+  const footer = h("footer",
+    session.user && h("div.user", h("span.name", { title: "Logged in" }, session.user), button("Log out", logOut)),
+    h("div.user", h("span.muted", `Version ${session.version}`), button("Theme", switchTheme)));
+  const brand = h("a.brand", { href: href("") }, h("img", { src: "assets/icon.svg", alt: "" }), "Vltava");
+  app.replaceChildren(
+    button("Skip to content", () => main.focus(), { class: "skip" }),
+    h("div.shell", h("aside", brand, health, navigation, footer), h("div.content", banner, main)));
+
+  monitor.addEventListener("change", () => {
+    const { text, tone } = monitor.health();
+    render(health, badge(text, `health ${tone}`));
+    const message = monitor.error && `${sentence(monitor.error.message)} This page shows old data and keeps trying.`;
+    render(banner, message && h("p.notice.bad.banner", { role: "alert" }, message));
+  });
+
+  const route = () => {
+    page.abort();
+    page = new AbortController();
+    document.querySelector("dialog")?.close();
+    const [, path, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/);
+    const [section, open] = ROUTES.get(path) ?? NOT_FOUND;
+    const entries = [...ROUTES].filter(([, [name]], index, all) => name !== all[index - 1]?.[1][0]);
+    render(navigation, entries.map(([target, [name]]) =>
+      h("a", { href: href(target), "aria-current": name === section && "page" }, name)));
+    const parameters = Object.fromEntries(new URLSearchParams(query));
+    monitor.setDetailed(open === overviewPage);
+    main.replaceChildren(h("div.stack", open({ path, parameters, signal: page.signal, monitor })));
+  };
+  addEventListener("hashchange", () => {
+    route();
+    if (document.activeElement === document.body) main.focus({ preventScroll: true });
+  });
+  // Reloading drops everything that the session had loaded.
+  addEventListener("session-ended", async () => {
+    await post("logout").catch(() => {});
+    if (session.user) location.reload();
+  }, { once: true });
+  route();
+  monitor.run();
+}
+
+function switchTheme() {
+  theme.theme = theme.theme === "dark" ? "light" : "dark";
+  localStorage.setItem(THEME, theme.theme);
+  dispatchEvent(new Event("theme"));
+}

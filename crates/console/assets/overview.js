@@ -1,0 +1,100 @@
+// The live picture of the cluster.
+
+import { chart } from "./chart.js";
+import { h, render } from "./dom.js";
+import { UNKNOWN, bytes, compact, count, plural, time } from "./format.js";
+import { badge, brokerChip, brokerColor, card, heading, href, table, tile, topicLink } from "./widgets.js";
+
+const MAX_MAP_TOPICS = 12;
+const MAX_MAP_PARTITIONS = 64;
+const POWERS_OF_TWO = Array.from({ length: 44 }, (_, power) => 2 ** power);
+
+export function overviewPage(view) {
+  const { monitor, signal } = view;
+  const [identity, tiles, brokers, leaders] = [h("span.muted"), h("div.tiles"), h("div"), h("div")];
+  const timeline = h("ol.timeline", { tabindex: 0, "aria-label": "Events, newest first" });
+  const [records, volume] = [chart(view, compact), chart(view, bytes, POWERS_OF_TWO)];
+  const volumeCard = card("Bytes written per second", volume);
+  const body = h("div.stack",
+    tiles,
+    h("div.columns", card("Records written per second", records), volumeCard),
+    h("div.columns.wide", h("div.stack", card("Brokers", brokers), card("Partition leaders", leaders)),
+      card("Timeline", timeline)));
+
+  const showCluster = () => {
+    const { cluster } = monitor;
+    body.hidden = !cluster;
+    if (!cluster) return;
+    body.classList.toggle("stale", monitor.error != null);
+    volumeCard.hidden = !cluster.may_describe;
+    render(identity, "Cluster ", h("code", cluster.id));
+    render(tiles, summary(cluster));
+    render(brokers, brokerTable(cluster, monitor.stored));
+    render(leaders, leaderMap(cluster));
+    render(timeline, monitor.events.map(({ time: at, tone, text }) =>
+      h("li", { class: tone }, h("time", time(at).slice(11, 21)), h("span", text))));
+  };
+  const showRates = () => {
+    const ids = monitor.cluster?.brokers.map((broker) => broker.id);
+    if (!ids) return;
+    records.show(ids, monitor.rates.map((point) => [point.time, point.records]));
+    volume.show(ids, monitor.rates.map((point) => [point.time, point.bytes]));
+  };
+  monitor.addEventListener("change", showCluster, { signal });
+  monitor.addEventListener("throughput", showRates, { signal });
+  showCluster();
+  requestAnimationFrame(() => signal.aborted || showRates());
+  return [heading("Overview", { actions: identity }), body];
+}
+
+function summary({ brokers, quorum, may_describe, topics, partitions, underReplicated, offline }) {
+  const live = brokers.filter((broker) => broker.live).length;
+  const internal = [...topics.values()].filter((topic) => topic.internal).length;
+  const term = quorum ? `term ${quorum.term}` : may_describe ? "no answer yet" : "not authorized";
+  return [
+    tile("Brokers", `${live} of ${brokers.length}`, "up", live < brokers.length && "warn"),
+    tile("Controller", quorum ? `Node ${quorum.leader}` : UNKNOWN, term),
+    tile("Topics", count(topics.size - internal), `and ${internal} internal`),
+    tile("Partitions", count(partitions), "in all topics"),
+    tile("Under-replicated", count(underReplicated), "partitions", underReplicated > 0 && "warn"),
+    tile("Offline", count(offline), "partitions", offline > 0 && "bad"),
+  ];
+}
+
+function brokerTable({ brokers, quorum, load, partitions }, stored) {
+  const of = (id) => load.get(id) ?? { leaders: 0, replicas: 0, inSync: 0 };
+  return table(brokers, {
+    Broker: ({ id, address, rack }) => h("span.row", brokerChip(id), address, rack && badge(rack)),
+    State: ({ id, live }) => h("span.row",
+      live ? badge("Up", "good") : badge("Down", "bad"), quorum?.leader === id && badge("Controller", "accent")),
+    Leaders: ({ id }) => h("span.row",
+      h("progress", { class: brokerColor(id), max: partitions || 1, value: of(id).leaders, "aria-hidden": "true" }),
+      count(of(id).leaders)),
+    "#In sync": ({ id }) => `${count(of(id).inSync)} of ${count(of(id).replicas)}`,
+    "#Stored": ({ id }) => bytes(stored[id]),
+  });
+}
+
+/** One cell per partition, in its leader's color. Topics in trouble come first. */
+function leaderMap({ topics }) {
+  const trouble = ({ partitions }) =>
+    partitions.some((p) => p.leader < 0) ? 2 : Number(partitions.some((p) => p.isr.length < p.replicas.length));
+  const all = [...topics.values()].filter((topic) => !topic.internal).sort((a, b) => trouble(b) - trouble(a));
+  if (!all.length) return h("p.empty", "There are no topics yet. ", h("a", { href: href("topics") }, "Create one."));
+  const cell = (name) => ({ leader, replicas, isr }, index) => {
+    const state = leader < 0 ? "out" : `${brokerColor(leader)} ${isr.length < replicas.length ? "short" : ""}`;
+    const title = `${name}-${index}: leader ${leader < 0 ? "none" : leader}, ISR ${isr.join(", ")} of ${replicas.join(", ")}`;
+    return h("span.chip", { class: state, title }, leader < 0 ? "×" : leader);
+  };
+  const line = ({ name, partitions }) => [
+    topicLink(name),
+    h("div.cells", partitions.slice(0, MAX_MAP_PARTITIONS).map(cell(name)),
+      partitions.length > MAX_MAP_PARTITIONS && h("span.muted", `+${count(partitions.length - MAX_MAP_PARTITIONS)}`)),
+  ];
+  const rest = all.length - MAX_MAP_TOPICS;
+  return [
+    h("div.map", all.slice(0, MAX_MAP_TOPICS).map(line)),
+    h("p.note", "Each cell is a partition and shows its leader. A hollow cell has a replica out of sync. ",
+      rest > 0 && h("a", { href: href("topics") }, plural(rest, "more topic"))),
+  ];
+}

@@ -1,0 +1,111 @@
+// ACLs, SCRAM users and client quotas.
+
+import { get, post } from "./api.js";
+import { h, render } from "./dom.js";
+import { badge, button, dialog, field, filter, heading, live, pagedTable, select, tabs } from "./widgets.js";
+
+export function securityPage(view) {
+  return [heading("Security"), tabs(view, {}, { ACLs: aclsTab, Users: usersTab, Quotas: quotasTab })];
+}
+
+function aclsTab(view) {
+  let operations = new Map();
+  const describe = (acl) => `${acl.permission} ${acl.operation} on ${acl.resource_type} ${acl.resource_name} for ${acl.principal}`;
+  const list = live(view, 0, async () => {
+    const found = await get("acls", {}, view.signal);
+    operations = new Map(found.operations);
+    add.disabled = false;
+    return h("div.card", pagedTable(view, list.refresh, matching(view, found.acls), {
+      Principal: (acl) => h("span.name", acl.principal),
+      Permission: (acl) => badge(acl.permission, acl.permission === "ALLOW" ? "good" : "bad"),
+      Operation: (acl) => acl.operation,
+      Type: (acl) => acl.resource_type,
+      Resource: (acl) => h("span.row", h("code", acl.resource_name), acl.pattern_type === "PREFIXED" && badge("prefix")),
+      Host: (acl) => acl.host,
+      "#": (acl) => removal(view, list, describe(acl), "acls/delete", acl),
+    }, "No ACLs found."));
+  });
+  const add = button("Add ACL", () => addAcl(operations, (acl) => change(view, list, "acls", acl)), { class: "primary", disabled: true });
+  return [h("div.row.apart", filter(view, "Filter ACLs", list.refresh), add), list];
+}
+
+function addAcl(operations, submit) {
+  const operation = select({ name: "operation" }, operations.get("TOPIC"));
+  const onchange = ({ target }) => {
+    render(operation, operations.get(target.value).map((name) => h("option", name)));
+    if (target.value === "CLUSTER") form.elements.resource_name.value = "kafka-cluster";
+  };
+  const text = (name, attributes) => h("input", { name, required: true, ...attributes });
+  const form = dialog({
+    title: "Add ACL",
+    action: "Add",
+    content: [
+      h("div.columns", field("Principal", text("principal", { placeholder: "User:alice" })), field("Host", text("host", { value: "*" }))),
+      h("div.columns",
+        field("Resource type", select({ name: "resource_type", onchange }, [...operations.keys()])),
+        field("Pattern", select({ name: "pattern_type" }, ["LITERAL", "PREFIXED"]))),
+      field("Resource name", text("resource_name"), "The literal * matches every resource of the type."),
+      h("div.columns", field("Permission", select({ name: "permission" }, ["ALLOW", "DENY"])), field("Operation", operation)),
+    ],
+    submit,
+  });
+}
+
+function usersTab(view) {
+  const list = live(view, 0, async () => {
+    const { users } = await get("users", {}, view.signal);
+    return h("div.card", pagedTable(view, list.refresh, matching(view, users), {
+      User: (user) => h("span.name", user.name),
+      Mechanism: (user) => user.mechanism,
+      "#Iterations": (user) => user.iterations,
+      "#": ({ name, mechanism }) =>
+        removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
+    }, "No SCRAM users found."));
+  });
+  const setPassword = () => dialog({
+    title: "Add a user or change a password",
+    action: "Save",
+    content: [
+      field("User name", h("input", { name: "name", required: true })),
+      field("Password", h("input", { name: "password", type: "password", required: true, autocomplete: "new-password" })),
+      field("Mechanism", select({ name: "mechanism" }, ["SCRAM-SHA-512", "SCRAM-SHA-256"])),
+    ],
+    submit: (credential) => change(view, list, "users", credential),
+  });
+  return [h("div.row.apart", filter(view, "Filter users", list.refresh), button("Add user", setPassword, { class: "primary" })), list];
+}
+
+function quotasTab(view) {
+  const list = live(view, 0, async () => {
+    const { quotas } = await get("quotas", {}, view.signal);
+    return h("div.card", pagedTable(view, list.refresh, quotas, {
+      Entity: ({ entity }) => Object.entries(entity).map(([type, name]) => h("div", `${type} `, name ?? badge("default"))),
+      Quota: (quota) => quota.key,
+      "#Value": (quota) => quota.value,
+    }, "No quotas are set."));
+  });
+  return list;
+}
+
+function matching(view, rows) {
+  const wanted = (view.parameters.q ?? "").toLowerCase();
+  return rows.filter((row) => Object.values(row).join(" ").toLowerCase().includes(wanted));
+}
+
+async function change(view, list, path, body) {
+  await post(path, body);
+  list.refresh();
+  // Another broker may answer before it has applied the change.
+  setTimeout(() => view.signal.aborted || list.refresh(), 1000);
+}
+
+function removal(view, list, what, path, body) {
+  const confirm = () => dialog({
+    title: "Delete",
+    action: "Delete",
+    isDangerous: true,
+    content: h("p", "This deletes ", h("strong.name", what), "."),
+    submit: () => change(view, list, path, body),
+  });
+  return h("span.row.actions", button("Delete", confirm, { class: "danger", "aria-label": `Delete ${what}` }));
+}

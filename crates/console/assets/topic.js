@@ -1,0 +1,121 @@
+// One topic: its records, partitions, consumers and configuration.
+
+import { get, post } from "./api.js";
+import { h } from "./dom.js";
+import { bytes, count, duration } from "./format.js";
+import { produceRecord } from "./produce.js";
+import { recordsTab } from "./records.js";
+import {
+  badge, brokerChip, button, dialog, field, filter, groupLink, heading, href, live, notice, pagedTable, stateBadge,
+  table, tabs, toast,
+} from "./widgets.js";
+
+export function topicPage(view) {
+  const name = (view.parameters.name ??= "");
+  const pages = { Records: recordsTab, Partitions: partitionsTab, Consumers: consumersTab, Configuration: configsTab };
+  const [navigation, content] = tabs(view, { name }, pages);
+  const actions = [
+    button("Delete topic", () => deleteTopic(name), { class: "danger" }),
+    button("Produce record", () => produceRecord(name, () => content.refresh?.()), { class: "primary" }),
+  ];
+  return [heading(name, { parent: "Topics", actions }), navigation, content];
+}
+
+function partitionsTab(view) {
+  const { name } = view.parameters;
+  const list = live(view, 1000, async () => {
+    const { partitions } = await get("topic", { name }, view.signal);
+    const rows = pagedTable(view, list.refresh, partitions, {
+      Partition: ({ index }) => h("a", { href: href("topic", { name, partition: String(index) }) }, index),
+      Leader: ({ leader }) => (leader < 0 ? badge("Offline", "bad") : brokerChip(leader)),
+      Replicas: ({ replicas, isr }) => h("span.row", replicas.map((id) => brokerChip(id, isr.includes(id))),
+        isr.length < replicas.length && badge(`${isr.length} of ${replicas.length} in sync`, "warn")),
+      "#Leader epoch": (partition) => partition.epoch,
+      "#Start offset": (partition) => count(partition.start),
+      "#High watermark": (partition) => count(partition.end),
+      "#Size": (partition) => bytes(partition.size),
+    });
+    return [h("div.card", rows), h("div", button("Add partitions", () => addPartitions(name, partitions.length)))];
+  });
+  return list;
+}
+
+function consumersTab(view) {
+  const list = live(view, 3000, async () => {
+    const { groups, warnings } = await get("topics/lag", { names: view.parameters.name }, view.signal);
+    return [warnings.map((warning) => notice(warning)), h("div.card", pagedTable(view, list.refresh, groups, {
+      Group: (group) => groupLink(group.name),
+      State: (group) => stateBadge(group.state),
+      "#Lag in records": (group) => count(group.lag),
+      "#Lag in time": (group) => duration(group.lag_ms),
+    }, "No group has committed offsets for this topic."))];
+  });
+  return list;
+}
+
+function configsTab(view) {
+  const { name } = view.parameters;
+  let configs = null;
+  const change = async (config, value) => {
+    await post("topic/configs", { name, config, value });
+    toast(value == null ? `Removed the override of ${config}.` : `Set ${config}.`);
+    configs = null;
+    list.refresh();
+    // Another broker may answer before it has applied the change.
+    setTimeout(() => {
+      configs = null;
+      if (!view.signal.aborted) list.refresh();
+    }, 1000);
+  };
+  const edit = (config) => dialog({
+    title: `Set ${config.name}`,
+    action: "Save",
+    content: field("Value", h("input", { name: "value", value: config.value })),
+    submit: ({ value }) => change(config.name, value),
+  });
+  const reset = (config) => dialog({
+    title: `Reset ${config.name}`,
+    action: "Reset",
+    content: h("p", "The topic will use the broker's value. A shorter retention deletes records."),
+    submit: () => change(config.name, null),
+  });
+  const list = live(view, 0, async () => {
+    const all = (configs ??= (await get("topic/configs", { name }, view.signal)).configs);
+    return h("div.card", table(all.filter((config) => config.name.includes(view.parameters.q ?? "")), {
+      Name: (config) => config.name,
+      Value: (config) => h("code", config.value),
+      Source: ({ source }) => badge(source, source === "topic" && "accent"),
+      "#": (config) => h("span.row.actions",
+        config.source === "topic" && button("Reset", () => reset(config), { "aria-label": `Reset ${config.name}` }),
+        button("Edit", () => edit(config), { "aria-label": `Edit ${config.name}` })),
+    }, "No config matches."));
+  });
+  return [h("div.row", filter(view, "Filter configs", list.refresh)), list];
+}
+
+function addPartitions(name, current) {
+  const input = h("input", { name: "count", type: "number", min: current + 1, value: current + 1, required: true });
+  dialog({
+    title: "Add partitions",
+    action: "Add",
+    content: field("New number of partitions", input, "Keys will map to other partitions. The number cannot be lowered."),
+    submit: (values) => post("topic/partitions", { name, count: Number(values.count) }),
+  });
+}
+
+function deleteTopic(name) {
+  dialog({
+    title: "Delete topic",
+    action: "Delete",
+    isDangerous: true,
+    content: [
+      h("p", "This deletes ", h("strong.name", name), " and all its records. It cannot be undone."),
+      field("Type the topic's name", h("input", { name: "confirmation", required: true })),
+    ],
+    submit: async ({ confirmation }) => {
+      await post("topic/delete", { name, confirmation });
+      toast(`Deleted ${name}.`);
+      location.hash = href("topics");
+    },
+  });
+}

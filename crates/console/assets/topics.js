@@ -1,0 +1,86 @@
+// The list of topics, and the form that creates one.
+
+import { get, post } from "./api.js";
+import { h } from "./dom.js";
+import { UNKNOWN, bytes, count } from "./format.js";
+import {
+  badge, button, checkbox, dialog, field, filter, heading, href, live, pager, pairs, remember, table, toast, topicLink,
+} from "./widgets.js";
+
+const LAG_MS = 4000;
+
+export function topicsPage(view) {
+  // The lag takes the offsets of all groups, so it arrives after the list and does not hold it up.
+  let lag = { names: null, groups: [], nextAt: 0 };
+  const loadLag = async (names) => {
+    if (!names || (lag.names === names && performance.now() < lag.nextAt)) return;
+    lag = { ...(lag.names === names ? lag : { groups: [] }), names, nextAt: Infinity };
+    const [asked, started] = [lag, performance.now()];
+    const found = await get("topics/lag", { names }, view.signal).catch(() => null);
+    [asked.groups, asked.isComplete] = [found?.groups ?? [], found?.warnings.length === 0];
+    asked.nextAt = performance.now() + Math.max(LAG_MS, 10 * (performance.now() - started));
+    if (!view.signal.aborted) list.refresh();
+  };
+  const list = live(view, 3000, async () => {
+    const { q = "", page, internal } = view.parameters;
+    const found = await get("topics", { q, page: page || 0, internal: Boolean(internal) }, view.signal);
+    loadLag(found.topics.map((topic) => topic.name).join());
+    const readers = Map.groupBy(lag.groups, (group) => group.topic);
+    return h("div.card", table(found.topics, {
+      Name: ({ name, internal }) => h("span.row", topicLink(name), internal && badge("internal")),
+      State: state,
+      "#Partitions": (topic) => count(topic.partitions),
+      "#Replicas": (topic) => topic.replicas,
+      "#Records": (topic) => count(topic.records),
+      "#Size": (topic) => bytes(topic.size),
+      "#Groups": ({ name }) => readers.get(name)?.length ?? (lag.isComplete ? 0 : null),
+      "#Largest lag": ({ name }) => largest(readers.get(name) ?? []),
+    }, q ? "No topic matches." : "There are no topics yet."), pager(view, found.page, list.refresh));
+  });
+  const onchange = (event) => {
+    remember(view, { internal: event.target.checked, page: null });
+    list.refresh();
+  };
+  return [
+    heading("Topics", { actions: button("Create topic", createTopic, { class: "primary" }) }),
+    h("div.row.gaps", filter(view, "Filter topics", list.refresh),
+      checkbox("Show internal topics", { checked: Boolean(view.parameters.internal), onchange })),
+    list,
+  ];
+}
+
+function state({ offline, under_replicated }) {
+  if (offline) return badge(`${count(offline)} offline`, "bad");
+  return under_replicated ? badge(`${count(under_replicated)} under-replicated`, "warn") : badge("In sync", "good");
+}
+
+function largest(groups) {
+  const lags = groups.filter((group) => group.lag != null).map((group) => BigInt(group.lag));
+  return lags.length ? count(lags.reduce((a, b) => (a > b ? a : b))) : UNKNOWN;
+}
+
+function createTopic() {
+  const number = (name, max) => h("input", { name, type: "number", min: 1, max, placeholder: "Cluster default" });
+  dialog({
+    title: "Create topic",
+    action: "Create",
+    content: [
+      field("Name", h("input", { name: "name", required: true })),
+      h("div.columns", field("Partitions", number("partitions", 2 ** 31 - 1)),
+        field("Replication factor", number("replicas", 2 ** 15 - 1))),
+      field("Configs", h("textarea", { name: "configs", rows: 3, placeholder: "retention.ms=86400000" }),
+        "One name=value per line."),
+    ],
+    submit: async (values) => {
+      const name = values.name.trim();
+      await post("topics/create", {
+        name,
+        partitions: values.partitions ? Number(values.partitions) : null,
+        replication_factor: values.replicas ? Number(values.replicas) : null,
+        configs: Object.fromEntries(pairs(values.configs)),
+      });
+      toast(`Created ${name}.`);
+      location.hash = href("topic", { name });
+    },
+  });
+}

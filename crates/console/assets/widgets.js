@@ -1,0 +1,214 @@
+// The parts that pages are made of.
+
+import { pause } from "./api.js";
+import { h, render } from "./dom.js";
+import { UNKNOWN, count, sentence } from "./format.js";
+
+const BROKER_COLORS = 8;
+const TOAST_MS = 6000;
+
+/** The address of a page. Empty parameters are left out. */
+export function href(path, parameters = {}) {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
+  return `#/${path}${query && "?"}${query}`;
+}
+
+export const topicLink = (name) => h("a.name", { href: href("topic", { name }) }, name);
+export const groupLink = (name) => h("a.name", { href: href("group", { name }) }, name || "(empty name)");
+
+/** Changes parameters in the address without loading the page again. */
+export function remember(view, changes) {
+  Object.assign(view.parameters, changes);
+  history.replaceState(null, "", href(view.path, view.parameters));
+}
+
+/**
+ * Shows what `load` returns, and again every `ms` until the view closes. After an outage the old content stays, dimmed.
+ * Returns the element, which has a `refresh` method.
+ */
+export function live(view, ms, load) {
+  const problem = h("div");
+  const content = h("div.stack", h("p.empty", "Loading…"));
+  const element = h("div.stack", problem, content);
+  let [latest, hasLoaded, isRefused] = [0, false, false];
+  element.refresh = async () => {
+    const ticket = ++latest;
+    try {
+      const loaded = await load();
+      if (ticket !== latest) return;
+      render(content, loaded);
+      render(problem);
+      content.classList.remove("stale");
+      [hasLoaded, isRefused] = [true, false];
+    } catch (error) {
+      if (ticket !== latest || view.signal.aborted) return;
+      // The shell's banner reports a console that does not answer.
+      render(problem, (error.status !== 0 || !hasLoaded) && failure(error));
+      isRefused = [400, 403].includes(error.status);
+      if (!hasLoaded || isRefused || error.status === 404) render(content);
+      content.classList.add("stale");
+    }
+  };
+  (async () => {
+    while (!view.signal.aborted) {
+      const started = performance.now();
+      if (!isRefused) await element.refresh();
+      if (!ms) return;
+      await pause(Math.max(ms, 4 * (performance.now() - started)));
+    }
+  })();
+  return element;
+}
+
+export function heading(title, { parent, actions } = {}) {
+  document.title = `${title} · Vltava`;
+  const trail = parent && [h("a", { href: href(parent.toLowerCase()) }, parent), h("span.muted", "/")];
+  return h("header.heading", h("div.trail", trail, h("h1", title)), h("div.row", actions));
+}
+
+/** Links to the tabs of a page; the first is the default. Returns the element and the open tab's content. */
+export function tabs(view, kept, pages) {
+  const names = Object.keys(pages);
+  const current = names.find((name) => name.toLowerCase() === view.parameters.tab) ?? names[0];
+  const link = (name) => {
+    const target = href(view.path, { ...kept, tab: name.toLowerCase() });
+    return h("a", { href: target, "aria-current": name === current && "page" }, name);
+  };
+  return [h("nav.tabs", { "aria-label": "Sections" }, names.map(link)), pages[current](view)];
+}
+
+export function card(title, ...content) {
+  return h("section.card", { "aria-label": title }, h("h2", title), content);
+}
+
+export function tile(label, value, note, tone) {
+  return h("div.tile", { class: tone }, h("span.label", label), h("strong", value), h("span.muted", note));
+}
+
+/** `columns` maps a title to a function of a row. A title that starts with # is that of a numeric column. */
+export function table(rows, columns, empty) {
+  if (!rows.length) return h("p.empty", empty);
+  const entries = Object.entries(columns);
+  const align = (title) => ({ class: title.startsWith("#") && "number" });
+  const head = h("tr", entries.map(([title]) => h("th", { ...align(title), scope: "col" }, title.replace("#", ""))));
+  const line = (row) => h("tr", entries.map(([title, cell]) => h("td", align(title), cell(row) ?? UNKNOWN)));
+  return h("div.scroll", h("table", h("thead", head), h("tbody", rows.map(line))));
+}
+
+/** `page` is {index, size, total}. */
+export function pager(view, page, refresh) {
+  if (page.total <= page.size) return null;
+  const [first, end] = [page.index * page.size, Math.min((page.index + 1) * page.size, page.total)];
+  const step = (label, by, disabled) => button(label, () => {
+    remember(view, { page: page.index + by });
+    refresh();
+  }, { disabled });
+  const position = h("span.muted", `${count(first + 1)}–${count(end)} of ${count(page.total)}`);
+  return h("div.pager", position, step("Previous", -1, first === 0), step("Next", 1, end === page.total));
+}
+
+/** A table of which the page has all rows. */
+export function pagedTable(view, refresh, rows, columns, empty) {
+  const size = 100;
+  const index = Math.max(0, Math.min(Number(view.parameters.page) || 0, Math.ceil(rows.length / size) - 1));
+  const shown = rows.slice(index * size, (index + 1) * size);
+  return [table(shown, columns, empty), pager(view, { index, size, total: rows.length }, refresh)];
+}
+
+/** A search box for the parameter `q`. */
+export function filter(view, label, refresh) {
+  let timer;
+  const oninput = (event) => {
+    remember(view, { q: event.target.value, page: null });
+    clearTimeout(timer);
+    timer = setTimeout(refresh, 120);
+  };
+  return h("input.filter", { type: "search", placeholder: label, "aria-label": label, value: view.parameters.q, oninput });
+}
+
+/** The key makes a refresh replace a button whose row now shows something else, so it cannot act on the wrong one. */
+export function button(label, onclick, attributes = {}) {
+  return h("button", { type: "button", onclick, "data-key": attributes["aria-label"], ...attributes }, label);
+}
+
+export function field(label, control, hint) {
+  return h("label.field", h("span", label), control, hint && h("small", hint));
+}
+
+export function checkbox(label, attributes) {
+  return h("label.check", h("input", { type: "checkbox", ...attributes }), label);
+}
+
+/** An option is a value or [value, label]. */
+export function select(attributes, options, selected) {
+  const pairs = options.map((option) => (Array.isArray(option) ? option : [option, option]));
+  return h("select", attributes, pairs.map(([value, label]) => h("option", { value, selected: value === selected }, label)));
+}
+
+export const badge = (text, tone) => h("span.badge", { class: tone }, text);
+export const notice = (text, tone = "warn") => h("p.notice", { class: tone }, sentence(text));
+export const failure = (error) => h("p.notice.bad", { role: "alert" }, sentence(error.message));
+
+export function stateBadge(state) {
+  const tones = { stable: "good", running: "good", empty: "", stopped: "", paused: "", failed: "bad", dead: "bad" };
+  return badge(state, tones[state.toLowerCase()] ?? "warn");
+}
+
+export const brokerColor = (id) => `broker-${(id + BROKER_COLORS - 1) % BROKER_COLORS}`;
+
+export function brokerChip(id, isInSync = true) {
+  const title = `Broker ${id}${isInSync ? "" : ", out of sync"}`;
+  return h("span.chip", { class: isInSync ? brokerColor(id) : "out", title }, id);
+}
+
+export function toast(text) {
+  const element = h("p", text);
+  document.getElementById("toasts").append(element);
+  setTimeout(() => element.remove(), TOAST_MS);
+}
+
+/**
+ * Opens a modal form. `submit` gets the values of its named controls; the dialog closes unless that throws or returns
+ * false. Returns the form.
+ */
+export function dialog({ title, action, isDangerous, content, submit }) {
+  const problem = h("div");
+  const confirm = h("button", { class: isDangerous ? "danger solid" : "primary" }, action);
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    confirm.disabled = true;
+    render(problem);
+    try {
+      if ((await submit(Object.fromEntries(new FormData(form)))) !== false) element.close();
+    } catch (error) {
+      render(problem, failure(error));
+    }
+    confirm.disabled = false;
+    if (element.open && !element.contains(document.activeElement)) confirm.focus();
+  };
+  const footer = h("footer", button("Cancel", () => element.close()), confirm);
+  const form = h("form.stack", { onsubmit, autocomplete: "off" }, h("h2", title), content, problem, footer);
+  const element = h("dialog", { "aria-label": title }, form);
+  element.addEventListener("close", () => element.remove());
+  document.body.append(element);
+  element.showModal();
+  return form;
+}
+
+/** Reads lines of name=value as pairs. */
+export function pairs(text) {
+  return text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+    const at = line.indexOf("=");
+    if (at < 1) throw new Error(`"${line}" is not written name=value`);
+    return [line.slice(0, at).trim(), line.slice(at + 1)];
+  });
+}
+
+/** Checks typed text and returns it as the API takes a 64-bit number. */
+export function integer(text, what) {
+  const digits = text.replace(/[\s,]/g, "");
+  if (!/^-?\d+$/.test(digits) || BigInt.asIntN(64, BigInt(digits)) !== BigInt(digits)) {
+    throw new Error(`the ${what} must be a whole number of at most 64 bits`);
+  }
+  return digits;
+}

@@ -1,0 +1,143 @@
+//! The routes under `/api`. Names travel in queries and bodies, since a group's name can be any text.
+
+mod connect;
+mod groups;
+mod lag;
+mod login;
+mod overview;
+mod produce;
+mod records;
+mod reset;
+mod security;
+mod topics;
+mod transactions;
+
+use std::sync::{Arc, LazyLock};
+
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+use crate::{Error, Shared};
+pub use lag::Position;
+
+/// Rows on a page of topics or groups.
+const PAGE_SIZE: usize = 50;
+
+/// Every handler except those of `login` takes a [`User`](crate::sessions::User), which requires a session.
+pub fn routes() -> Router<Arc<Shared>> {
+    static ROUTES: LazyLock<Router<Arc<Shared>>> = LazyLock::new(|| {
+        Router::new()
+            .route("/api/session", get(login::session))
+            .route("/api/login", post(login::log_in))
+            .route("/api/logout", post(login::log_out))
+            .route("/api/cluster", get(overview::cluster))
+            .route("/api/throughput", get(overview::throughput))
+            .route("/api/topics", get(topics::list))
+            .route("/api/topics/create", post(topics::create))
+            .route("/api/topics/lag", get(groups::of_topics))
+            .route("/api/topic", get(topics::describe))
+            .route("/api/topic/configs", get(topics::configs).post(topics::configure))
+            .route("/api/topic/partitions", post(topics::add_partitions))
+            .route("/api/topic/delete", post(topics::delete))
+            .route("/api/records", post(records::read))
+            .route("/api/produce", post(produce::produce))
+            .route("/api/groups", get(groups::list))
+            .route("/api/group", get(groups::describe))
+            .route("/api/group/preview", post(reset::preview))
+            .route("/api/group/reset", post(reset::apply))
+            .route("/api/group/delete", post(groups::delete))
+            .route("/api/transactions", get(transactions::list))
+            .route("/api/transactions/abort", post(transactions::abort))
+            .route("/api/users", get(security::users).post(security::change_user))
+            .route("/api/acls", get(security::acls).post(security::create_acl))
+            .route("/api/acls/delete", post(security::delete_acl))
+            .route("/api/quotas", get(security::quotas))
+            .route("/api/connect", post(connect::status))
+    });
+    ROUTES.clone()
+}
+
+type Reply = Result<Json<Value>, Error>;
+
+/// A 64-bit number, which is a decimal string in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Long(i64);
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+/// Selects one page of a list of names.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Paging {
+    /// A part of the name, in any case.
+    q: String,
+    /// From 0. A page beyond the end is the last one.
+    page: usize,
+    internal: bool,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Page {
+    index: usize,
+    size: usize,
+    total: usize,
+}
+
+impl Paging {
+    fn select<T>(&self, all: impl IntoIterator<Item = (String, T)>) -> (Vec<(String, T)>, Page) {
+        let wanted = self.q.trim().to_lowercase();
+        let matching: Vec<_> = all.into_iter().filter(|(name, _)| name.to_lowercase().contains(&wanted)).collect();
+        let total = matching.len();
+        let index = self.page.min(total.saturating_sub(1) / PAGE_SIZE);
+        (matching.into_iter().skip(index * PAGE_SIZE).take(PAGE_SIZE).collect(), Page { index, size: PAGE_SIZE, total })
+    }
+}
+
+impl Serialize for Long {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Long {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        text.trim().parse().map(Self).map_err(|_| D::Error::custom(format!("{text:?} is not a 64-bit integer")))
+    }
+}
+
+/// `None` if any part is unknown.
+fn total(parts: impl IntoIterator<Item = Option<i64>>) -> Option<Long> {
+    parts.into_iter().try_fold(0, |sum: i64, part| Some(sum.saturating_add(part?))).map(Long)
+}
+
+fn done() -> Reply {
+    Ok(Json(serde_json::json!({})))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longs_are_strings_in_both_directions() {
+        let text = serde_json::to_string(&Long(i64::MAX)).unwrap();
+        assert_eq!(text, "\"9223372036854775807\"");
+        assert_eq!(serde_json::from_str::<Long>(&text).unwrap(), Long(i64::MAX));
+        assert!(serde_json::from_str::<Long>("1").is_err());
+    }
+
+    #[test]
+    fn a_page_beyond_the_end_is_the_last_page_of_the_matches() {
+        let names = (0..120).flat_map(|index| [(format!("Orders-{index}"), ()), (format!("other-{index}"), ())]);
+        let (rows, page) = Paging { q: "orders".into(), page: usize::MAX, internal: false }.select(names);
+        assert_eq!((rows.len(), rows[0].0.as_str()), (20, "Orders-100"));
+        assert_eq!(page, Page { index: 2, size: 50, total: 120 });
+    }
+}

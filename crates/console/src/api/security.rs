@@ -1,0 +1,126 @@
+//! SCRAM users, ACLs and client quotas.
+
+use axum::Json;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use vltava_acl::{AclBinding, AclFilter, Operation, PatternType, Permission, ResourceType};
+use vltava_client::ClientError;
+use vltava_client::admin::ScramChange;
+use vltava_security::sasl::{ScramMechanism, scram};
+
+use super::{Reply, done};
+use crate::Error;
+use crate::sessions::User;
+
+/// An ACL under Kafka's names.
+#[derive(Deserialize, Serialize)]
+pub struct Acl {
+    principal: String,
+    permission: String,
+    operation: String,
+    resource_type: String,
+    pattern_type: String,
+    resource_name: String,
+    host: String,
+}
+
+#[derive(Deserialize)]
+pub struct Credential {
+    name: String,
+    mechanism: String,
+    /// Null deletes the credential.
+    #[serde(deserialize_with = "Option::deserialize")]
+    password: Option<String>,
+}
+
+/// One row for each credential.
+pub async fn users(User { cluster, .. }: User) -> Reply {
+    let mut users = Vec::new();
+    for (name, credentials) in cluster.admin().await?.describe_scram_credentials(&[]).await? {
+        for (mechanism, iterations) in credentials? {
+            users.push(json!({ "name": name, "mechanism": mechanism.name(), "iterations": iterations }));
+        }
+    }
+    Ok(Json(json!({ "users": users })))
+}
+
+pub async fn change_user(User { cluster, .. }: User, Json(credential): Json<Credential>) -> Reply {
+    let mechanism = named(&ScramMechanism::ALL, ScramMechanism::name, &credential.mechanism)?;
+    let change = match &credential.password {
+        Some(password) => ScramChange::Set { mechanism, password, iterations: scram::DEFAULT_ITERATIONS },
+        None => ScramChange::Delete(mechanism),
+    };
+    cluster.admin().await?.alter_scram_credentials(&credential.name, &[change]).await?;
+    done()
+}
+
+/// All ACLs, and the operations of each resource type.
+pub async fn acls(User { cluster, .. }: User) -> Reply {
+    let acls = cluster.admin().await?.describe_acls(&AclFilter::default()).await?;
+    let operations = ResourceType::ALL.iter().map(|resource_type| {
+        let operations = resource_type.operations().iter().chain([&Operation::All]);
+        (resource_type.name(), operations.map(|operation| operation.name()).collect::<Vec<_>>())
+    });
+    let acls: Vec<Acl> = acls.into_iter().map(Acl::from).collect();
+    Ok(Json(json!({ "acls": acls, "operations": operations.collect::<Vec<_>>() })))
+}
+
+pub async fn create_acl(User { cluster, .. }: User, Json(acl): Json<Acl>) -> Reply {
+    let acls = [acl.try_into()?];
+    cluster.admin().await?.create_acls(&acls).await?.pop().ok_or(ClientError::Incomplete)??;
+    done()
+}
+
+pub async fn delete_acl(User { cluster, .. }: User, Json(acl): Json<Acl>) -> Reply {
+    let filters = [AclBinding::try_from(acl)?.into()];
+    let deleted = cluster.admin().await?.delete_acls(&filters).await?.pop().ok_or(ClientError::Incomplete)??;
+    if deleted.is_empty() {
+        return Err(Error::invalid("no such ACL"));
+    }
+    done()
+}
+
+pub async fn quotas(User { cluster, .. }: User) -> Reply {
+    let quotas = cluster.admin().await?.describe_client_quotas(&[], false).await?;
+    let rows = quotas.iter().flat_map(|(entity, values)| {
+        values.iter().map(move |(key, value)| json!({ "entity": entity, "key": key, "value": value.to_string() }))
+    });
+    Ok(Json(json!({ "quotas": rows.collect::<Vec<_>>() })))
+}
+
+impl From<AclBinding> for Acl {
+    fn from(acl: AclBinding) -> Self {
+        Self {
+            principal: acl.principal,
+            permission: acl.permission.to_string(),
+            operation: acl.operation.to_string(),
+            resource_type: acl.resource_type.to_string(),
+            pattern_type: acl.pattern_type.to_string(),
+            resource_name: acl.resource_name,
+            host: acl.host,
+        }
+    }
+}
+
+impl TryFrom<Acl> for AclBinding {
+    type Error = Error;
+
+    fn try_from(acl: Acl) -> Result<Self, Error> {
+        Ok(Self {
+            principal: acl.principal,
+            permission: named(Permission::ALL, Permission::name, &acl.permission)?,
+            operation: named(Operation::ALL, Operation::name, &acl.operation)?,
+            resource_type: named(ResourceType::ALL, ResourceType::name, &acl.resource_type)?,
+            pattern_type: named(PatternType::ALL, PatternType::name, &acl.pattern_type)?,
+            resource_name: acl.resource_name,
+            host: acl.host,
+        })
+    }
+}
+
+fn named<T: Copy>(all: &[T], name: fn(T) -> &'static str, wanted: &str) -> Result<T, Error> {
+    all.iter().copied().find(|value| name(*value) == wanted).ok_or_else(|| {
+        let names: Vec<_> = all.iter().copied().map(name).collect();
+        Error::invalid(format!("{wanted:?} is not one of {}", names.join(", ")))
+    })
+}

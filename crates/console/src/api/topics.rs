@@ -1,0 +1,165 @@
+//! Topics: listed, described, created, configured and deleted.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Query;
+use serde::Deserialize;
+use serde_json::json;
+use vltava_client::admin::{ConfigChange, ConfigResourceType, EARLIEST, LATEST};
+use vltava_client::{ApiError, ClientError};
+use vltava_protocol::make;
+use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+
+use super::overview::sizes;
+use super::{Long, Named, Paging, Reply, done, total};
+use crate::Error;
+use crate::cluster::{ByPartition, Cluster, Layout, lookup};
+use crate::sessions::User;
+
+/// `ConfigSource` on the wire.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const DEFAULT_CONFIG: i8 = 5;
+
+#[derive(Deserialize)]
+pub struct NewTopic {
+    name: String,
+    /// The cluster's default if absent.
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    configs: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+pub struct NewConfig {
+    name: String,
+    config: String,
+    /// Null removes the override.
+    value: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub struct NewCount {
+    name: String,
+    count: i32,
+}
+
+#[derive(Deserialize)]
+pub struct Deletion {
+    name: String,
+    /// The name again, as the user typed it.
+    confirmation: String,
+}
+
+struct Logs {
+    starts: ByPartition<i64>,
+    ends: ByPartition<i64>,
+    sizes: ByPartition<i64>,
+}
+
+pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
+    let Layout { brokers, mut topics } = cluster.layout(None).await?;
+    topics.retain(|_, topic| paging.internal || !topic.is_internal);
+    let (topics, page) = paging.select(topics);
+    let layout = Layout { brokers, topics: topics.into_iter().collect() };
+    let logs = logs(&cluster, &layout).await;
+    let topics = layout.topics.iter().map(|(name, topic)| {
+        let partitions = || topic.partitions.iter();
+        let indexes = || partitions().map(|partition| partition.partition_index);
+        let records = |index| Some((lookup(&logs.ends, name, index)? - lookup(&logs.starts, name, index)?).max(0));
+        json!({
+            "name": name,
+            "internal": topic.is_internal,
+            "partitions": topic.partitions.len(),
+            "replicas": partitions().map(|partition| partition.replica_nodes.len()).min(),
+            "offline": partitions().filter(|partition| partition.leader_id < 0).count(),
+            "under_replicated": partitions().filter(|p| p.isr_nodes.len() < p.replica_nodes.len()).count(),
+            "records": total(indexes().map(records)),
+            "size": total(indexes().map(|index| lookup(&logs.sizes, name, index))),
+        })
+    });
+    Ok(Json(json!({ "page": page, "topics": topics.collect::<Vec<_>>() })))
+}
+
+pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let layout = cluster.layout_of(&name).await?;
+    let logs = logs(&cluster, &layout).await;
+    let partitions = layout.topics[&name].partitions.iter().map(|partition| {
+        let value = |values| lookup(values, &name, partition.partition_index).map(Long);
+        json!({
+            "index": partition.partition_index,
+            "leader": partition.leader_id,
+            "epoch": partition.leader_epoch,
+            "replicas": partition.replica_nodes,
+            "isr": partition.isr_nodes,
+            "start": value(&logs.starts),
+            "end": value(&logs.ends),
+            "size": value(&logs.sizes),
+        })
+    });
+    Ok(Json(json!({ "partitions": partitions.collect::<Vec<_>>() })))
+}
+
+pub async fn configs(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let resources = [(ConfigResourceType::Topic, name)];
+    let mut results = cluster.admin().await?.describe_configs(None, &resources).await?;
+    let mut result = results.pop().ok_or(ClientError::Incomplete)?;
+    ApiError::check(result.error_code, result.error_message.as_ref())?;
+    result.configs.sort_by_key(|config| (config.config_source != DYNAMIC_TOPIC_CONFIG, config.name.clone()));
+    let configs = result.configs.iter().map(|config| {
+        let source = match config.config_source {
+            DYNAMIC_TOPIC_CONFIG => "topic",
+            DEFAULT_CONFIG => "default",
+            _ => "broker",
+        };
+        json!({ "name": config.name.as_str(), "value": config.value.as_deref(), "source": source })
+    });
+    Ok(Json(json!({ "configs": configs.collect::<Vec<_>>() })))
+}
+
+pub async fn configure(User { cluster, .. }: User, Json(new): Json<NewConfig>) -> Reply {
+    let changes = [ConfigChange { name: new.config, value: new.value }];
+    cluster.admin().await?.alter_configs(None, ConfigResourceType::Topic, &new.name, &changes).await?;
+    done()
+}
+
+pub async fn create(User { cluster, .. }: User, Json(new): Json<NewTopic>) -> Reply {
+    let config = |(name, value): (String, String)| {
+        make!(CreatableTopicConfig { name: name.as_str().into(), value: Some(value.as_str().into()) })
+    };
+    let topic = make!(CreatableTopic {
+        name: new.name.as_str().into(),
+        num_partitions: new.partitions.unwrap_or(-1),
+        replication_factor: new.replication_factor.unwrap_or(-1),
+        configs: new.configs.into_iter().map(config).collect(),
+    });
+    cluster.admin().await?.create_topic(topic).await?;
+    done()
+}
+
+pub async fn add_partitions(User { cluster, .. }: User, Json(new): Json<NewCount>) -> Reply {
+    let topic = make!(CreatePartitionsTopic { name: new.name.as_str().into(), count: new.count, assignments: None });
+    cluster.admin().await?.create_partitions(vec![topic]).await?;
+    done()
+}
+
+pub async fn delete(User { cluster, .. }: User, Json(deletion): Json<Deletion>) -> Reply {
+    if deletion.confirmation != deletion.name {
+        return Err(Error::invalid("type the topic's name to confirm"));
+    }
+    if cluster.layout_of(&deletion.name).await?.topics[&deletion.name].is_internal {
+        return Err(Error::invalid("the console does not delete internal topics"));
+    }
+    cluster.admin().await?.delete_topics(&[deletion.name]).await?;
+    done()
+}
+
+async fn logs(cluster: &Cluster, layout: &Layout) -> Logs {
+    let (starts, ends, sizes) = tokio::join!(
+        cluster.offsets(layout, EARLIEST, false),
+        cluster.offsets(layout, LATEST, false),
+        sizes(cluster, layout, false)
+    );
+    Logs { starts, ends, sizes: sizes.partitions }
+}

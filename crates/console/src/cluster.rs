@@ -1,0 +1,281 @@
+//! One user's connections to the brokers.
+//!
+//! Pages read through pooled connections: from all brokers at once, without retries, and with gaps where a broker does
+//! not answer, since they ask again soon. Changes go through a new [`Admin`], which retries.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use vltava_acl::Operation;
+use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, GroupProtocol, Options, Security};
+use vltava_protocol::make;
+use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
+use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_protocol::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, ListOffsetsRequest, MetadataRequest, RequestResponsePair,
+};
+
+use crate::Error;
+
+const METADATA_VERSION: i16 = 12;
+const DESCRIBE_CLUSTER_VERSION: i16 = 2;
+const LIST_OFFSETS_VERSION: i16 = 7;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+const MAX_IDLE_CONNECTIONS_PER_BROKER: usize = 6;
+
+/// An older connection is not reused, so that a deleted user or a changed password ends a session.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
+
+/// A value for each partition, by topic and index.
+pub type ByPartition<T> = BTreeMap<String, BTreeMap<i32, T>>;
+
+/// See the module.
+pub struct Cluster {
+    bootstrap: String,
+    security: Security,
+    state: Mutex<State>,
+    /// See `api::lag`.
+    pub record_times: Mutex<HashMap<crate::api::Position, i64>>,
+}
+
+/// The live brokers and some topics, from one Metadata response.
+pub struct Layout {
+    /// Their addresses by id.
+    pub brokers: BTreeMap<i32, String>,
+    /// With their partitions in order.
+    pub topics: BTreeMap<String, MetadataResponseTopic>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By address, each with the time of its login.
+    idle: HashMap<String, Vec<(Instant, Connection)>>,
+    /// The broker that answered last, then the others.
+    addresses: Vec<String>,
+}
+
+impl Cluster {
+    pub fn new(bootstrap: &str, security: Security) -> Self {
+        Self { bootstrap: bootstrap.to_owned(), security, state: Mutex::default(), record_times: Mutex::default() }
+    }
+
+    pub fn disconnect(&self) {
+        self.state.lock().idle.clear();
+        *self.record_times.lock() = HashMap::new();
+    }
+
+    pub async fn admin(&self) -> Result<Admin, Error> {
+        let mut admin =
+            Admin::with_security(&self.bootstrap, options(CHANGE_TIMEOUT), self.security.clone(), CHANGE_TIMEOUT);
+        admin.reach_within(READ_TIMEOUT).await.map_err(|error| unreachable(&self.bootstrap, error))?;
+        Ok(admin)
+    }
+
+    /// A consumer without a group, which creates no topics.
+    pub fn consumer(&self, adjust: impl FnOnce(&mut ConsumerConfig)) -> Consumer {
+        let mut config = ConsumerConfig::new(&self.bootstrap);
+        config.connection = options(READ_TIMEOUT);
+        config.allow_auto_create_topics = false;
+        adjust(&mut config);
+        Consumer::with_security(config, GroupProtocol::Classic, self.security.clone())
+    }
+
+    /// All brokers, fenced ones too, and what the user may do on the cluster.
+    pub async fn describe(&self) -> Result<DescribeClusterResponse, Error> {
+        let request = make!(DescribeClusterRequest {
+            endpoint_type: 1,
+            include_fenced_brokers: true,
+            include_cluster_authorized_operations: true,
+        });
+        let response = self.call_any(DESCRIBE_CLUSTER_VERSION, &request).await?;
+        Error::check(response.error_code)?;
+        Ok(response)
+    }
+
+    /// The named topics, or all that the user may describe.
+    pub async fn layout(&self, topics: Option<Vec<String>>) -> Result<Layout, Error> {
+        let named = |name: String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
+        let topics = topics.map(|names| names.into_iter().map(named).collect());
+        let request = make!(MetadataRequest { topics, allow_auto_topic_creation: false });
+        let response = self.call_any(METADATA_VERSION, &request).await?;
+        let brokers = response.brokers.iter().map(|broker| (broker.node_id, address(&broker.host, broker.port)));
+        let brokers: BTreeMap<i32, String> = brokers.collect();
+        let mut state = self.state.lock();
+        state.addresses.truncate(1);
+        state.addresses.extend(brokers.values().cloned());
+        let topics = response.topics.into_iter().filter_map(|mut topic| {
+            topic.partitions.sort_by_key(|partition| partition.partition_index);
+            Some((topic.name.as_ref()?.to_string(), topic))
+        });
+        Ok(Layout { brokers, topics: topics.collect() })
+    }
+
+    /// One topic, which must exist.
+    pub async fn layout_of(&self, topic: &str) -> Result<Layout, Error> {
+        let layout = self.layout(Some(vec![topic.to_owned()])).await?;
+        Error::check(layout.topics.get(topic).ok_or(ClientError::Incomplete)?.error_code)?;
+        Ok(layout)
+    }
+
+    /// The offset for a timestamp, `EARLIEST` or `LATEST` in every partition of `layout` whose leader answers.
+    pub async fn offsets(&self, layout: &Layout, timestamp: i64, read_committed: bool) -> ByPartition<i64> {
+        let mut requests: BTreeMap<i32, ListOffsetsRequest> = BTreeMap::new();
+        for (name, topic) in &layout.topics {
+            let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
+            for partition in &topic.partitions {
+                let partition_index = partition.partition_index;
+                let wanted = make!(ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp });
+                by_leader.entry(partition.leader_id).or_default().push(wanted);
+            }
+            for (leader, partitions) in by_leader {
+                let empty = || make!(ListOffsetsRequest { replica_id: -1, isolation_level: read_committed.into() });
+                let topic = make!(ListOffsetsTopic { name: name.as_str().into(), partitions });
+                requests.entry(leader).or_insert_with(empty).topics.push(topic);
+            }
+        }
+        let responses = self.call_each(layout, LIST_OFFSETS_VERSION, requests).await;
+        let mut offsets = ByPartition::new();
+        for topic in responses.into_values().flatten().flat_map(|response| response.topics) {
+            let found = topic.partitions.iter().filter(|partition| partition.error_code == 0);
+            let found = found.map(|partition| (partition.partition_index, partition.offset));
+            offsets.entry(topic.name.to_string()).or_default().extend(found);
+        }
+        offsets
+    }
+
+    /// Sends the same request to all live brokers at once.
+    pub async fn call_all<R: RequestResponsePair + Clone>(
+        &self,
+        layout: &Layout,
+        version: i16,
+        request: R,
+    ) -> BTreeMap<i32, Result<R::Response, Error>> {
+        let requests = layout.brokers.keys().map(|broker| (*broker, request.clone())).collect();
+        self.call_each(layout, version, requests).await
+    }
+
+    /// Sends each broker its request, all at once.
+    pub async fn call_each<R: RequestResponsePair>(
+        &self,
+        layout: &Layout,
+        version: i16,
+        requests: BTreeMap<i32, R>,
+    ) -> BTreeMap<i32, Result<R::Response, Error>> {
+        let mut calls = Vec::new();
+        for (broker, request) in requests {
+            calls.push(async move {
+                let response = match layout.brokers.get(&broker) {
+                    Some(address) => self.call(address, version, &request).await,
+                    None => Err(Error::unavailable(format!("broker {broker} is down"))),
+                };
+                (broker, response)
+            });
+        }
+        join_all(calls).await.into_iter().collect()
+    }
+
+    pub async fn call_any<R: RequestResponsePair>(&self, version: i16, request: &R) -> Result<R::Response, Error> {
+        let mut addresses = self.state.lock().addresses.clone();
+        addresses.extend(self.bootstrap.split(',').map(str::to_owned));
+        let mut failed: Vec<(String, ClientError)> = Vec::new();
+        for address in addresses {
+            if failed.iter().any(|(tried, _)| *tried == address) {
+                continue;
+            }
+            match self.exchange(&address, version, request).await {
+                Ok(response) => {
+                    let known = &mut self.state.lock().addresses;
+                    known.retain(|other| *other != address);
+                    known.insert(0, address);
+                    return Ok(response);
+                }
+                Err(error @ ClientError::Authentication(_)) => return Err(error.into()),
+                Err(error) => failed.push((address, error)),
+            }
+        }
+        let (address, error) = failed.swap_remove(0);
+        Err(unreachable(&address, error))
+    }
+
+    /// The request must be safe to repeat.
+    pub async fn call<R: RequestResponsePair>(
+        &self,
+        address: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        self.exchange(address, version, request).await.map_err(|error| unreachable(address, error))
+    }
+
+    async fn exchange<R: RequestResponsePair>(
+        &self,
+        address: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        loop {
+            let idle = self.state.lock().idle.get_mut(address).and_then(Vec::pop);
+            let is_reused = idle.is_some();
+            let (since, mut connection) = match idle {
+                Some((since, _)) if since.elapsed() >= MAX_CONNECTION_AGE => continue,
+                Some(idle) => idle,
+                None => {
+                    let connecting = Connection::connect_with_security(address, options(READ_TIMEOUT), &self.security);
+                    (Instant::now(), connecting.await?)
+                }
+            };
+            match connection.call(version, request).await {
+                // The broker may have restarted while the connection was idle.
+                Err(ClientError::Closed | ClientError::Io(_)) if is_reused => {}
+                Err(error) => return Err(error),
+                Ok(response) => {
+                    let mut state = self.state.lock();
+                    let idle = state.idle.entry(address.to_owned()).or_default();
+                    if idle.len() < MAX_IDLE_CONNECTIONS_PER_BROKER {
+                        idle.push((since, connection));
+                    }
+                    return Ok(response);
+                }
+            }
+        }
+    }
+}
+
+impl Layout {
+    pub fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
+        let partition = self.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)?;
+        Some(partition.leader_id).filter(|leader| *leader >= 0)
+    }
+}
+
+/// Pages check this before they poll what needs it, so that they do not fill the audit log with denials.
+pub fn may_describe(cluster: &DescribeClusterResponse) -> bool {
+    cluster.cluster_authorized_operations & Operation::bit_field([Operation::Describe]) != 0
+}
+
+pub fn lookup<T: Copy>(values: &ByPartition<T>, topic: &str, partition: i32) -> Option<T> {
+    values.get(topic)?.get(&partition).copied()
+}
+
+pub fn address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn options(timeout: Duration) -> Options {
+    Options { client_id: "vltava-console".to_owned(), connect_timeout: CONNECT_TIMEOUT, timeout, ..Options::default() }
+}
+
+fn unreachable(address: &str, error: ClientError) -> Error {
+    match error {
+        ClientError::Authentication(_) => error.into(),
+        other => Error::unavailable(format!("the broker at {address} does not answer ({other})")),
+    }
+}
