@@ -44,6 +44,10 @@ bench-tls *arguments:
 dist:
     cargo xtask dist
 
+# Measure the console's pages on a large cluster, and what an unused console costs.
+bench-console *arguments:
+    cargo xtask bench-console {{arguments}}
+
 # Fuzz one target, or all of them.
 fuzz *arguments:
     cargo xtask fuzz {{arguments}}

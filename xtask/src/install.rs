@@ -25,6 +25,8 @@ pub const DEPLOYMENT: &[&str] =
 pub const OLD_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.6.1"];
 /// Its librdkafka repeats the SCRAM nonce, as all before 2.6.1 do.
 pub const OLD_SCRAM_CONFLUENT: &[&str] = &["confluent-kafka==2.5.3"];
+/// Playwright drives the Chromium on the PATH, and downloads no browser.
+pub const BROWSER: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.16.1", "playwright==1.66.1"];
 pub const AIOKAFKA: &[&str] = &["pytest==9.2.0", "aiokafka==0.14.0", "cramjam==2.14.0"];
 pub const PYTHON_LINTS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
 

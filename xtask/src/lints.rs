@@ -11,7 +11,7 @@ pub fn check() -> anyhow::Result<()> {
     python()?;
     let eslint = install::eslint()?;
     run(Command::new(eslint.join("node_modules/.bin/eslint"))
-        .args(["--max-warnings=0", "tests", "--config"])
+        .args(["--max-warnings=0", "tests", "crates/console/assets", "--config"])
         .arg(eslint.join("eslint.config.mjs"))
         .current_dir(root()))?;
     run(cargo().args(["fmt", "--all", "--check"]))?;

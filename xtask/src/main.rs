@@ -93,6 +93,12 @@ enum Task {
     },
     /// Build the release tarball.
     Dist,
+    /// Measure the console's pages on a large cluster, and what an unused console costs.
+    BenchConsole {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Build the container image without a registry.
     Image,
     /// Run the compose files and the image in containers. Needs a docker engine and docker-compose.
@@ -192,6 +198,7 @@ fn main() -> ExitCode {
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),
+        Task::BenchConsole { arguments } => bench_console(&arguments),
         Task::Containers => containers(),
         Task::Kubectl => suites::kubectl(),
         Task::Soak { arguments } => soak(&arguments),
@@ -245,6 +252,14 @@ fn containers() -> anyhow::Result<()> {
         .args(["-m", "pytest"])
         .current_dir(root().join("tests/containers"))
         .env("PYTHONDONTWRITEBYTECODE", "1"))
+}
+
+fn bench_console(arguments: &[String]) -> anyhow::Result<()> {
+    run(Command::new(install::python("browser", install::BROWSER)?)
+        .args(["-B", "-m", "performance.console_pages"])
+        .current_dir(root().join("tests"))
+        .args(arguments)
+        .env("VLTAVA_BINARY", cluster::build_release()?))
 }
 
 fn beside_kafka(arguments: &[String]) -> anyhow::Result<()> {

@@ -34,6 +34,8 @@ pub enum Suite {
     OldSecureClients,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
+    /// The web console, in headless Chromium.
+    Console,
     /// The same requests and settings, sent to Vltava and to Apache Kafka.
     Differential,
     /// The commands of the README and the quick start, typed in order, and the tarball.
@@ -71,6 +73,7 @@ impl Suite {
         Self::Readme,
         Self::Java,
         Self::FranzGo,
+        Self::Console,
         Self::Deploy,
         Self::Confluent,
         Self::KafkaPython,
@@ -112,6 +115,7 @@ impl Suite {
             Self::Security => "Security: TLS, SASL, ACLs and quotas",
             Self::OldSecureClients => "Old clients with TLS and SASL",
             Self::Deploy => "Deployment: manifests and monitoring",
+            Self::Console => "Web console in Chromium",
             Self::KafkaPython => "kafka-python 3.0.12",
             Self::KafkaPython2 => "kafka-python 2.0.2",
             Self::Confluent => "confluent-kafka 2.16.1",
@@ -150,6 +154,11 @@ impl Suite {
                     .args(["-k", "test_clients.py"])
                     .env("CLIENTS", target().join("clients"))
                     .env("OLD_CLIENTS", "1"))
+            }
+            Self::Console => {
+                let mut tests = pytest(install::python("browser", install::BROWSER)?, "tests/console", &[]);
+                tests.arg("--basetemp").arg(target().join("console-tests"));
+                run(tests.env("VLTAVA_BINARY", build_release()?))
             }
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),

@@ -1,0 +1,61 @@
+"""One browser for the suite, and a page that fails its test on a script error or a request to another host."""
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+
+from console.pages import PATIENCE_MS, launch
+from harness.processes import Cluster
+
+SMALL = {"offsets_topic_num_partitions": "3", "transaction_state_log_num_partitions": "3"}
+
+expect.set_options(timeout=PATIENCE_MS)
+
+
+@pytest.fixture(scope="session")
+def browser():
+    with sync_playwright() as playwright:
+        yield launch(playwright)
+
+
+@pytest.fixture
+def page(browser, tmp_path):
+    context = browser.new_context(timezone_id="UTC", viewport={"width": 1360, "height": 900})
+    context.set_default_timeout(PATIENCE_MS)
+    page, problems = context.new_page(), []
+    page.on("pageerror", lambda error: problems.append(error.stack))
+    page.on("dialog", lambda dialog: (problems.append(f"a script ran: {dialog.message}"), dialog.dismiss()))
+    page.on("request", lambda request: "//127.0.0.1:" in request.url or problems.append(request.url))
+    page.on("console", lambda message: "Content Security" in message.text and problems.append(message.text))
+    yield page
+    page.screenshot(path=tmp_path / "last.png")
+    context.close()
+    assert not problems
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    """One broker that the tests share. Each uses topics and groups of its own."""
+    cluster = Cluster(tmp_path_factory.mktemp("shared"), 1, **SMALL)
+    try:
+        yield cluster.start()
+    finally:
+        cluster.destroy()
+
+
+@pytest.fixture
+def broker(cluster):
+    return cluster.brokers[0]
+
+
+@pytest.fixture
+def make_cluster(tmp_path):
+    """Makes a cluster for one test, and does not start it."""
+    clusters = []
+
+    def make(brokers=1, **settings):
+        clusters.append(Cluster(tmp_path / f"cluster-{len(clusters)}", brokers, **SMALL, **settings))
+        return clusters[-1]
+
+    yield make
+    for cluster in clusters:
+        cluster.destroy()

@@ -1,0 +1,86 @@
+"""What the console's tests share: the browser, the API without one, and data to look at."""
+
+import json
+import os
+import shutil
+import urllib.error
+import urllib.request
+from collections.abc import Iterable
+from typing import Any
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+from playwright.sync_api import Browser, Locator, Page, Playwright
+
+from harness.processes import Broker, Cluster, wait_for
+
+PATIENCE_MS = 60_000
+
+
+def launch(playwright: Playwright) -> Browser:
+    """The Chromium that CHROMIUM names, or the one on the PATH."""
+    program = os.environ.get("CHROMIUM") or shutil.which("chromium")
+    assert program, "Chromium is needed (on Debian: apt-get install chromium)"
+    return playwright.chromium.launch(executable_path=program, args=["--disable-gpu", "--disable-quic"])
+
+
+def visit(page: Page, broker: Broker, route: str = "") -> None:
+    page.goto(f"http://127.0.0.1:{broker.http_port}/#/{route}")
+
+
+def click(scope: Page | Locator, name: str) -> None:
+    scope.get_by_role("button", name=name, exact=True).click()
+
+
+def row(page: Page | Locator, text: str) -> Locator:
+    """The cells of the table row that contains a text."""
+    return page.get_by_role("row").filter(has_text=text).get_by_role("cell")
+
+
+def request(broker: Broker, path: str, body: object = None, **headers: str) -> tuple[int, str]:
+    """The status and text of a GET, or of a POST if there is a body."""
+    data = None if body is None else json.dumps(body).encode()
+    named = {"content-type": "application/json", **{name.replace("_", "-"): value for name, value in headers.items()}}
+    try:
+        url = f"http://127.0.0.1:{broker.http_port}{path}"
+        with urllib.request.urlopen(urllib.request.Request(url, data, named), timeout=60) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+
+
+def create_topic(cluster: Cluster, name: str, partitions: int = 1, configs: dict[str, str] | None = None) -> None:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic(name, partitions, config=configs or {})])[name].result(60)
+    cluster.wait_in_sync(name)
+
+
+def produce(cluster: Cluster, topic: str, records: Iterable[dict[str, Any]]) -> None:
+    """A record is the keyword arguments of `Producer.produce`."""
+    failures: list[object] = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True,
+                         "queue.buffering.max.messages": 0})
+    for record in records:
+        producer.produce(topic, on_delivery=lambda error, _: failures.append(error) if error else None, **record)
+    assert producer.flush(60) == 0 and not failures, failures
+
+
+def commit(cluster: Cluster, group: str, topic: str, offsets: list[int]) -> None:
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group})
+    consumer.commit(offsets=[TopicPartition(topic, *pair) for pair in enumerate(offsets)], asynchronous=False)
+    consumer.close()
+
+
+def committed(cluster: Cluster, group: str, topic: str, partitions: int) -> list[int]:
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group})
+    found = consumer.committed([TopicPartition(topic, index) for index in range(partitions)], 60)
+    consumer.close()
+    return [partition.offset for partition in found]
+
+
+def first_record(cluster: Cluster, topic: str, partition: int = 0) -> Any:
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused", "enable.auto.commit": False})
+    consumer.assign([TopicPartition(topic, partition, 0)])
+    record = wait_for("a record", lambda: consumer.consume(1, 0.2), 60)[0]
+    consumer.close()
+    return record

@@ -1,0 +1,98 @@
+"""Groups, their lag and resets, and open transactions."""
+
+import re
+import time
+
+import pytest
+from confluent_kafka import Consumer, KafkaException, Producer
+from playwright.sync_api import expect
+
+from console.pages import click, commit, committed, create_topic, produce, row, visit
+from harness.processes import wait_for
+
+NAME = '../<img src=x onerror=alert(1)>?a=b&c#d'
+
+
+def test_lag_in_records_and_time_and_a_reset_with_preview(page, cluster, broker):
+    create_topic(cluster, "lag", 2)
+    three_hours_ago = int(time.time() - 3 * 3600) * 1000
+    produce(cluster, "lag", ({"value": "x", "partition": index % 2, "timestamp": three_hours_ago}
+                             for index in range(20)))
+    commit(cluster, NAME, "lag", [4, 2**63 - 1])
+
+    visit(page, broker, "topics?q=lag")
+    expect(row(page, "In sync").last).to_have_text("6")
+    visit(page, broker, "groups?q=onerror")
+    expect(row(page, "onerror")).to_have_text([NAME, "Empty", "classic", "lag", "1", "6", re.compile(r"^3 h \d+ min$")])
+    page.get_by_role("link", name=NAME).click()
+    expect(page.get_by_role("heading", level=1)).to_have_text(NAME)
+    expect(row(page, "9,223")).to_have_text(["lag", "1", "9,223,372,036,854,775,807", "10", "0", "0 s", "–"])
+
+    click(page, "Reset offsets")
+    form = page.get_by_role("dialog")
+    click(form, "Preview")
+    expect(row(form, "lag-0")).to_have_text(["lag-0", "4", "0", "-4", "10"])
+    form.get_by_label("Reset to").select_option("Shift by")
+    form.get_by_label("Number").fill("-1")
+    click(form, "Preview")
+    expect(row(form, "lag-0")).to_have_text(["lag-0", "4", "3", "-1", "7"])
+    assert committed(cluster, NAME, "lag", 2) == [4, 2**63 - 1], "a preview changes nothing"
+    click(form, "Reset offsets")
+    expect(form).to_have_count(0)
+    assert committed(cluster, NAME, "lag", 2) == [3, 10]
+
+    click(page, "Delete group")
+    click(form, "Delete")
+    expect(page.get_by_role("heading", name="Groups")).to_be_visible()
+    assert all(offset < 0 for offset in committed(cluster, NAME, "lag", 2))
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_members_are_shown_and_prevent_a_reset(page, cluster, broker, protocol):
+    name = f"members-{protocol}"
+    create_topic(cluster, name, 2)
+    commit(cluster, name, name, [0, 0])
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name, "client.id": "reader",
+                         "group.protocol": protocol})
+    consumer.subscribe([name])
+    wait_for("the assignment", lambda: consumer.poll(0.1) or consumer.assignment(), 60)
+    visit(page, broker, f"group?name={name}")
+    members = page.get_by_role("region", name="Members")
+    expect(row(members, "reader").last).to_have_text(re.compile(f"{name}: (0, 1|1, 0)"))
+    click(page, "Reset offsets")
+    form = page.get_by_role("dialog")
+    click(form, "Preview")
+    click(form, "Reset offsets")
+    expect(form.get_by_role("alert")).to_have_text("The group has members: stop its consumers first.")
+    consumer.close()
+
+
+def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster, broker):
+    create_topic(cluster, "txn")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "<b>payments</b>",
+                         "transaction.timeout.ms": 600_000})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("txn", "kept")
+    producer.commit_transaction(60)
+    commit(cluster, "after-last-record", "txn", [1])
+    visit(page, broker, "group?name=after-last-record")
+    expect(row(page, "txn")).to_have_text(["txn", "0", "1", "2", "0", "0 s", "–"])
+
+    producer.begin_transaction()
+    producer.produce("txn", "aborted")
+    assert producer.flush(60) == 0
+    visit(page, broker, "transactions")
+    expect(row(page, "payments")).to_contain_text(["<b>payments</b>", "Ongoing", "txn-0"])
+    click(page, "Abort <b>payments</b>")
+    click(page.get_by_role("dialog"), "Abort")
+    expect(page.get_by_text("No transaction is open.")).to_be_visible()
+    with pytest.raises(KafkaException):
+        producer.commit_transaction(60)
+
+    visit(page, broker, "topic?name=txn&from=oldest")
+    values = page.locator("tr.record td:last-child")
+    expect(values).to_have_text(["kept", "aborted"])
+    page.get_by_label("Committed only").check()
+    expect(values).to_have_text(["kept"])
+    expect(page.get_by_role("progressbar")).to_have_count(0)

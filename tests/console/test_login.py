@@ -1,0 +1,136 @@
+"""The console of a secured cluster."""
+
+import json
+import os
+import re
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+from playwright.sync_api import expect
+
+from console.pages import click, request, row, visit
+from harness import certificates
+from harness.processes import binary, free_ports, wait_for
+
+ROUTES = {
+    None: ["cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
+           "group?name=a", "transactions", "users", "acls", "quotas"],
+    "POST": ["topics/create", "topic/configs", "topic/partitions", "topic/delete", "records", "produce",
+             "group/preview", "group/reset", "group/delete", "transactions/abort", "users", "acls", "acls/delete",
+             "connect"],
+}
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory):
+    """`vltava cluster --secure` with one broker, found by the address that it prints."""
+    directory = tmp_path_factory.mktemp("secured")
+    output = directory / "output"
+    for _ in range(5):
+        with output.open("w") as file:
+            process = subprocess.Popen(
+                [binary(), "cluster", "--secure", "--brokers", "1", "--data-dir", directory / "data",
+                 "--base-port", str(free_ports(1)[0])], stdout=file, stderr=file, env={**os.environ, "NO_COLOR": "1"})
+        wait_for("the address", lambda p=process: "console at" in output.read_text() or p.poll() is not None, 90)
+        if "cannot be used" not in output.read_text():
+            break
+    try:
+        printed = re.search(r"console at http://127.0.0.1:(\d+)/", output.read_text())
+        assert printed, output.read_text()
+        password = (directory / "data/secrets/admin.password").read_text().strip()
+        yield SimpleNamespace(http_port=int(printed[1]), password=password)
+    finally:
+        process.terminate()
+        process.wait(60)
+
+
+def log_in(page, user, password):
+    page.get_by_label("User name").fill(user)
+    page.get_by_label("Password").fill(password)
+    click(page, "Log in")
+
+
+def token_of(secured, user, password):
+    status, text = request(secured, "/api/login", {"mechanism": "SCRAM-SHA-512", "user": user, "password": password})
+    assert status == 200, text
+    return json.loads(text)["token"]
+
+
+def test_nothing_is_shown_without_a_session(secured):
+    ended = token_of(secured, "admin", secured.password)
+    assert request(secured, "/api/cluster", x_vltava_session=ended)[0] == 200
+    request(secured, "/api/logout", {}, x_vltava_session=ended)
+    for token in ("", "invented", ended):
+        for method, routes in ROUTES.items():
+            for route in routes:
+                answer = request(secured, f"/api/{route}", method and {}, x_vltava_session=token)
+                assert answer == (401, "log in to continue"), route
+    assert json.loads(request(secured, "/api/session")[1]) == {"mechanisms": ["SCRAM-SHA-512", "SCRAM-SHA-256"]}
+    assert request(secured, "/api/login", {"mechanism": "SCRAM-SHA-512", "user": "", "password": ""})[0] == 400
+
+
+def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
+    admin = token_of(secured, "admin", secured.password)
+    for topic in ("shared", "unreadable", "hidden"):
+        assert request(secured, "/api/topics/create", {"name": topic, "configs": {}}, x_vltava_session=admin)[0] == 200
+        record = {"topic": topic, "value": "c2VjcmV0", "headers": []}
+        wait_for("a write", lambda r=record: request(secured, "/api/produce", r, x_vltava_session=admin)[0] == 200)
+
+    visit(page, secured, "security?tab=users")
+    log_in(page, "admin", "wrong")
+    expect(page.get_by_role("alert")).to_contain_text("invalid credentials")
+    log_in(page, "admin", secured.password)
+    form = page.get_by_role("dialog")
+    click(page, "Add user")
+    form.get_by_label("User name").fill("alice")
+    form.get_by_label("Password").fill('pass "word";')
+    click(form, "Save")
+    expect(row(page, "alice").nth(1)).to_have_text("SCRAM-SHA-512")
+    page.get_by_role("link", name="Quotas").click()
+    expect(page.get_by_text("No quotas are set.")).to_be_visible()
+    page.get_by_role("link", name="ACLs").click()
+    for topic, operation in [("shared", "READ"), ("unreadable", "DESCRIBE"), ("hidden", "READ")]:
+        click(page, "Add ACL")
+        form.get_by_label("Principal").fill("User:alice")
+        form.get_by_label("Resource name").fill(topic)
+        form.get_by_label("Operation").select_option(operation)
+        click(form, "Add")
+        expect(row(page, topic).nth(2)).to_have_text(operation)
+    click(page, "Delete ALLOW READ on TOPIC hidden for User:alice")
+    click(form, "Delete")
+    expect(page.locator("tbody tr")).to_have_count(2)
+    click(page, "Log out")
+
+    log_in(page, "alice", 'pass "word";')
+    expect(page.get_by_role("alert")).to_contain_text("CLUSTER_AUTHORIZATION_FAILED")
+    visit(page, secured)
+    expect(page.locator(".map a")).to_have_text(["shared", "unreadable"])
+    expect(page.get_by_text("not authorized")).to_be_visible()
+    visit(page, secured, "topic?name=shared")
+    expect(page.locator("tr.record")).to_contain_text("secret")
+    click(page, "Produce record")
+    click(form, "Produce")
+    expect(form.get_by_role("alert")).to_contain_text("TOPIC_AUTHORIZATION_FAILED")
+    for topic in ("unreadable", "hidden"):
+        visit(page, secured, f"topic?name={topic}")
+        expect(page.get_by_role("heading", name=topic)).to_be_visible()
+        expect(page.get_by_role("alert")).to_contain_text("TOPIC_AUTHORIZATION_FAILED")
+        assert "secret" not in page.content()
+
+    request(secured, "/api/logout", {}, x_vltava_session=page.evaluate("localStorage['vltava-session']"))
+    expect(page.get_by_role("heading", name="Log in")).to_be_visible()
+
+
+def test_a_listener_that_needs_a_certificate_is_not_used_with_the_nodes(page, make_cluster):
+    authority = certificates.shared()
+    broker = make_cluster().brokers[0]
+    broker.settings |= {
+        **authority.settings(), **authority.issue("console-node").settings(), "ssl.client.auth": "required",
+        "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL",
+    }
+    broker.start()
+    wait_for("readiness", lambda: broker.get("/readyz")[0] == 200, 60)
+    visit(page, broker)
+    expect(page.get_by_role("alert")).to_contain_text("needs a client certificate")
+    assert request(broker, "/api/cluster")[0] == 503

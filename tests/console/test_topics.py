@@ -1,0 +1,90 @@
+"""Administering topics, and using the console without a mouse."""
+
+import re
+
+from confluent_kafka.admin import AdminClient, ConfigResource
+from playwright.sync_api import expect
+
+from console.pages import click, row, visit
+from harness.processes import wait_for
+
+
+def test_a_topic_is_created_configured_grown_and_deleted(page, cluster, broker):
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+
+    def config(name):
+        [described] = admin.describe_configs([ConfigResource("topic", "life")]).values()
+        return described.result(60)[name].value
+
+    visit(page, broker, "topics")
+    click(page, "Create topic")
+    form = page.get_by_role("dialog")
+    form.get_by_label("Name", exact=True).fill("life")
+    form.get_by_label("Partitions").fill("2")
+    form.get_by_label("Configs").fill("retention.ms=soon")
+    click(form, "Create")
+    expect(form.get_by_role("alert")).to_contain_text("retention.ms")
+    form.get_by_label("Configs").fill("retention.ms=9223372036854775807")
+    click(form, "Create")
+
+    page.get_by_role("link", name="Configuration").click()
+    expect(row(page, "9223372036854775807").first).to_have_text("retention.ms")
+    click(page, "Edit retention.bytes")
+    form.get_by_label("Value").fill("9007199254740993")
+    click(form, "Save")
+    wait_for("the new config", lambda: config("retention.bytes") == "9007199254740993")
+    expect(row(page, "9007199254740993").first).to_have_text("retention.bytes")
+    click(page, "Reset retention.ms")
+    click(form, "Reset")
+    wait_for("the default", lambda: config("retention.ms") == "604800000")
+
+    page.get_by_role("link", name="Partitions").click()
+    click(page, "Add partitions")
+    click(form, "Add")
+    expect(page.locator("tbody tr")).to_have_count(3)
+
+    click(page, "Delete topic")
+    form.get_by_role("textbox").fill("lif")
+    click(form, "Delete")
+    expect(form.get_by_role("alert")).to_have_text("Type the topic's name to confirm.")
+    assert len(cluster.topic("life")) == 3
+    form.get_by_role("textbox").fill("life")
+    click(form, "Delete")
+    expect(page.get_by_role("heading", name="Topics")).to_be_visible()
+    wait_for("the deletion", lambda: not cluster.topic("life"))
+
+    visit(page, broker, "topic?name=life")
+    expect(page.get_by_role("alert")).to_have_text("No such topic or partition.")
+    assert not cluster.topic("life"), "looking at a topic does not create it"
+
+
+def test_the_keyboard_is_enough_and_the_theme_is_kept(page, cluster, broker):
+    def tab_to(name):
+        for _ in range(40):
+            page.keyboard.press("Tab")
+            if page.evaluate("document.activeElement.textContent") == name:
+                return page.keyboard.press("Enter")
+        raise AssertionError(f"the Tab key does not reach {name}")
+
+    page.emulate_media(color_scheme="dark")
+    visit(page, broker)
+    expect(page.get_by_text("Healthy")).to_be_visible()
+    expect(page.locator("html")).to_have_attribute("data-theme", "dark")
+    tab_to("Topics")
+    tab_to("Theme")
+    tab_to("Create topic")
+    page.keyboard.type("typed\n")
+    expect(page.get_by_role("heading", name="typed")).to_be_visible()
+
+    visit(page, broker, "topics")
+    expect(page.get_by_role("link", name="typed")).to_be_visible()
+    page.keyboard.type("/TYP")
+    expect(page).to_have_url(re.compile(r"#/topics\?q=TYP$"))
+    page.reload()
+    expect(page.locator("tbody a")).to_have_text(["typed"])
+    expect(page.locator("html")).to_have_attribute("data-theme", "light")
+    page.get_by_role("link", name="typed").focus()
+    for _ in range(2):
+        with page.expect_response("**/api/topics?*"):
+            pass
+    expect(page.get_by_role("link", name="typed")).to_be_focused()
