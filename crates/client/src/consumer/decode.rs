@@ -10,6 +10,9 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 use super::IsolationLevel;
 use crate::MAX_UNCOMPRESSED_BYTES;
 
+/// Decoding pauses after the batch that reaches this number.
+const RECORDS_PER_STEP: usize = 500;
+
 /// A record as it lies in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
@@ -39,63 +42,87 @@ pub(super) struct Decoded {
     pub(super) next_offset: Option<Offset>,
 }
 
-/// Reads the records from `from` on. Control records are left out, and with `ReadCommitted` those of aborted
-/// transactions. The last batch may be cut off; it comes again.
-pub(super) fn decode(
-    topic: &Arc<str>,
+/// Reads the records of a fetch from `from` on, a few batches at a time: decoded records take several times the memory
+/// of their bytes. Control records are left out, and with `ReadCommitted` those of aborted transactions. The last batch
+/// may be cut off; it comes again.
+pub(super) struct Decoder {
+    topic: Arc<str>,
     partition: i32,
-    bytes: &Bytes,
+    /// The batches that are not decoded yet.
+    bytes: Bytes,
     from: Offset,
     isolation_level: IsolationLevel,
-    mut aborted: Vec<Aborted>,
-) -> Result<Decoded, RecordError> {
-    aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-    let mut aborting: BTreeSet<i64> = BTreeSet::new();
-    let mut decoded = Decoded::default();
-    let mut position = 0;
-    for view in batch::batches(bytes) {
-        let Ok(view) = view else { break };
-        let size = view.bytes.len();
-        view.verify_crc()?;
-        let header = view.header;
-        let batch = bytes.slice(position..position + size);
-        position += size;
-        decoded.next_offset = decoded.next_offset.max(Some(header.next_offset()));
-        while let Some(next) = aborted.pop_if(|next| next.first_offset <= header.last_offset().0) {
-            aborting.insert(next.producer_id);
-        }
-        if header.is_control() {
-            let mut records = batch::records(&batch, MAX_UNCOMPRESSED_BYTES)?;
-            let kind = records.next().transpose()?.and_then(|record| ControlKind::from_key(&record.key?));
-            if kind == Some(ControlKind::Abort) {
-                aborting.remove(&header.producer_id.0);
-            }
-            continue;
-        }
-        if isolation_level == IsolationLevel::ReadCommitted
-            && header.is_transactional()
-            && aborting.contains(&header.producer_id.0)
-        {
-            continue;
-        }
-        for record in batch::records(&batch, MAX_UNCOMPRESSED_BYTES)? {
-            let record = record?;
-            if record.offset >= from {
-                decoded.records.push(ConsumerRecord {
-                    topic: Arc::clone(topic),
-                    partition,
-                    offset: record.offset,
-                    leader_epoch: header.partition_leader_epoch,
-                    timestamp: record.timestamp,
-                    timestamp_type: header.timestamp_type(),
-                    key: record.key,
-                    value: record.value,
-                    headers: record.headers,
-                });
-            }
-        }
+    /// Those that begin in `bytes`, the first one last.
+    aborted: Vec<Aborted>,
+    aborting: BTreeSet<i64>,
+}
+
+impl Decoder {
+    pub(super) fn new(
+        topic: &Arc<str>,
+        partition: i32,
+        bytes: Bytes,
+        from: Offset,
+        isolation_level: IsolationLevel,
+        mut aborted: Vec<Aborted>,
+    ) -> Self {
+        aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        Self { topic: Arc::clone(topic), partition, bytes, from, isolation_level, aborted, aborting: BTreeSet::new() }
     }
-    Ok(decoded)
+
+    /// The next whole batches. They have no records only at the end. An error ends the decoding.
+    pub(super) fn decode(&mut self) -> Result<Decoded, RecordError> {
+        let bytes = std::mem::take(&mut self.bytes);
+        let mut decoded = Decoded::default();
+        let mut position = 0;
+        for view in batch::batches(&bytes) {
+            let Ok(view) = view else { break };
+            if decoded.records.len() >= RECORDS_PER_STEP {
+                self.bytes = bytes.slice(position..);
+                break;
+            }
+            let size = view.bytes.len();
+            view.verify_crc()?;
+            let header = view.header;
+            let batch = bytes.slice(position..position + size);
+            position += size;
+            decoded.next_offset = decoded.next_offset.max(Some(header.next_offset()));
+            while let Some(next) = self.aborted.pop_if(|next| next.first_offset <= header.last_offset().0) {
+                self.aborting.insert(next.producer_id);
+            }
+            if header.is_control() {
+                let mut records = batch::records(&batch, MAX_UNCOMPRESSED_BYTES)?;
+                let kind = records.next().transpose()?.and_then(|record| ControlKind::from_key(&record.key?));
+                if kind == Some(ControlKind::Abort) {
+                    self.aborting.remove(&header.producer_id.0);
+                }
+                continue;
+            }
+            if self.isolation_level == IsolationLevel::ReadCommitted
+                && header.is_transactional()
+                && self.aborting.contains(&header.producer_id.0)
+            {
+                continue;
+            }
+            for record in batch::records(&batch, MAX_UNCOMPRESSED_BYTES)? {
+                let record = record?;
+                if record.offset >= self.from {
+                    decoded.records.push(ConsumerRecord {
+                        topic: Arc::clone(&self.topic),
+                        partition: self.partition,
+                        offset: record.offset,
+                        leader_epoch: header.partition_leader_epoch,
+                        timestamp: record.timestamp,
+                        timestamp_type: header.timestamp_type(),
+                        key: record.key,
+                        value: record.value,
+                        headers: record.headers,
+                    });
+                }
+            }
+        }
+        Ok(decoded)
+    }
 }
 
 #[cfg(test)]
@@ -125,9 +152,16 @@ mod tests {
             .iter()
             .map(|(producer_id, first_offset)| Aborted { producer_id: *producer_id, first_offset: *first_offset });
         let bytes = Bytes::from(bytes.concat());
-        let decoded =
-            decode(&"t".into(), 0, &bytes, Offset(from), isolation_level, aborted.collect()).expect("readable");
-        decoded.records.iter().map(|record| record.offset.0).collect()
+        let mut decoder = Decoder::new(&"t".into(), 0, bytes, Offset(from), isolation_level, aborted.collect());
+        let steps = std::iter::repeat_with(|| decoder.decode().expect("readable").records);
+        steps.take_while(|records| !records.is_empty()).flatten().map(|record| record.offset.0).collect()
+    }
+
+    #[test]
+    fn an_aborted_transaction_stays_hidden_across_decoding_steps() {
+        let log = [batch(0, 1, 1, None), batch(1, 2, 600, None), batch(601, 1, 1, None), batch(602, 2, 600, None)];
+        let expected: Vec<i64> = (1..601).chain(602..1202).collect();
+        assert_eq!(offsets(&log, 0, IsolationLevel::ReadCommitted, &[(1, 0)]), expected);
     }
 
     #[test]

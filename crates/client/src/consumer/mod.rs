@@ -103,6 +103,7 @@ struct Buffered {
     asked: Asked,
     records: VecDeque<ConsumerRecord>,
     next_offset: Offset,
+    rest: decode::Decoder,
 }
 
 /// When to ask for metadata.
@@ -252,6 +253,25 @@ impl Consumer {
     #[must_use]
     pub fn positions(&self) -> BTreeMap<TopicPartition, Offset> {
         self.positions.consumed()
+    }
+
+    /// The next offset to be delivered from a partition, if it is known.
+    #[must_use]
+    pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.positions.position(partition)
+    }
+
+    /// The offsets between the position and the end that the isolation level may read, as of the last fetch. `None`
+    /// before the first fetch, and after a seek or a failed fetch.
+    #[must_use]
+    pub fn current_lag(&self, partition: &TopicPartition) -> Option<i64> {
+        Some((self.positions.log_ends(partition)?.readable.0 - self.position(partition)?.0).max(0))
+    }
+
+    /// The high watermark as of the last fetch. It is known when [`Consumer::current_lag`] is.
+    #[must_use]
+    pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
+        Some(self.positions.log_ends(partition)?.high_watermark)
     }
 
     /// The generation of the group that it is a member of, if it is. Under KIP-848, the member epoch.
@@ -436,6 +456,13 @@ impl Consumer {
             }
             let count = front.records.len().min(self.config.max_poll_records - taken.len());
             taken.extend(front.records.drain(..count));
+            // A batch that cannot be decoded is fetched again, and its error is reported then.
+            if front.records.is_empty()
+                && let Ok(decoded) = front.rest.decode()
+            {
+                front.records = decoded.records.into();
+                front.next_offset = front.next_offset.max(decoded.next_offset.unwrap_or(front.next_offset));
+            }
             let is_all = front.records.is_empty();
             let next_offset = front.records.front().map_or(front.next_offset, |record| record.offset);
             self.positions.on_delivered(&front.asked, next_offset, is_all);

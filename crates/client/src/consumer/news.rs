@@ -13,9 +13,9 @@ use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use vltava_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, MetadataResponse};
 use vltava_types::{ErrorCode, Offset};
 
-use super::decode::{Aborted, decode};
+use super::decode::{Aborted, Decoder};
 use super::group::Joined;
-use super::positions::{Asked, Trouble};
+use super::positions::{Asked, LogEnds, Trouble};
 use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
 use crate::ClientError;
 use crate::network::{Network, Purpose};
@@ -213,12 +213,18 @@ impl Consumer {
         let aborted = aborted.map(|a| Aborted { producer_id: a.producer_id, first_offset: a.first_offset }).collect();
         let bytes = data.records.unwrap_or_default();
         let level = self.config.isolation_level;
-        let decoded = decode(topic, data.partition_index, &bytes, asked.offset, level, aborted)
+        let is_committed_only = level == IsolationLevel::ReadCommitted && data.last_stable_offset >= 0;
+        let readable = Offset(if is_committed_only { data.last_stable_offset } else { data.high_watermark });
+        self.positions.on_log_ends(asked, LogEnds { high_watermark: Offset(data.high_watermark), readable });
+        let mut rest = Decoder::new(topic, data.partition_index, bytes, asked.offset, level, aborted);
+        let decoded = rest
+            .decode()
             .map_err(|error| ConsumeError::BadData { partition: asked.partition.clone(), cause: error.into() })?;
         let next_offset = decoded.next_offset.map_or(asked.offset, |next| next.max(asked.offset));
         let has_records = !decoded.records.is_empty();
         if self.positions.on_fetched(asked, has_records, next_offset) && has_records {
-            self.buffered.push_back(Buffered { asked: asked.clone(), records: decoded.records.into(), next_offset });
+            let records = decoded.records.into();
+            self.buffered.push_back(Buffered { asked: asked.clone(), records, next_offset, rest });
         }
         Ok(())
     }

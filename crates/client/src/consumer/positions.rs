@@ -3,7 +3,7 @@
 //! Owns no socket and no clock. Each partition has a serial number that changes with every assignment, seek or change of
 //! leader: what was asked for under an older one is not taken in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_types::{ErrorCode, Offset};
 
@@ -72,6 +72,14 @@ pub enum Trouble {
     Fatal(ErrorCode),
 }
 
+/// Where a partition ends, as its leader reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogEnds {
+    pub high_watermark: Offset,
+    /// The last stable offset under `read_committed`.
+    pub readable: Offset,
+}
+
 #[derive(Debug)]
 struct Position {
     serial: u64,
@@ -79,6 +87,9 @@ struct Position {
     /// The next offset that the application has not seen.
     consumed: Option<Offset>,
     is_paused: bool,
+    ends: Option<LogEnds>,
+    /// The number of the last fetch result that had records for it.
+    served: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,11 +109,12 @@ pub struct Positions {
     partitions: BTreeMap<TopicPartition, Position>,
     reset: OffsetReset,
     next_serial: u64,
+    results: u64,
 }
 
 impl Positions {
     pub fn new(reset: OffsetReset) -> Self {
-        Self { partitions: BTreeMap::new(), reset, next_serial: 0 }
+        Self { partitions: BTreeMap::new(), reset, next_serial: 0, results: 0 }
     }
 
     /// Replaces all partitions.
@@ -124,7 +136,8 @@ impl Positions {
         let consumed = if let Start::Offset(offset) = start { Some(offset) } else { None };
         self.next_serial += 1;
         let is_paused = self.is_paused(&partition);
-        self.partitions.insert(partition, Position { serial: self.next_serial, state, consumed, is_paused });
+        let position = Position { serial: self.next_serial, state, consumed, is_paused, ends: None, served: 0 };
+        self.partitions.insert(partition, position);
     }
 
     pub fn remove(&mut self, partition: &TopicPartition) {
@@ -150,6 +163,20 @@ impl Positions {
     pub fn consumed(&self) -> BTreeMap<TopicPartition, Offset> {
         let known = |(partition, position): (&TopicPartition, &Position)| Some((partition.clone(), position.consumed?));
         self.partitions.iter().filter_map(known).collect()
+    }
+
+    pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.partitions.get(partition)?.consumed
+    }
+
+    pub fn log_ends(&self, partition: &TopicPartition) -> Option<LogEnds> {
+        self.partitions.get(partition)?.ends
+    }
+
+    pub fn on_log_ends(&mut self, asked: &Asked, ends: LogEnds) {
+        if let Some(position) = self.asked(asked) {
+            position.ends = Some(ends);
+        }
     }
 
     /// The positions to look up in the group's commits; marks them as asked for.
@@ -191,6 +218,8 @@ impl Positions {
     ) -> (BTreeMap<i32, Vec<Asked>>, bool) {
         let mut by_broker: BTreeMap<i32, Vec<Asked>> = BTreeMap::new();
         let mut lacks_leader = false;
+        let deferred = self.deferred_brokers(view);
+        let is_free = |broker| is_free(broker) && !deferred.contains(&broker);
         for (partition, position) in self.partitions.iter_mut().filter(|(_, position)| !position.is_paused) {
             let State::Ready(offset) = position.state else { continue };
             match view.leader(&partition.topic, partition.partition) {
@@ -203,7 +232,27 @@ impl Positions {
                 Some(_) => {}
             }
         }
+        // A broker fills its response in the order of the request, so those that were served last go last.
+        for asked in by_broker.values_mut() {
+            asked.sort_by_key(|asked| self.partitions[&asked.partition].served);
+        }
         (by_broker, lacks_leader)
+    }
+
+    /// The brokers whose next fetch should wait until their buffered records are delivered. It would ask only for
+    /// partitions that are at their end, and so keep the buffered partition from fetching for `fetch.max.wait.ms`.
+    fn deferred_brokers(&self, view: &ClusterView) -> BTreeSet<i32> {
+        let leaders = |test: fn(&Position) -> bool| {
+            let matching = self.partitions.iter().filter(move |(_, position)| !position.is_paused && test(position));
+            matching.filter_map(|(partition, _)| view.leader(&partition.topic, partition.partition))
+        };
+        let mut deferred: BTreeSet<i32> = leaders(|position| position.state == State::Buffered).collect();
+        let is_behind = |position: &Position| match position.state {
+            State::Ready(offset) => position.ends.is_none_or(|ends| offset < ends.readable),
+            _ => false,
+        };
+        leaders(is_behind).for_each(|broker| _ = deferred.remove(&broker));
+        deferred
     }
 
     /// A position was found; `None` if there is none to be found.
@@ -224,7 +273,7 @@ impl Positions {
         if let Some(position) = self.asked(asked) {
             match position.state {
                 State::LookedUp(lookup) => position.state = State::Unknown(lookup),
-                State::Fetching(offset, _) => position.state = State::Ready(offset),
+                State::Fetching(offset, _) => (position.state, position.ends) = (State::Ready(offset), None),
                 State::Unknown(_) | State::Ready(_) | State::Buffered => {}
             }
         }
@@ -248,8 +297,11 @@ impl Positions {
     /// Records came. Returns false if nobody waits for them any more. Without records the next fetch goes on from
     /// `next_offset`; with some it waits until they are delivered, see [`Positions::on_delivered`].
     pub fn on_fetched(&mut self, asked: &Asked, has_records: bool, next_offset: Offset) -> bool {
+        self.results += 1;
+        let result = self.results;
         let Some(position) = self.asked(asked) else { return false };
         if has_records {
+            position.served = result;
             position.state = State::Buffered;
         } else {
             position.state = State::Ready(next_offset);
@@ -345,6 +397,28 @@ mod tests {
         positions.on_found(asked, Some(Offset(4))).expect("found");
         assert_eq!(fetch(&mut positions, &led_by(1, 0)).expect("ready").1.offset, Offset(4));
         assert_eq!(positions.consumed(), BTreeMap::from([(partition(), Offset(4))]));
+    }
+
+    #[test]
+    fn an_empty_partition_does_not_delay_a_busy_one_and_is_asked_for_first() {
+        let partitions =
+            [0, 1].map(|partition_index| make!(MetadataResponsePartition { partition_index, leader_id: 1 }));
+        let topic = make!(MetadataResponseTopic { name: Some("t".into()), partitions: partitions.into() });
+        let mut view = ClusterView::default();
+        view.update(&make!(MetadataResponse { topics: vec![topic] }));
+        let mut positions = Positions::new(OffsetReset::None);
+        positions.assign([0, 1].map(|index| (TopicPartition::new("t", index), Start::Offset(Offset(0)))));
+        let asked = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
+        for (asked, end, next) in [(&asked[0], 100, 10), (&asked[1], 0, 0)] {
+            positions.on_log_ends(asked, LogEnds { high_watermark: Offset(end), readable: Offset(end) });
+            positions.on_fetched(asked, next > 0, Offset(next));
+        }
+        assert_eq!(fetch(&mut positions, &view), None, "the broker would hold this fetch");
+        positions.on_delivered(&asked[0], Offset(10), true);
+        let asked = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
+        assert_eq!(asked.iter().map(|asked| asked.partition.partition).collect::<Vec<_>>(), [1, 0]);
+        positions.on_unanswered(&asked[1]);
+        assert_eq!(positions.log_ends(&partition()), None, "the lag is unknown after a failed fetch");
     }
 
     #[test]

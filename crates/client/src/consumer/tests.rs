@@ -151,7 +151,7 @@ fn an_error_about_one_partition_leaves_the_others_of_a_fetch_as_they_are_told() 
     assert!(matches!(outcome, Err(ConsumeError::Partition { partition, .. }) if partition.partition == 0));
     assert_eq!(consumer.take_records().len(), 1);
     let next: Vec<_> = fetches(&mut consumer).iter().map(|asked| (asked.partition.partition, asked.offset.0)).collect();
-    assert_eq!(next, [(0, 0), (1, 1), (2, 0)]);
+    assert_eq!(next, [(0, 0), (2, 0), (1, 1)], "the partition that was served goes last");
 }
 
 #[test]
