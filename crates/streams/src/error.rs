@@ -1,0 +1,127 @@
+//! Why an application stops or a query fails.
+
+use std::path::PathBuf;
+
+use vltava_client::{
+    AdminError, ClientError, ConsumeError, ProduceError, SettingError, TransactionError, TransactionFailure,
+};
+use vltava_types::ErrorCode;
+
+use crate::CodecError;
+
+/// A result with this crate's [`Error`].
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// `Debug` prints the message, so that a `main` that returns this error is readable.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error("invalid topology: {0}")]
+    Topology(String),
+    /// An input topic is missing, or partition counts do not fit together.
+    #[error("{0}")]
+    Topics(String),
+    #[error(
+        "cannot decode the record of topic {topic}, partition {partition}, offset {offset}: {cause}; to set such \
+         records aside, set errors.dead.letter.queue.topic.name"
+    )]
+    Decode { topic: String, partition: i32, offset: i64, cause: CodecError },
+    #[error("cannot encode a key or value: {0}")]
+    Encode(CodecError),
+    #[error(
+        "a key for the join with {store} is in partition {partition}, but Kafka's default partitioner puts it in \
+         {expected}: call repartition() on that input or produce it with murmur2 (librdkafka: \
+         partitioner=murmur2_random); if both inputs use the same other partitioner, set join.partitioner.check=false"
+    )]
+    Partitioner { store: String, partition: i32, expected: i32 },
+    #[error("cannot decode stored state: {0}; after a change of types, run `vltava streams reset`")]
+    StoredState(CodecError),
+    #[error("cannot use {}: {cause}; local state can be deleted, and is then restored from its changelog", path.display())]
+    StateFile { path: PathBuf, cause: Box<dyn std::error::Error + Send + Sync> },
+    #[error("the local state failed: {0}")]
+    Storage(Box<dyn std::error::Error + Send + Sync>),
+    /// A query for a key that another instance owns.
+    #[error("the key belongs to partition {partition}, which is not assigned to this instance")]
+    NotLocal { partition: i32 },
+    #[error("cannot {action}: {cause}")]
+    Admin { action: String, cause: AdminError },
+    #[error(transparent)]
+    Consume(#[from] ConsumeError),
+    #[error("cannot write to {topic}: {cause}")]
+    Produce { topic: String, cause: ProduceError },
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+    #[error("cannot start: {0}")]
+    Start(std::io::Error),
+    #[error("the application has stopped")]
+    Stopped,
+    #[error("the application stopped without its last commit")]
+    Interrupted,
+    #[error("the processing thread panicked")]
+    Panicked,
+}
+
+impl std::fmt::Debug for Error {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, formatter)
+    }
+}
+
+impl Error {
+    pub(crate) fn storage(cause: impl Into<redb::Error>) -> Self {
+        Self::Storage(Box::new(cause.into()))
+    }
+
+    /// Whether repeating the work since the last commit can succeed.
+    pub(crate) fn is_retriable(&self) -> bool {
+        match self {
+            Self::Admin { cause: AdminError::Client(cause), .. }
+            | Self::Consume(ConsumeError::Group { cause, .. } | ConsumeError::Client(cause)) => match cause {
+                ClientError::Refused(code) => is_retriable(*code),
+                cause => cause.is_retriable(),
+            },
+            Self::Admin { cause: AdminError::Api(cause), .. } => is_retriable(cause.code),
+            Self::Produce { cause, .. } => is_retriable_write(cause),
+            Self::Transaction(TransactionError::Fenced | TransactionError::TimedOut(_)) => true,
+            Self::Transaction(TransactionError::Abortable(cause) | TransactionError::Fatal(cause)) => match cause {
+                TransactionFailure::Record(cause) => is_retriable_write(cause),
+                TransactionFailure::Refused(code) => is_retriable(*code),
+                TransactionFailure::NoResponse(_) => true,
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+}
+
+fn is_retriable_write(error: &ProduceError) -> bool {
+    match error {
+        ProduceError::Refused(code) => is_retriable(*code),
+        ProduceError::NoMetadata { why, .. } => *why != Some(ErrorCode::UnknownTopicOrPartition),
+        ProduceError::Authentication(_) | ProduceError::TooLarge { .. } | ProduceError::NoSuchPartition { .. } => false,
+        ProduceError::BufferFull { .. }
+        | ProduceError::TimedOut { .. }
+        | ProduceError::NoAnswer
+        | ProduceError::Closed => true,
+    }
+}
+
+/// Beyond what the client retries: a lost membership or a lost transaction.
+fn is_retriable(code: ErrorCode) -> bool {
+    ClientError::Refused(code).is_retriable()
+        || matches!(
+            code,
+            ErrorCode::RebalanceInProgress
+                | ErrorCode::IllegalGeneration
+                | ErrorCode::UnknownMemberId
+                | ErrorCode::ProducerFenced
+                | ErrorCode::InvalidProducerEpoch
+                | ErrorCode::InvalidProducerIdMapping
+                | ErrorCode::InvalidTxnState
+                | ErrorCode::TransactionAbortable
+                | ErrorCode::UnknownProducerId
+                | ErrorCode::OutOfOrderSequenceNumber
+        )
+}

@@ -1,0 +1,181 @@
+//! A finished topology: its sub-topologies, its topic names, and the partition counts that they need.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::config::Processing;
+use crate::topology::{Graph, Source, SourceId, StoreId, StoreSpec, Topic, TopicIndex};
+use crate::{Error, Result};
+
+const MAX_TOPIC_NAME_BYTES: usize = 249;
+
+pub(crate) struct Plan {
+    /// By [`TopicIndex`].
+    pub(crate) topics: Vec<String>,
+    pub(crate) sources: Vec<Source>,
+    pub(crate) stores: Vec<StoreSpec>,
+    /// By [`StoreId`].
+    pub(crate) changelogs: Vec<String>,
+    pub(crate) subtopologies: Vec<Subtopology>,
+    pub(crate) dead_letter_topic: Option<TopicIndex>,
+    pub(crate) checks_partitioner: bool,
+}
+
+/// Operators that are connected without a topic between them. Each partition number is one task.
+#[derive(Default)]
+pub(crate) struct Subtopology {
+    pub(crate) sources: Vec<SourceId>,
+    pub(crate) stores: Vec<StoreId>,
+}
+
+impl Plan {
+    pub(crate) fn new(mut graph: Graph, processing: &Processing) -> Result<Self> {
+        let id = &processing.application_id;
+        let dead_letter_topic = processing.dead_letter_topic.clone().map(|name| graph.topic(Topic::External(name)));
+        let topics = graph.topics.iter().map(|topic| match topic {
+            Topic::External(name) => name.clone(),
+            Topic::Repartition(name) => format!("{id}-{name}-repartition"),
+        });
+        let plan = Self {
+            topics: topics.collect(),
+            changelogs: graph.stores.iter().map(|store| format!("{id}-{}-changelog", store.name)).collect(),
+            subtopologies: subtopologies(&graph),
+            sources: graph.sources,
+            stores: graph.stores,
+            dead_letter_topic,
+            checks_partitioner: processing.checks_partitioner,
+        };
+        match graph.problems.into_iter().next().or_else(|| plan.problem()) {
+            Some(problem) => Err(Error::Topology(problem)),
+            None => Ok(plan),
+        }
+    }
+
+    pub(crate) fn source_topic(&self, source: SourceId) -> &str {
+        &self.topics[self.sources[source].topic]
+    }
+
+    pub(crate) fn source_of(&self, topic: &str) -> Option<SourceId> {
+        (0..self.sources.len()).find(|source| self.source_topic(*source) == topic)
+    }
+
+    pub(crate) fn subtopology_of(&self, source: SourceId) -> usize {
+        self.subtopologies.iter().position(|part| part.sources.contains(&source)).expect("each source has one")
+    }
+
+    pub(crate) fn is_repartition(&self, source: SourceId) -> bool {
+        self.sources[source].upstream.is_some()
+    }
+
+    /// Whether a sub-topology's output reaches windows or a join through repartition topics. Its tasks then share one
+    /// event-time order, or the task that is ahead would make the records of the others late.
+    pub(crate) fn feeds_event_time(&self, subtopology: usize) -> bool {
+        let mut reached = vec![subtopology];
+        let mut next = 0;
+        while let Some(&writer) = reached.get(next) {
+            next += 1;
+            for (source, spec) in self.sources.iter().enumerate() {
+                if spec.upstream.is_none_or(|upstream| self.subtopology_of(upstream) != writer) {
+                    continue;
+                }
+                let reader = self.subtopology_of(source);
+                let Subtopology { sources, stores } = &self.subtopologies[reader];
+                if sources.len() > 1 || stores.iter().any(|store| self.stores[*store].expiry.is_some()) {
+                    return true;
+                }
+                if !reached.contains(&reader) {
+                    reached.push(reader);
+                }
+            }
+        }
+        false
+    }
+
+    /// The number of tasks of each sub-topology, given the partition counts of the existing topics. Its repartition
+    /// and changelog topics need as many partitions.
+    pub(crate) fn task_counts(&self, existing: &BTreeMap<String, i32>) -> Result<Vec<i32>> {
+        let mut counts = Vec::new();
+        for Subtopology { sources, stores } in &self.subtopologies {
+            let mut inputs = Vec::new();
+            for topic in sources.iter().filter(|id| !self.is_repartition(**id)).map(|id| self.source_topic(*id)) {
+                let missing = || Error::Topics(format!("the input topic {topic} does not exist"));
+                inputs.push((topic, *existing.get(topic).ok_or_else(missing)?));
+            }
+            if let Some(store) = stores.last()
+                && let Some([(one, count), (other, other_count)]) =
+                    inputs.windows(2).find(|pair| pair[0].1 != pair[1].1)
+            {
+                return Err(Error::Topics(format!(
+                    "the inputs of {} are not co-partitioned: {one} has {count} partitions and {other} has \
+                     {other_count}; call repartition() on one of them",
+                    self.stores[*store].name
+                )));
+            }
+            counts.push(inputs.iter().map(|(_, count)| *count).max().unwrap_or(0));
+        }
+        // The others take the largest count upstream. Each round settles at least one more of them.
+        let derived: Vec<usize> = (0..counts.len()).filter(|index| counts[*index] == 0).collect();
+        for index in derived.iter().cycle().take(derived.len() * derived.len()) {
+            let upstream = self.subtopologies[*index].sources.iter().filter_map(|id| self.sources[*id].upstream);
+            counts[*index] = upstream.map(|source| counts[self.subtopology_of(source)]).max().unwrap_or(0);
+        }
+        for (topic, needed, _) in self.internal_topics(&counts) {
+            if let Some(count) = existing.get(topic).filter(|count| **count != needed) {
+                return Err(Error::Topics(format!(
+                    "the internal topic {topic} has {count} partitions and its input needs {needed}; to rebuild the \
+                     state, stop all instances and run `vltava streams reset`"
+                )));
+            }
+        }
+        Ok(counts)
+    }
+
+    /// The name and partition count of each internal topic, and whether it is a changelog.
+    pub(crate) fn internal_topics(&self, task_counts: &[i32]) -> Vec<(&str, i32, bool)> {
+        let mut topics = Vec::new();
+        for (Subtopology { sources, stores }, count) in self.subtopologies.iter().zip(task_counts) {
+            let repartitions = sources.iter().filter(|source| self.is_repartition(**source));
+            topics.extend(repartitions.map(|source| (self.source_topic(*source), *count, false)));
+            topics.extend(stores.iter().map(|store| (self.changelogs[*store].as_str(), *count, true)));
+        }
+        topics
+    }
+
+    fn problem(&self) -> Option<String> {
+        if self.sources.is_empty() {
+            return Some("it reads no topic".to_owned());
+        }
+        let is_legal = |name: &str| {
+            (1..=MAX_TOPIC_NAME_BYTES).contains(&name.len())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        };
+        if let Some(name) = self.topics.iter().chain(&self.changelogs).find(|name| !is_legal(name)) {
+            return Some(format!("{name:?} is not a topic name: use up to 249 letters, digits, '.', '_' and '-'"));
+        }
+        let mut seen = BTreeSet::new();
+        if let Some(store) = self.stores.iter().find(|store| !seen.insert(&store.name)) {
+            return Some(format!("two stores are named {}", store.name));
+        }
+        let mut seen = BTreeSet::new();
+        if let Some(source) = self.sources.iter().find(|source| !seen.insert(source.topic)) {
+            return Some(format!("{} is read twice; use one stream in both places", self.topics[source.topic]));
+        }
+        let looping = self.dead_letter_topic.filter(|topic| seen.contains(topic));
+        looping.map(|topic| format!("the dead-letter topic {} is also an input", self.topics[topic]))
+    }
+}
+
+fn subtopologies(graph: &Graph) -> Vec<Subtopology> {
+    let mut labels: Vec<usize> = (0..graph.sources.len()).collect();
+    for (one, other) in &graph.links {
+        let (kept, replaced) = (labels[*one], labels[*other]);
+        labels.iter_mut().filter(|label| **label == replaced).for_each(|label| *label = kept);
+    }
+    let mut parts: BTreeMap<usize, Subtopology> = BTreeMap::new();
+    for (source, label) in labels.iter().enumerate() {
+        parts.entry(*label).or_default().sources.push(source);
+    }
+    for (store, spec) in graph.stores.iter().enumerate() {
+        parts.entry(labels[spec.source]).or_default().stores.push(store);
+    }
+    parts.into_values().collect()
+}

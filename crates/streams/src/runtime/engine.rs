@@ -1,0 +1,429 @@
+//! The loop of an instance: poll, process, commit, checkpoint.
+//!
+//! Every failure that can pass is handled in one way. The instance drops its tasks with their uncommitted changes, and
+//! opens them again from the committed offsets, the state file and the changelogs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, ProducerRecord, Start, TopicPartition};
+use vltava_host::clock;
+use vltava_types::{Offset, TimestampMs};
+
+use super::inputs::Inputs;
+use super::restoration::{Restoration, stores};
+use super::writer::Writer;
+use super::{Control, MAX_QUEUED_QUERIES, Metrics, Query, State, topics};
+use crate::config::Config;
+use crate::plan::Plan;
+use crate::state::{Database, Store};
+use crate::task::{Output, Task};
+use crate::{Error, Result};
+
+/// The longest wait in a poll, and so the resolution of idle timeouts.
+const TICK: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// Bounds the changelog that a restart after a crash must read.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
+/// The clock and the cache size are checked after so many records.
+const RECORDS_PER_CHECK: u64 = 32;
+const PURGE_TIMEOUT: Duration = Duration::from_secs(5);
+const LATE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Engine {
+    config: Config,
+    plan: Plan,
+    control: Control,
+    consumer: Consumer,
+    writer: Option<Writer>,
+    assignment: Vec<TopicPartition>,
+    phase: Phase,
+    /// Their snapshots must be dropped before the database is.
+    tasks: Vec<Task>,
+    database: Database,
+    inputs: Inputs,
+    /// By store.
+    partition_counts: Vec<i32>,
+    committed: BTreeMap<TopicPartition, Offset>,
+    has_uncommitted_output: bool,
+    query: Option<Query>,
+    metrics: Metrics,
+    next_commit: Instant,
+    next_checkpoint: Instant,
+    next_purge: Instant,
+    next_late_warning: Instant,
+    /// The first failure since the last commit.
+    failing_since: Option<Instant>,
+}
+
+enum Phase {
+    /// There are no tasks, and all assigned partitions are paused.
+    Closed,
+    Restoring(Box<Restoration>),
+    Running,
+}
+
+impl Engine {
+    pub(super) async fn new(config: Config, plan: Plan, database: Database, control: Control) -> Result<Self> {
+        let layout = topics::prepare(&mut topics::connect(&config).await?, &config, &plan).await?;
+        let sources = 0..plan.sources.len();
+        let partitions = sources.clone().map(|source| layout.task_counts[plan.subtopology_of(source)] as usize);
+        let mut consumer = config.consumer(partitions.sum());
+        consumer.subscribe(sources.map(|source| plan.source_topic(source)))?;
+        let now = Instant::now();
+        Ok(Self {
+            partition_counts: partition_counts(&plan, &layout.task_counts),
+            next_purge: now + config.purge_interval,
+            config,
+            plan,
+            control,
+            consumer,
+            writer: None,
+            assignment: Vec::new(),
+            phase: Phase::Closed,
+            tasks: Vec::new(),
+            database,
+            inputs: Inputs::default(),
+            committed: BTreeMap::new(),
+            has_uncommitted_output: false,
+            query: None,
+            metrics: Metrics::default(),
+            next_commit: now,
+            next_checkpoint: now + CHECKPOINT_INTERVAL,
+            next_late_warning: now,
+            failing_since: None,
+        })
+    }
+
+    pub(super) async fn run(mut self) -> Result<()> {
+        let outcome = loop {
+            if *self.control.stop.borrow() || self.control.stop.has_changed().is_err() {
+                break self.close_tasks().await;
+            }
+            let outcome = self.turn().await;
+            self.publish_metrics();
+            let Err(error) = outcome else { continue };
+            let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
+            if !error.is_retriable() || self.config.task_timeout <= failing_since.elapsed() {
+                break Err(error);
+            }
+            tracing::warn!(%error, "repeating the work since the last commit");
+            self.abandon_tasks().await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        };
+        self.abandon_tasks().await;
+        let left = self.consumer.close().await;
+        outcome.and(left.map_err(Error::from))
+    }
+
+    async fn turn(&mut self) -> Result<()> {
+        if self.writer.is_none() {
+            self.writer = Some(Writer::connect(&self.config, self.database.instance_id).await?);
+        }
+        let timeout = match self.phase {
+            Phase::Closed if self.assignment.is_empty() => TICK,
+            Phase::Running if self.query.is_none() => {
+                self.next_commit.saturating_duration_since(Instant::now()).clamp(TICK / 10, TICK)
+            }
+            _ => Duration::ZERO,
+        };
+        let event = tokio::select! {
+            biased;
+            Some(query) = self.control.queries.recv(), if self.query.is_none() => {
+                self.query = Some(query);
+                return Ok(());
+            }
+            event = self.consumer.poll_event(timeout) => event?,
+        };
+        match event {
+            ConsumerEvent::Records(records) => return self.advance(records).await,
+            ConsumerEvent::Assigned(partitions) => {
+                partitions.iter().for_each(|partition| _ = self.consumer.pause(partition));
+                self.assignment = partitions;
+            }
+            ConsumerEvent::Revoked(_) => {
+                self.assignment.clear();
+                self.close_tasks().await?;
+            }
+            ConsumerEvent::Lost(_) => {
+                tracing::warn!("the group has removed this instance; its uncommitted work is repeated elsewhere");
+                self.assignment.clear();
+                self.abandon_tasks().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn advance(&mut self, records: Vec<ConsumerRecord>) -> Result<()> {
+        match &mut self.phase {
+            // A member without partitions can only tell where keys are.
+            Phase::Closed if self.assignment.is_empty() && self.consumer.generation_id().is_some() => {
+                self.failing_since = None;
+                self.answer_queries();
+            }
+            Phase::Closed if self.assignment.is_empty() => {}
+            Phase::Closed => self.open_tasks().await?,
+            Phase::Restoring(restoration) if restoration.is_complete() => {
+                stores(&mut self.tasks).try_for_each(|(_, store)| store.finish_restoring())?;
+                self.inputs.apply_backpressure(&mut self.consumer);
+                self.phase = Phase::Running;
+                self.next_commit = Instant::now() + self.config.commit_interval;
+            }
+            Phase::Restoring(restoration) => {
+                self.metrics.restored_records += restoration.step(&mut self.tasks).await? as u64;
+                if self.is_cache_full() {
+                    self.checkpoint()?;
+                }
+            }
+            Phase::Running => {
+                self.inputs.add(records, |partition| self.consumer.current_lag(partition));
+                self.process().await?;
+                self.inputs.apply_backpressure(&mut self.consumer);
+                self.close_idle_windows().await?;
+                self.commit_if_due().await?;
+                if self.query.is_some() && self.config.transaction.is_some() {
+                    self.commit().await?;
+                }
+                self.answer_queries();
+            }
+        }
+        Ok(())
+    }
+
+    async fn open_tasks(&mut self) -> Result<()> {
+        // This waits for pending transactions. It must precede the changelog ends, which then include their records.
+        let committed = self.consumer.committed(&self.assignment).await?;
+        self.committed = committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect();
+        // Partitions may have been added since the start.
+        let mut admin = topics::connect(&self.config).await?;
+        let layout = topics::prepare(&mut admin, &self.config, &self.plan).await?;
+        self.partition_counts = partition_counts(&self.plan, &layout.task_counts);
+        let (inputs, ids) = Inputs::new(&self.plan, &self.assignment);
+        let mut tasks = Vec::new();
+        for (index, (subtopology, partition)) in ids.into_iter().enumerate() {
+            let mut task = Task::new(&self.plan, subtopology, partition, layout.task_counts[subtopology]);
+            let spec = &self.plan.subtopologies[subtopology];
+            for store in &spec.stores {
+                let topic = &self.plan.changelogs[*store];
+                if inputs.iter().filter(|input| input.task == index).count() < spec.sources.len() {
+                    let cause = "the instances of the application read different topics";
+                    return Err(Error::Topics(format!(
+                        "inputs of {topic}-{partition} are assigned elsewhere: {cause}"
+                    )));
+                }
+                let changelog = &mut task.store(*store).changelog;
+                (changelog.topic, changelog.topic_id) = (topic.clone(), layout.ids[topic]);
+            }
+            tasks.push(task);
+        }
+        let restoration = Restoration::begin(&mut admin, &self.config, &self.database, &mut tasks).await?;
+        for input in inputs.iter() {
+            let start = match self.committed.get(&input.partition) {
+                Some(offset) => Start::Offset(*offset),
+                None if self.plan.is_repartition(input.source) => Start::Earliest,
+                None => Start::Committed,
+            };
+            self.consumer.seek(input.partition.clone(), start);
+        }
+        tracing::info!(tasks = tasks.len(), "tasks are assigned");
+        (self.tasks, self.inputs, self.phase) = (tasks, inputs, Phase::Restoring(Box::new(restoration)));
+        Ok(())
+    }
+
+    /// Commits and saves, so that the next owner, or this one, has little to restore.
+    async fn close_tasks(&mut self) -> Result<()> {
+        if matches!(self.phase, Phase::Running) {
+            self.commit().await?;
+        }
+        self.checkpoint()?;
+        self.drop_tasks();
+        Ok(())
+    }
+
+    async fn abandon_tasks(&mut self) {
+        self.drop_tasks();
+        self.assignment.iter().for_each(|partition| _ = self.consumer.pause(partition));
+        if let Some(writer) = self.writer.take() {
+            writer.abandon().await;
+        }
+    }
+
+    fn drop_tasks(&mut self) {
+        self.publish_metrics();
+        (self.tasks, self.inputs, self.phase) = (Vec::new(), Inputs::default(), Phase::Closed);
+        self.has_uncommitted_output = false;
+        self.publish_metrics();
+    }
+
+    async fn process(&mut self) -> Result<()> {
+        for group in 0..self.inputs.groups() {
+            while let Some((input, record)) = self.inputs.next(group, &self.plan) {
+                let index = input.task;
+                let task = &mut self.tasks[index];
+                if let Err(error) = task.process(&self.plan, input.source, &record) {
+                    if matches!(error, Error::Decode { .. }) {
+                        // The work before the record is kept, so the committed offset is that of the record.
+                        input.queue.push_front(record);
+                        self.close_tasks().await?;
+                    }
+                    return Err(error);
+                }
+                self.metrics.processed_records += 1;
+                if !task.output.is_empty() || task.due_store().is_some() {
+                    self.settle(index).await?;
+                }
+                if self.metrics.processed_records.is_multiple_of(RECORDS_PER_CHECK) {
+                    self.commit_if_due().await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a task's output, and closes its due windows in steps that fit the memory budget.
+    async fn settle(&mut self, index: usize) -> Result<()> {
+        self.send_output(index).await?;
+        while let Some(store) = self.tasks[index].due_store() {
+            self.tasks[index].expire(&self.plan, store)?;
+            self.send_output(index).await?;
+            self.commit_if_due().await?;
+        }
+        Ok(())
+    }
+
+    async fn send_output(&mut self, index: usize) -> Result<()> {
+        let writer = self.writer.as_mut().expect("each turn connects it first");
+        for Output { topic, partition, time, key, value, headers } in self.tasks[index].output.drain(..) {
+            self.has_uncommitted_output = true;
+            let (topic, timestamp) = (self.plan.topics[topic].clone(), time.map(TimestampMs));
+            writer.send(ProducerRecord { topic, partition, timestamp, key, value, headers }, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn close_idle_windows(&mut self) -> Result<()> {
+        let mut drained = vec![Some(true); self.tasks.len()];
+        for input in self.inputs.iter() {
+            drained[input.task] = drained[input.task].min(input.is_drained(&self.consumer));
+        }
+        let now = clock::now().0;
+        for (index, is_drained) in drained.into_iter().enumerate() {
+            match is_drained {
+                // An outage is not idle time.
+                None => self.tasks[index].stores_mut().for_each(|(_, store)| store.reset_idle_time()),
+                Some(false) => {}
+                Some(true) => {
+                    self.tasks[index].on_idle(&self.plan, now);
+                    self.settle(index).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit_if_due(&mut self) -> Result<()> {
+        let now = Instant::now();
+        let needs_checkpoint = self.next_checkpoint <= now || self.is_cache_full();
+        if needs_checkpoint || self.next_commit <= now {
+            Box::pin(self.commit()).await?;
+        }
+        if needs_checkpoint {
+            self.checkpoint()?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Result<()> {
+        let offsets = self.inputs.offsets(&self.consumer);
+        let has_changes = self.tasks.iter().flat_map(Task::stores).any(Store::has_unlogged_changes);
+        if has_changes || self.has_uncommitted_output || offsets != self.committed {
+            let writer = self.writer.as_mut().expect("each turn connects it first");
+            writer.secure_output().await?;
+            let timestamp = Some(clock::now());
+            for (partition, store) in stores(&mut self.tasks) {
+                let (topic, end) = (store.changelog.topic.clone(), Arc::clone(&store.changelog.end));
+                for (key, value) in store.take_changes() {
+                    let record = ProducerRecord {
+                        topic: topic.clone(),
+                        partition: Some(partition),
+                        timestamp,
+                        key: Some(Bytes::copy_from_slice(&key)),
+                        value: value.map(|value| Bytes::copy_from_slice(&value)),
+                        headers: Vec::new(),
+                    };
+                    writer.send(record, Some(Arc::clone(&end))).await?;
+                }
+            }
+            writer.commit(&mut self.consumer, offsets.clone()).await?;
+            (self.committed, self.has_uncommitted_output) = (offsets, false);
+            self.metrics.commits += 1;
+            self.failing_since = None;
+        } else if self.inputs.iter().all(|input| input.is_drained(&self.consumer) == Some(true)) {
+            self.failing_since = None;
+        }
+        if self.next_purge <= Instant::now() {
+            self.purge_repartition_topics().await;
+        }
+        self.next_commit = Instant::now() + self.config.commit_interval;
+        Ok(())
+    }
+
+    fn checkpoint(&mut self) -> Result<()> {
+        self.next_checkpoint = Instant::now() + CHECKPOINT_INTERVAL;
+        self.database.save(stores(&mut self.tasks), clock::now().0)
+    }
+
+    async fn purge_repartition_topics(&mut self) {
+        let internal = self.inputs.iter().filter(|input| self.plan.is_repartition(input.source));
+        let committed = internal.filter_map(|input| self.committed.get_key_value(&input.partition));
+        let offsets: BTreeMap<_, _> =
+            committed.map(|(partition, offset)| ((partition.topic.clone(), partition.partition), offset.0)).collect();
+        if !offsets.is_empty()
+            && let Ok(Err(error)) = tokio::time::timeout(PURGE_TIMEOUT, topics::purge(&self.config, &offsets)).await
+        {
+            tracing::warn!(%error, "cannot purge the repartition topics");
+        }
+        self.next_purge = Instant::now() + self.config.purge_interval;
+    }
+
+    fn cached_bytes(&self) -> usize {
+        self.tasks.iter().flat_map(Task::stores).map(Store::cached_bytes).sum()
+    }
+
+    fn is_cache_full(&self) -> bool {
+        self.config.budget.write_cache_bytes() <= self.cached_bytes()
+    }
+
+    fn answer_queries(&mut self) {
+        let Some(first) = self.query.take() else { return };
+        let queued = std::iter::from_fn(|| self.control.queries.try_recv().ok()).take(MAX_QUEUED_QUERIES);
+        std::iter::once(first).chain(queued).for_each(|query| query(&self.tasks, &self.partition_counts));
+    }
+
+    fn publish_metrics(&mut self) {
+        let late_before = self.metrics.late_records;
+        for task in &mut self.tasks {
+            self.metrics.late_records += std::mem::take(&mut task.late_records);
+            self.metrics.dead_letters += std::mem::take(&mut task.dead_letters);
+        }
+        if late_before < self.metrics.late_records && self.next_late_warning <= Instant::now() {
+            tracing::warn!(total = self.metrics.late_records, "records arrived after their grace period");
+            self.next_late_warning = Instant::now() + LATE_WARNING_INTERVAL;
+        }
+        self.metrics.state = match self.phase {
+            Phase::Closed if self.assignment.is_empty() && self.consumer.generation_id().is_some() => State::Running,
+            Phase::Closed => State::Rebalancing,
+            Phase::Restoring(_) => State::Restoring,
+            Phase::Running => State::Running,
+        };
+        (self.metrics.tasks, self.metrics.cached_bytes) = (self.tasks.len(), self.cached_bytes());
+        *self.control.metrics.lock() = self.metrics;
+    }
+}
+
+fn partition_counts(plan: &Plan, task_counts: &[i32]) -> Vec<i32> {
+    plan.stores.iter().map(|store| task_counts[plan.subtopology_of(store.source)]).collect()
+}

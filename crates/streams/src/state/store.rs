@@ -1,0 +1,361 @@
+//! One partition of one store: ordered bytes, and the stream time that decides when they expire.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use redb::ReadableTable as _;
+use smallvec::SmallVec;
+use vltava_types::TopicId;
+
+use super::database::Snapshot;
+use crate::codec::{encode_stored, split_time};
+use crate::{Codec, Error, Result};
+
+pub(crate) type Key = SmallVec<[u8; 30]>;
+pub(crate) type Value = SmallVec<[u8; 22]>;
+
+/// The key of the stream time and the sequence number.
+const CLOCK: [u8; 1] = [0];
+/// The first byte of keys that continue with a time, and that [`Store::take_expired`] removes.
+const BY_TIME: u8 = 1;
+/// The first byte of keys that continue with a record key.
+pub(crate) const BY_KEY: u8 = 2;
+
+/// B-tree nodes are at least about half full.
+const ENTRY_BYTES: usize = 2 * (size_of::<Key>() + size_of::<Entry>());
+const ALLOCATION_OVERHEAD: usize = 16;
+
+/// One step expires no more than this, so that a large window does not fill memory with its results.
+const EXPIRY_STEP_ENTRIES: usize = 256;
+const EXPIRY_STEP_BYTES: usize = 256 * 1024;
+
+pub(crate) struct Store {
+    pub(crate) changelog: Changelog,
+    /// The state at the last checkpoint.
+    pub(super) saved: Option<Snapshot>,
+    /// Every change since then.
+    cache: BTreeMap<Key, Entry>,
+    /// The keys that changed since the last commit. May repeat keys, and name entries that are gone.
+    unlogged: Vec<Key>,
+    spilled_bytes: usize,
+    /// The highest event time so far; -1 at first.
+    stream_time: i64,
+    sequence: i64,
+    is_clock_logged: bool,
+    /// No entry expires before this stream time.
+    next_expiry: i64,
+    /// No [`BY_TIME`] entry is below this key. Scans start here, and so skip the tombstones of earlier steps.
+    expired_below: Key,
+    /// The wall-clock time and the stream time when the store was first found without new records.
+    idle_since: Option<(i64, i64)>,
+}
+
+/// Where a store partition is logged.
+#[derive(Default)]
+pub(crate) struct Changelog {
+    pub(crate) topic: String,
+    pub(crate) topic_id: TopicId,
+    /// The offset after the last record that was restored or acknowledged.
+    pub(crate) end: Arc<AtomicI64>,
+}
+
+struct Entry {
+    /// `None` hides the saved value.
+    value: Option<Value>,
+    is_logged: bool,
+    /// Neither the changelog nor the file has the key, so deleting it needs no tombstone.
+    is_new: bool,
+}
+
+impl Store {
+    pub(crate) fn new() -> Self {
+        Self {
+            changelog: Changelog::default(),
+            saved: None,
+            cache: BTreeMap::new(),
+            unlogged: Vec::new(),
+            spilled_bytes: 0,
+            stream_time: -1,
+            sequence: 0,
+            is_clock_logged: true,
+            next_expiry: i64::MIN,
+            expired_below: Key::from_slice(&[BY_TIME]),
+            idle_since: None,
+        }
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Value>> {
+        match self.cache.get(key) {
+            Some(entry) => Ok(entry.value.clone()),
+            None => self.get_saved(key),
+        }
+    }
+
+    /// Replaces the value by what `change` appends to `buffer`, with one lookup if the key is cached.
+    pub(crate) fn update<R>(
+        &mut self,
+        key: &[u8],
+        buffer: &mut Vec<u8>,
+        change: impl FnOnce(Option<&[u8]>, &mut Vec<u8>) -> Result<R>,
+    ) -> Result<R> {
+        buffer.clear();
+        if let Some(entry) = self.cache.get_mut(key) {
+            let result = change(entry.value.as_deref(), buffer)?;
+            entry.replace(Some(buffer), &mut self.spilled_bytes);
+            if std::mem::take(&mut entry.is_logged) {
+                self.mark_unlogged(key);
+            }
+            return Ok(result);
+        }
+        let saved = self.get_saved(key)?;
+        let result = change(saved.as_deref(), buffer)?;
+        self.add(key, Some(buffer), saved.is_none());
+        Ok(result)
+    }
+
+    /// Sets the value, or deletes it.
+    pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.write(key, value, false);
+    }
+
+    /// Sets the value of a key that the caller knows to be absent.
+    pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) {
+        self.write(key, Some(value), true);
+    }
+
+    /// Visits the entries from `start` to before `end` in order, until `visit` returns false.
+    pub(crate) fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool>,
+    ) -> Result<()> {
+        if end <= start {
+            return Ok(());
+        }
+        let mut cached = self.cache.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).peekable();
+        if let Some(saved) = &self.saved {
+            for pair in saved.range(start..end).map_err(Error::storage)? {
+                let (saved_key, saved_value) = pair.map_err(Error::storage)?;
+                let mut is_replaced = false;
+                while let Some((key, entry)) = cached.next_if(|(key, _)| key.as_slice() <= saved_key.value()) {
+                    is_replaced = key.as_slice() == saved_key.value();
+                    if let Some(value) = &entry.value
+                        && !visit(key, value)?
+                    {
+                        return Ok(());
+                    }
+                }
+                if !is_replaced && !visit(saved_key.value(), saved_value.value())? {
+                    return Ok(());
+                }
+            }
+        }
+        for (key, entry) in cached {
+            if let Some(value) = &entry.value
+                && !visit(key, value)?
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) const fn stream_time(&self) -> i64 {
+        self.stream_time
+    }
+
+    /// Notes a record's event time, and returns the stream time.
+    pub(crate) fn observe(&mut self, time: i64) -> i64 {
+        self.idle_since = None;
+        if self.stream_time < time {
+            self.stream_time = time;
+            self.is_clock_logged = false;
+        }
+        self.stream_time
+    }
+
+    /// A number that distinguishes entries with the same key and time.
+    pub(crate) fn next_sequence(&mut self) -> i64 {
+        self.is_clock_logged = false;
+        self.sequence += 1;
+        self.sequence
+    }
+
+    /// Notes that an entry expires at this stream time.
+    pub(crate) fn schedule(&mut self, expiry: i64) {
+        self.next_expiry = self.next_expiry.min(expiry);
+    }
+
+    pub(crate) const fn is_expiry_due(&self) -> bool {
+        self.next_expiry <= self.stream_time
+    }
+
+    /// After `timeout` without records, stream time follows the wall clock. It moves only if that closes a window, so
+    /// an idle store writes nothing.
+    pub(crate) fn on_idle(&mut self, now: i64, timeout: i64) {
+        let (since, stream_time) = *self.idle_since.get_or_insert((now, self.stream_time));
+        if timeout <= now - since && self.next_expiry <= stream_time + (now - since) {
+            self.stream_time = self.stream_time.max(self.next_expiry).max(stream_time + (now - since));
+            self.is_clock_logged = false;
+        }
+    }
+
+    pub(crate) fn reset_idle_time(&mut self) {
+        self.idle_since = None;
+    }
+
+    /// Removes the oldest [`BY_TIME`] entries whose time is at least `retention` behind the stream time. Returns the
+    /// time, the rest of the key and the value of each. The expiry stays due while more are left.
+    pub(crate) fn take_expired(&mut self, retention: i64) -> Result<Vec<(i64, Key, Value)>> {
+        let first_live = (self.stream_time - retention + 1).max(0);
+        let (mut expired, mut bytes) = (Vec::new(), 0);
+        let (mut next_expiry, mut resume_at) = (i64::MAX, Key::from_slice(&time_prefix(first_live)));
+        self.scan(&self.expired_below, &[BY_KEY], |key, value| {
+            let (time, rest) = split_time(&key[1..])?;
+            if time < first_live && expired.len() < EXPIRY_STEP_ENTRIES && bytes < EXPIRY_STEP_BYTES {
+                bytes += key.len() + value.len();
+                expired.push((time, Key::from_slice(rest), Value::from_slice(value)));
+                return Ok(true);
+            }
+            next_expiry = time + retention;
+            if time < first_live {
+                resume_at = Key::from_slice(key);
+            }
+            Ok(false)
+        })?;
+        (self.next_expiry, self.expired_below) = (next_expiry, resume_at);
+        for (time, rest, _) in &expired {
+            let mut key = Key::from_slice(&time_prefix(*time));
+            key.extend_from_slice(rest);
+            self.put(&key, None);
+        }
+        Ok(expired)
+    }
+
+    /// An upper estimate of the cache's memory.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.cache.len() * ENTRY_BYTES + self.unlogged.capacity() * size_of::<Key>() + self.spilled_bytes
+    }
+
+    pub(crate) fn has_unlogged_changes(&self) -> bool {
+        !self.unlogged.is_empty() || !self.is_clock_logged
+    }
+
+    /// The changelog records of a commit: one for each changed key.
+    ///
+    /// Without transactions a crash can leave any prefix of them. The order makes that repeat work and never lose it:
+    /// values come before tombstones, a [`BY_TIME`] entry is written before the entry that it expires and deleted after
+    /// it, and the stream time comes last.
+    pub(crate) fn take_changes(&mut self) -> impl Iterator<Item = (Key, Option<Value>)> {
+        let mut keys = std::mem::take(&mut self.unlogged);
+        self.spilled_bytes -= keys.iter().map(spilled).sum::<usize>();
+        keys.sort_unstable();
+        let clock = (!std::mem::replace(&mut self.is_clock_logged, true)).then(|| {
+            let clock = [self.stream_time.to_be_bytes(), self.sequence.to_be_bytes()].concat();
+            self.restore(&CLOCK, Some(&clock));
+            (Key::from_slice(&CLOCK), Some(Value::from_slice(&clock)))
+        });
+        let values = (0..keys.len()).map(|index| (index, true));
+        let tombstones = (0..keys.len()).rev().map(|index| (index, false));
+        let mut has_tombstones = false;
+        let changes = values.chain(tombstones).filter_map(move |(index, wants_value)| {
+            if !wants_value && !has_tombstones {
+                return None;
+            }
+            let entry = self.cache.get_mut(keys[index].as_slice()).filter(|entry| !entry.is_logged)?;
+            has_tombstones |= entry.value.is_none();
+            (entry.value.is_some() == wants_value).then(|| {
+                (entry.is_logged, entry.is_new) = (true, false);
+                (keys[index].clone(), entry.value.clone())
+            })
+        });
+        changes.chain(clock)
+    }
+
+    /// Applies a changelog record.
+    pub(crate) fn restore(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let entry = self.cache.entry(Key::from_slice(key)).or_insert_with_key(|key| {
+            self.spilled_bytes += spilled(key);
+            Entry { value: None, is_logged: true, is_new: false }
+        });
+        entry.replace(value, &mut self.spilled_bytes);
+    }
+
+    pub(crate) fn finish_restoring(&mut self) -> Result<()> {
+        if let Some(clock) = self.get(&CLOCK)? {
+            let (stream_time, rest) = split_time(&clock)?;
+            (self.stream_time, self.sequence) = (stream_time, split_time(rest)?.0);
+        }
+        Ok(())
+    }
+
+    /// Empties the cache for a checkpoint.
+    pub(super) fn take_cache(&mut self) -> impl Iterator<Item = (Key, Option<Value>)> + use<> {
+        assert!(!self.has_unlogged_changes(), "a checkpoint holds committed changes only");
+        self.spilled_bytes = 0;
+        std::mem::take(&mut self.cache).into_iter().map(|(key, entry)| (key, entry.value))
+    }
+
+    fn get_saved(&self, key: &[u8]) -> Result<Option<Value>> {
+        let Some(saved) = &self.saved else { return Ok(None) };
+        Ok(saved.get(key).map_err(Error::storage)?.map(|value| Value::from_slice(value.value())))
+    }
+
+    fn write(&mut self, key: &[u8], value: Option<&[u8]>, is_absent: bool) {
+        let Some(entry) = self.cache.get_mut(key) else { return self.add(key, value, is_absent) };
+        entry.replace(value, &mut self.spilled_bytes);
+        if value.is_none() && entry.is_new {
+            let (key, _) = self.cache.remove_entry(key).expect("it was just found");
+            self.spilled_bytes -= spilled(&key);
+        } else if std::mem::take(&mut entry.is_logged) {
+            self.mark_unlogged(key);
+        }
+    }
+
+    fn add(&mut self, key: &[u8], value: Option<&[u8]>, is_new: bool) {
+        let mut entry = Entry { value: None, is_logged: false, is_new };
+        entry.replace(value, &mut self.spilled_bytes);
+        self.mark_unlogged(key);
+        let key = Key::from_slice(key);
+        self.spilled_bytes += spilled(&key);
+        self.cache.insert(key, entry);
+    }
+
+    fn mark_unlogged(&mut self, key: &[u8]) {
+        let key = Key::from_slice(key);
+        self.spilled_bytes += spilled(&key);
+        self.unlogged.push(key);
+    }
+}
+
+/// The start of the [`BY_TIME`] keys of a time, which is not negative.
+pub(crate) fn time_prefix(time: i64) -> [u8; 9] {
+    let mut prefix = [BY_TIME; 9];
+    prefix[1..].copy_from_slice(&time.to_be_bytes());
+    prefix
+}
+
+/// Appends the start of a record key's [`BY_KEY`] entries. It holds the length, so no other key's entries start with it.
+pub(crate) fn key_prefix<K: Codec>(key: &K, out: &mut Vec<u8>) -> Result<()> {
+    out.extend_from_slice(&[BY_KEY, 0, 0, 0, 0]);
+    let start = out.len();
+    encode_stored(key, out)?;
+    let length = u32::try_from(out.len() - start).map_err(|_| Error::Encode("a key exceeds 4 GiB".into()))?;
+    out[start - 4..start].copy_from_slice(&length.to_be_bytes());
+    Ok(())
+}
+
+impl Entry {
+    fn replace(&mut self, value: Option<&[u8]>, spilled_bytes: &mut usize) {
+        *spilled_bytes -= self.value.as_ref().map_or(0, spilled);
+        self.value = value.map(Value::from_slice);
+        *spilled_bytes += self.value.as_ref().map_or(0, spilled);
+    }
+}
+
+fn spilled<A: smallvec::Array>(bytes: &SmallVec<A>) -> usize {
+    if bytes.spilled() { bytes.capacity() + ALLOCATION_OVERHEAD } else { 0 }
+}
