@@ -30,6 +30,7 @@ pub(crate) mod producer_perf_test;
 mod reassign_partitions;
 mod server;
 mod storage;
+mod streams_application_reset;
 mod subcommands;
 pub(crate) mod time;
 mod topics;
@@ -96,6 +97,7 @@ tools! {
     ShareGroups = "kafka-share-groups",
     StreamsGroups = "kafka-streams-groups",
     Groups = "kafka-groups",
+    StreamsApplicationReset = "kafka-streams-application-reset",
 }
 
 impl Tool {
@@ -157,6 +159,7 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::Transactions => transactions::run(arguments, console).await,
         Tool::DelegationTokens => Err(not_built(tool, "delegation tokens")),
         Tool::Features => features::run(arguments, console).await,
+        Tool::StreamsApplicationReset => streams_application_reset::run(arguments, console).await,
         Tool::ShareGroups => Err(not_built(tool, "share groups")),
         Tool::StreamsGroups => Err(not_built(tool, "streams groups")),
     };

@@ -70,7 +70,7 @@ pub enum Place {
     Time(i64),
 }
 
-fn place(text: &str) -> Result<Place, String> {
+pub(super) fn place(text: &str) -> Result<Place, String> {
     match text {
         "earliest" => Ok(Place::Time(EARLIEST)),
         "latest" => Ok(Place::Time(LATEST)),
@@ -134,6 +134,30 @@ async fn reset(
         topics => super::partitions(&mut admin, topics).await?,
     };
     anyhow::ensure!(!partitions.is_empty(), "{group} has no offsets; name topics with --topic");
+    let new = offsets_at(&mut admin, group, &partitions, to).await?;
+    if execute {
+        admin.commit_offsets(group, &new).await.map_err(what())?;
+    }
+    let mut report = Report::new(&["topic", "partition", "old_offset", "new_offset"]);
+    for ((topic, partition), offset) in &new {
+        let old = committed.get(&(topic.clone(), *partition)).map(|committed| committed.offset);
+        report.push(vec![json!(topic), json!(partition), json!(old), json!(offset)]);
+    }
+    common.show(&report, console)?;
+    if !execute {
+        console.complain("nothing is changed without --execute")?;
+    }
+    Ok(())
+}
+
+/// The offsets at a place, each within its partition's log.
+pub(super) async fn offsets_at(
+    admin: &mut Admin,
+    group: &str,
+    partitions: &[Partition],
+    to: Place,
+) -> anyhow::Result<BTreeMap<Partition, i64>> {
+    let what = || cannot(format!("reset the offsets of {group}"));
     let at = |place: i64| partitions.iter().map(|partition| (partition.clone(), place)).collect::<BTreeMap<_, _>>();
     let starts = super::all(admin.list_offsets(&at(EARLIEST)).await.map_err(what())?)?;
     let ends = super::all(admin.list_offsets(&at(LATEST)).await.map_err(what())?)?;
@@ -148,19 +172,7 @@ async fn reset(
         let offset = if offset < 0 { end } else { offset.clamp(start, end.max(start)) };
         new.insert(partition, offset);
     }
-    if execute {
-        admin.commit_offsets(group, &new).await.map_err(what())?;
-    }
-    let mut report = Report::new(&["topic", "partition", "old_offset", "new_offset"]);
-    for ((topic, partition), offset) in &new {
-        let old = committed.get(&(topic.clone(), *partition)).map(|committed| committed.offset);
-        report.push(vec![json!(topic), json!(partition), json!(old), json!(offset)]);
-    }
-    common.show(&report, console)?;
-    if !execute {
-        console.complain("nothing is changed without --execute")?;
-    }
-    Ok(())
+    Ok(new)
 }
 
 fn list(groups: &[ListedGroup]) -> Report {

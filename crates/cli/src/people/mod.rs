@@ -6,12 +6,13 @@ mod configs;
 mod consume;
 mod drain;
 mod features;
-mod groups;
+pub(crate) mod groups;
 mod partitions;
 mod perf;
 mod produce;
 mod quotas;
 pub mod report;
+pub(crate) mod streams;
 mod topics;
 mod transactions;
 mod users;
@@ -48,6 +49,9 @@ pub enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Groups(groups::Command),
+    /// Reset a stream application, so that it processes its input again.
+    #[command(subcommand)]
+    Streams(streams::Command),
     /// List, describe and abort transactions.
     #[command(subcommand)]
     Transactions(transactions::Command),
@@ -114,6 +118,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Consume(arguments) => consume::run(arguments, console).await,
         Command::Perf(command) => perf::run(command, console).await,
         Command::Groups(command) => groups::run(command, console).await,
+        Command::Streams(command) => streams::run(command, console).await,
         Command::Transactions(command) => transactions::run(command, console).await,
         Command::Configs(command) => configs::run(command, console).await,
         Command::Users(command) => users::run(command, console).await,
