@@ -40,6 +40,10 @@ bench-transactions *arguments:
 bench-tls *arguments:
     cargo xtask bench-tls {{arguments}}
 
+# Measure a windowed count beside Kafka Streams.
+bench-streams *arguments:
+    cargo xtask bench-streams {{arguments}}
+
 # Build the release tarball in target/tarball.
 dist:
     cargo xtask dist

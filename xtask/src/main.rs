@@ -91,6 +91,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure a windowed count beside Kafka Streams.
+    BenchStreams {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Build the release tarball.
     Dist,
     /// Measure the console's pages on a large cluster, and what an unused console costs.
@@ -196,6 +202,7 @@ fn main() -> ExitCode {
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
+        Task::BenchStreams { arguments } => bench_streams(&arguments),
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),
         Task::BenchConsole { arguments } => bench_console(&arguments),
@@ -278,6 +285,19 @@ fn bench(module: &str, arguments: &[String]) -> anyhow::Result<()> {
         .current_dir(root().join("tests"))
         .args(arguments)
         .env("VLTAVA_BINARY", cluster::build_release()?)
+        .env("TOOLS_CLASS_PATH", install::kafka_tools()?))
+}
+
+fn bench_streams(arguments: &[String]) -> anyhow::Result<()> {
+    // With the binary's package selected too, dependencies keep their features and are not compiled again.
+    let packages = ["--package", "vltava", "--package", "vltava-streams"];
+    run(cargo().args(["build", "--locked", "--release", "--example", "workloads"]).args(packages))?;
+    run(Command::new(install::python("confluent-kafka", install::NEWEST_CONFLUENT)?)
+        .args(["-B", "-m", "performance.streams"])
+        .current_dir(root().join("tests"))
+        .args(arguments)
+        .env("VLTAVA_BINARY", cluster::build_release()?)
+        .env("VLTAVA_EXAMPLES", target().join("release/examples"))
         .env("TOOLS_CLASS_PATH", install::kafka_tools()?))
 }
 

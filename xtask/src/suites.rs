@@ -40,6 +40,8 @@ pub enum Suite {
     Differential,
     /// The commands of the README and the quick start, typed in order, and the tarball.
     Readme,
+    /// The Streams library beside Kafka Streams and under failures, and the examples.
+    Streams,
     KafkaPython,
     #[value(name = "kafka-python-2.0.2")]
     KafkaPython2,
@@ -58,6 +60,8 @@ pub enum Suite {
     LongSim,
     /// Fifteen minutes of chaos from a random seed.
     LongChaos,
+    /// The Streams suite on Apache Kafka, and a project that depends on the library by its git URL.
+    LongStreams,
 }
 
 impl Suite {
@@ -79,14 +83,21 @@ impl Suite {
         Self::KafkaPython,
         Self::Aiokafka,
         Self::Kafkajs,
+        Self::Streams,
         Self::Chaos,
         Self::Smoke,
         Self::Workspace,
     ];
 
     /// What `just test-long` runs.
-    pub const LONG: &[Self] =
-        &[Self::KafkaPython2, Self::Confluent2_6, Self::OldSecureClients, Self::LongSim, Self::LongChaos];
+    pub const LONG: &[Self] = &[
+        Self::KafkaPython2,
+        Self::Confluent2_6,
+        Self::OldSecureClients,
+        Self::LongSim,
+        Self::LongChaos,
+        Self::LongStreams,
+    ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
     pub const fn is_processor_bound(self) -> bool {
@@ -107,6 +118,8 @@ impl Suite {
             Self::Smoke => "Quick start and failover demo",
             Self::LongSim => "Simulator, more seeds",
             Self::LongChaos => "Chaos, fifteen minutes",
+            Self::Streams => "Streams beside Kafka Streams 4.3.1, and the examples",
+            Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
@@ -160,6 +173,8 @@ impl Suite {
                 tests.arg("--basetemp").arg(target().join("console-tests"));
                 run(tests.env("VLTAVA_BINARY", build_release()?))
             }
+            Self::Streams => streams(&[]),
+            Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
@@ -204,6 +219,12 @@ impl Suite {
 
 pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
     run(process_tests("differential")?.args(arguments))
+}
+
+/// The build of the workspace's tests also builds the examples, so this usually compiles nothing.
+fn streams(arguments: &[&str]) -> anyhow::Result<()> {
+    Suite::WorkspaceBuild.run()?;
+    run(process_tests("streams")?.env("VLTAVA_EXAMPLES", target().join("debug/examples")).args(arguments))
 }
 
 /// The pytest suite in `tests/<name>`, given the broker's binary and Apache Kafka's jars.

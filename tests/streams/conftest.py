@@ -1,0 +1,101 @@
+"""One broker for the whole suite, and programs that end with their test."""
+
+import os
+
+import pytest
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from harness.examples import Program, example_command
+from harness.history import EAGER
+from harness.kafka import KafkaCluster
+from harness.processes import Cluster, wait_for
+
+SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1",
+         "group.min.session.timeout.ms": "1000"}
+
+
+def pytest_addoption(parser):
+    parser.addoption("--kafka", action="store_true", help="run on an Apache Kafka broker")
+    parser.addoption("--seed", type=int, default=1, help="of the input that is compared with Kafka Streams")
+    parser.addoption("--long", action="store_true", help="also build a project outside the checkout")
+
+
+class Topics:
+    """Writes and reads a cluster's topics."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.common = {"bootstrap.servers": cluster.bootstrap, "log_level": 0, **EAGER}
+        self.admin = AdminClient(self.common)
+        self.producer = Producer({**self.common, "enable.idempotence": True, "partitioner": "murmur2_random"})
+
+    def create(self, *names, partitions=2):
+        for created in self.admin.create_topics([NewTopic(name, partitions) for name in names]).values():
+            created.result(60)
+        self.cluster.wait_in_sync(*names)
+
+    def names(self):
+        return set(self.admin.list_topics(timeout=60).topics)
+
+    def write(self, topic, records):
+        """Each record holds keyword arguments of `produce`."""
+        failures = []
+        for record in records:
+            self.producer.produce(topic, on_delivery=lambda error, _: error and failures.append(error), **record)
+        assert self.producer.flush(120) == 0 and not failures, failures
+
+    def read(self, topic):
+        """All committed records, in order within each partition."""
+        consumer = Consumer({**self.common, "group.id": "reader", "enable.auto.commit": False,
+                             "enable.partition.eof": True, "isolation.level": "read_committed"})
+        unfinished, records = set(self.cluster.topic(topic)), []
+        consumer.assign([TopicPartition(topic, index, 0) for index in unfinished])
+
+        def step():
+            for message in consumer.consume(10_000, 0.02):
+                if message.error() is None:
+                    records.append(message)
+                elif message.error().code() == KafkaError._PARTITION_EOF:
+                    unfinished.discard(message.partition())
+            return not unfinished
+
+        wait_for(f"the end of {topic}", step, timeout=120, interval=0)
+        consumer.close()
+        return sorted(records, key=lambda record: (record.partition(), record.offset()))
+
+    def committed(self, group):
+        """The sum of the group's offsets in each topic."""
+        offsets = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(60)
+        sums = {}
+        for partition in offsets.topic_partitions:
+            sums[partition.topic] = sums.get(partition.topic, 0) + max(partition.offset, 0)
+        return sums
+
+
+@pytest.fixture(scope="session")
+def topics(tmp_path_factory, request):
+    kind = KafkaCluster if request.config.getoption("kafka") else Cluster
+    cluster = kind(tmp_path_factory.mktemp("cluster"), 1, **SMALL)
+    try:
+        yield Topics(cluster.start())
+    finally:
+        cluster.destroy()
+
+
+@pytest.fixture
+def start(tmp_path, topics):
+    """Starts a command, or an example with settings in which `_` stands for `.`."""
+    programs = []
+
+    def start_program(program, **overrides):
+        settings = {"bootstrap.servers": topics.cluster.bootstrap, "state.dir": tmp_path, "commit.interval.ms": 100,
+                    **{name.replace("_", "."): value for name, value in overrides.items()}}
+        command = example_command(program, settings) if isinstance(program, str) else program
+        programs.append(Program(command, tmp_path / f"program-{len(programs)}.log"))
+        return programs[-1]
+
+    yield start_program
+    for program in programs:
+        program.kill()
+        print(f"--- {program.log}{os.linesep}{program.log.read_text()[-4000:]}")

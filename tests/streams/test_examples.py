@@ -1,0 +1,42 @@
+"""Each example prints what docs/use-cases.md shows, and a project outside the checkout builds against the library."""
+
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from harness.examples import ROOT, example_command
+
+NAMES = ["messaging", "activity_tracking", "metrics", "log_aggregation", "stream_processing", "event_sourcing"]
+DOCUMENTED = dict(re.findall(r"\$ cargo run -p vltava-streams --example (\w+)\n(.*?)```",
+                             (ROOT / "docs/use-cases.md").read_text(), re.DOTALL))
+
+
+def run_example(name, settings):
+    ran = subprocess.run(example_command(name, settings), capture_output=True, text=True, timeout=300, check=False)
+    assert (ran.returncode, ran.stderr) == (0, "")
+    return ran.stdout
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_example_prints_its_documented_output(name, topics):
+    assert run_example(name, {"bootstrap.servers": topics.cluster.bootstrap}) == DOCUMENTED[name]
+
+
+def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory, request):
+    if not request.config.getoption("long"):
+        pytest.skip("compiles all dependencies again; needs --long")
+    project = tmp_path_factory.mktemp("outside")
+    [dependencies] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/streams.md").read_text(), re.DOTALL)
+    head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
+    dependencies, replaced = re.subn(r'git = "[^"]+"', f'git = "file://{ROOT}", rev = "{head}"', dependencies)
+    assert replaced == 1
+    package = '[workspace]\n[package]\nname = "outside"\nversion = "0.1.0"\nedition = "2024"\n'
+    (project / "Cargo.toml").write_text(package + dependencies)
+    (project / "src").mkdir()
+    shutil.copy(ROOT / "crates/streams/examples/word_count.rs", project / "src/main.rs")
+    environment = {**os.environ, "CARGO_TARGET_DIR": str(project / "target")}
+    subprocess.run(["cargo", "check", "--quiet"], cwd=project, env=environment, timeout=1800, check=True)
+    shutil.rmtree(project / "target")
