@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from harness.examples import ROOT, example_command
+from security.test_cluster_secure import secure_cluster
 
 NAMES = ["messaging", "activity_tracking", "metrics", "log_aggregation", "stream_processing", "event_sourcing"]
 DOCUMENTED = dict(re.findall(r"\$ cargo run -p vltava-streams --example (\w+)\n(.*?)```",
@@ -23,6 +24,14 @@ def run_example(name, settings):
 @pytest.mark.parametrize("name", NAMES)
 def test_example_prints_its_documented_output(name, topics):
     assert run_example(name, {"bootstrap.servers": topics.cluster.bootstrap}) == DOCUMENTED[name]
+
+
+def test_an_exactly_once_example_runs_with_tls_and_sasl(tmp_path):
+    with secure_cluster(tmp_path):
+        lines = (tmp_path / "vltava-cluster/client.properties").read_text().splitlines()
+        settings = dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
+        assert settings["security.protocol"] == "SASL_SSL"
+        assert run_example("stream_processing", settings) == DOCUMENTED["stream_processing"]
 
 
 def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory, request):
