@@ -10,6 +10,7 @@ use vltava_types::{TopicId, Uuid};
 use super::{BY_KEY, Database, Store};
 
 type Changelog = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -56,7 +57,7 @@ fn commit(store: &mut Store, changelog: &mut Changelog) {
     store.changelog.end.store(changelog.len() as i64, Ordering::Relaxed);
 }
 
-fn contents(store: &Store) -> (Vec<(Vec<u8>, Vec<u8>)>, i64) {
+fn contents(store: &Store) -> (Entries, i64) {
     let mut entries = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
         entries.push((key.to_vec(), value.to_vec()));
