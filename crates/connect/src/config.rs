@@ -1,0 +1,274 @@
+//! Declared settings and typed access to their values.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use regex::Regex;
+
+use crate::{FileAccess, secrets};
+
+/// Names and values, as a properties file holds them.
+pub type Properties = BTreeMap<String, String>;
+
+/// The settings of a worker, a connector or one of its parts. Values are trimmed, and an empty value counts as absent.
+#[derive(Clone, Default)]
+pub struct Config {
+    values: Properties,
+    /// What [`Config::section`] removed from the names. Errors restore it.
+    prefix: String,
+    files: FileAccess,
+}
+
+/// A setting that cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct ConfigError {
+    /// The setting's full name.
+    pub name: String,
+    pub message: String,
+}
+
+/// The declaration of a setting. A connector with an undeclared setting is rejected.
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    pub(crate) name: &'static str,
+    pub(crate) kind: Kind,
+    pub(crate) presence: Presence,
+    pub(crate) documentation: &'static str,
+}
+
+/// The type that the REST API reports for a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    String,
+    /// Masked in responses.
+    Password,
+    Long,
+    Boolean,
+    List,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    Required,
+    Optional,
+    Default(&'static str),
+    Superseded,
+}
+
+impl Setting {
+    #[must_use]
+    pub const fn required(name: &'static str, kind: Kind, documentation: &'static str) -> Self {
+        Self { name, kind, presence: Presence::Required, documentation }
+    }
+
+    #[must_use]
+    pub const fn optional(name: &'static str, kind: Kind, documentation: &'static str) -> Self {
+        Self { name, kind, presence: Presence::Optional, documentation }
+    }
+
+    #[must_use]
+    pub const fn with_default(
+        name: &'static str,
+        kind: Kind,
+        default: &'static str,
+        documentation: &'static str,
+    ) -> Self {
+        Self { name, kind, presence: Presence::Default(default), documentation }
+    }
+
+    /// A setting of Kafka's that has no effect here. Its use is logged with `reason`.
+    #[must_use]
+    pub const fn superseded(name: &'static str, reason: &'static str) -> Self {
+        Self { name, kind: Kind::String, presence: Presence::Superseded, documentation: reason }
+    }
+}
+
+impl Config {
+    /// Settings that may name any file.
+    #[must_use]
+    pub fn new(values: Properties) -> Self {
+        Self { values, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    /// As [`Config::get`], for a setting that must have a value.
+    pub fn text(&self, name: &str) -> Result<&str, ConfigError> {
+        self.get(name).ok_or_else(|| {
+            self.error(
+                name,
+                format!("Missing required configuration \"{}{name}\" which has no default value.", self.prefix),
+            )
+        })
+    }
+
+    /// A number of at least `minimum`.
+    pub fn number<T: FromStr + PartialOrd + Display>(&self, name: &str, minimum: T) -> Result<T, ConfigError> {
+        let number: T =
+            self.text(name)?.parse().map_err(|_| self.invalid(name, "not a number in the allowed range"))?;
+        if number < minimum {
+            return Err(self.invalid(name, format!("must be at least {minimum}")));
+        }
+        Ok(number)
+    }
+
+    /// A duration of at least `minimum` milliseconds and at most 49 days.
+    pub fn millis(&self, name: &str, minimum: u32) -> Result<Duration, ConfigError> {
+        Ok(Duration::from_millis(self.number(name, minimum)?.into()))
+    }
+
+    pub fn flag(&self, name: &str) -> Result<bool, ConfigError> {
+        self.choice(name, &[("true", true), ("false", false)])
+    }
+
+    /// One of `choices`, in upper or lower case.
+    pub fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<T, ConfigError> {
+        let value = self.text(name)?;
+        let chosen = choices.iter().find(|(choice, _)| choice.eq_ignore_ascii_case(value));
+        chosen.map(|(_, chosen)| *chosen).ok_or_else(|| {
+            let names: Vec<_> = choices.iter().map(|(choice, _)| *choice).collect();
+            self.invalid(name, format!("must be one of: {}", names.join(", ")))
+        })
+    }
+
+    /// The items between commas; none if the setting is absent.
+    #[must_use]
+    pub fn list(&self, name: &str) -> Vec<String> {
+        let items = self.get(name).unwrap_or_default().split(',').map(str::trim);
+        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// A regular expression that matches whole strings only.
+    pub fn pattern(&self, name: &str) -> Result<Regex, ConfigError> {
+        let pattern = self.text(name)?;
+        Regex::new(pattern)
+            .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
+            .map_err(|error| self.invalid(name, error))
+    }
+
+    /// A path that [`Config::files`] allows now. Check it again before each use: links can change.
+    pub fn path(&self, name: &str) -> Result<PathBuf, ConfigError> {
+        let path = PathBuf::from(self.text(name)?);
+        self.files.check(&path).map_err(|error| self.invalid(name, error))?;
+        Ok(path)
+    }
+
+    /// The files that these settings may name.
+    #[must_use]
+    pub const fn files(&self) -> &FileAccess {
+        &self.files
+    }
+
+    /// An error that names the setting and its value, with secrets masked.
+    pub fn invalid(&self, name: &str, problem: impl Display) -> ConfigError {
+        let value = secrets::mask(name, self.get(name).unwrap_or_default());
+        self.error(name, format!("Invalid value {value} for configuration {}{name}: {problem}", self.prefix))
+    }
+
+    pub(crate) fn error(&self, name: &str, message: String) -> ConfigError {
+        ConfigError { name: format!("{}{name}", self.prefix), message }
+    }
+
+    pub(crate) fn with_files(self, files: FileAccess) -> Self {
+        Self { files, ..self }
+    }
+
+    pub(crate) const fn values(&self) -> &Properties {
+        &self.values
+    }
+
+    /// The settings that start with `prefix`, without it.
+    pub(crate) fn section(&self, prefix: &str) -> Self {
+        let values =
+            self.values.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
+        Self { values: values.collect(), prefix: format!("{}{prefix}", self.prefix), files: self.files.clone() }
+    }
+
+    /// Fills in defaults, and fails if a required setting is absent.
+    pub(crate) fn with_defaults(mut self, settings: &[Setting]) -> Result<Self, ConfigError> {
+        for setting in settings {
+            match setting.presence {
+                Presence::Required => _ = self.text(setting.name)?,
+                Presence::Default(default) if self.get(setting.name).is_none() => {
+                    self.values.insert(setting.name.to_owned(), default.to_owned());
+                }
+                Presence::Default(_) | Presence::Optional | Presence::Superseded => {}
+            }
+        }
+        Ok(self)
+    }
+
+    /// As [`Config::with_defaults`], and fails for a name that is neither declared nor starts with one of `prefixes`.
+    pub(crate) fn declared(self, settings: &[Setting], prefixes: &[String]) -> Result<Self, ConfigError> {
+        let Some(name) = self.undeclared(settings, prefixes).next() else { return self.with_defaults(settings) };
+        let distances = settings.iter().map(|setting| (strsim::damerau_levenshtein(name, setting.name), setting.name));
+        let hint = match distances.min().filter(|(distance, _)| *distance <= 2) {
+            Some((_, nearest)) => format!("; did you mean {}{nearest}?", self.prefix),
+            None => "; remove it".to_owned(),
+        };
+        Err(self.error(name, format!("{}{name} is not a supported setting{hint}", self.prefix)))
+    }
+
+    pub(crate) fn undeclared<'a>(
+        &'a self,
+        settings: &[Setting],
+        prefixes: &[String],
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let is_declared = |name: &str| {
+            settings.iter().any(|setting| setting.name == name)
+                || prefixes.iter().any(|prefix| name.starts_with(prefix))
+        };
+        self.values.keys().map(String::as_str).filter(|name| !is_declared(name)).collect::<Vec<_>>().into_iter()
+    }
+
+    pub(crate) fn log_superseded(&self, settings: &[Setting]) {
+        for setting in settings.iter().filter(|setting| setting.presence == Presence::Superseded) {
+            if self.get(setting.name).is_some() {
+                tracing::warn!("{} has no effect: {}", setting.name, setting.documentation);
+            }
+        }
+    }
+
+    /// Settings from `name=value` words.
+    #[cfg(test)]
+    pub(crate) fn parse(text: &str) -> Self {
+        let pairs = text.split_whitespace().map(|pair| pair.split_once('=').expect("a name and a value"));
+        Self::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SETTINGS: &[Setting] =
+        &[Setting::required("topic", Kind::String, ""), Setting::with_default("size", Kind::Long, "5", "")];
+
+    fn size(text: &str) -> Result<u8, String> {
+        let config = Config::parse(text).section("a.").declared(SETTINGS, &[]);
+        config.and_then(|config| config.number("size", 1)).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn errors_name_the_whole_setting() {
+        assert_eq!(size("a.topic=t"), Ok(5));
+        assert_eq!(
+            size("a.topic=t a.size=0").unwrap_err(),
+            "Invalid value 0 for configuration a.size: must be at least 1"
+        );
+        assert_eq!(size("a.topics=t").unwrap_err(), "a.topics is not a supported setting; did you mean a.topic?");
+        assert_eq!(
+            size("a.topic=").unwrap_err(),
+            "Missing required configuration \"a.topic\" which has no default value."
+        );
+    }
+}

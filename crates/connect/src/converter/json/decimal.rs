@@ -1,0 +1,57 @@
+//! Connect's decimals: an unscaled integer in two's complement, and a scale in the schema.
+
+use anyhow::{Context as _, ensure};
+use num_bigint::{BigInt, Sign};
+
+use crate::Schema;
+
+/// Bounds the work for one number.
+const MAX_DIGITS: usize = 20_000;
+
+pub(super) struct Decimal {
+    unscaled: BigInt,
+    scale: i16,
+}
+
+impl Decimal {
+    /// Reads a number with an optional point and exponent. Fails instead of rounding.
+    pub(super) fn parse(text: &str, schema: &Schema) -> anyhow::Result<Self> {
+        let scale = scale(schema)?;
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let parts = (text.len() <= MAX_DIGITS)
+            .then(|| format!("{whole}{fraction}").parse::<BigInt>().ok().zip(exponent.parse::<i16>().ok()));
+        let (digits, exponent) = parts.flatten().context("not a decimal number of a supported size")?;
+        let shift = i32::from(scale) + i32::from(exponent) - fraction.len() as i32;
+        let factor = BigInt::from(10).pow(shift.unsigned_abs());
+        if shift >= 0 {
+            return Ok(Self { unscaled: digits * factor, scale });
+        }
+        ensure!((&digits % &factor).sign() == Sign::NoSign, "the number has more than {scale} decimal places");
+        Ok(Self { unscaled: digits / factor, scale })
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8], schema: &Schema) -> anyhow::Result<Self> {
+        ensure!((1..=MAX_DIGITS / 3).contains(&bytes.len()), "not a decimal number of a supported size");
+        Ok(Self { unscaled: BigInt::from_signed_bytes_be(bytes), scale: scale(schema)? })
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        self.unscaled.to_signed_bytes_be()
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let places = usize::from(self.scale.unsigned_abs());
+        if self.scale <= 0 {
+            return (&self.unscaled * BigInt::from(10).pow(places as u32)).to_string();
+        }
+        let sign = if self.unscaled.sign() == Sign::Minus { "-" } else { "" };
+        let digits = format!("{:0>width$}", self.unscaled.magnitude().to_string(), width = places + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - places);
+        format!("{sign}{whole}.{fraction}")
+    }
+}
+
+fn scale(schema: &Schema) -> anyhow::Result<i16> {
+    schema.parameters.get("scale").and_then(|scale| scale.parse().ok()).context("the decimal schema has no valid scale")
+}

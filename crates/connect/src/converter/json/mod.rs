@@ -1,0 +1,217 @@
+//! Kafka's JSON converter. Consecutive records usually share a schema, so its text is written and parsed once.
+
+mod decimal;
+mod read;
+mod write;
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use bytes::{Bytes, BytesMut};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::data::SchemaCache;
+use crate::{Config, ConfigError, Data, Schema, Value};
+
+/// Encoded records are slices of a buffer of about this size.
+const BUFFER_BYTES: usize = 64 * 1024;
+
+const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
+
+pub(super) struct JsonConverter {
+    has_envelope: bool,
+    options: Options,
+    buffer: BytesMut,
+    /// The envelope up to the payload, for the schema last encoded.
+    encoded: SchemaCache<BytesMut>,
+    /// The same for the schema last decoded.
+    decoded: Option<(String, Option<Arc<Schema>>)>,
+}
+
+#[derive(Clone, Copy)]
+struct Options {
+    numeric_decimals: bool,
+    replace_null_with_default: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope<'a> {
+    #[serde(borrow)]
+    schema: &'a RawValue,
+    #[serde(borrow)]
+    payload: &'a RawValue,
+}
+
+impl JsonConverter {
+    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+        Ok(Self {
+            has_envelope: config.flag("schemas.enable")?,
+            options: Options {
+                numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
+                replace_null_with_default: config.flag("replace.null.with.default")?,
+            },
+            buffer: BytesMut::new(),
+            encoded: SchemaCache::default(),
+            decoded: None,
+        })
+    }
+
+    pub(super) fn encode(&mut self, data: &Data) -> anyhow::Result<Option<Bytes>> {
+        if data.schema.is_none() && matches!(data.value, Value::Null) {
+            return Ok(None);
+        }
+        let (out, options) = (&mut self.buffer, self.options);
+        out.clear();
+        if out.capacity() < BUFFER_BYTES / 16 {
+            out.reserve(BUFFER_BYTES);
+        }
+        match &data.schema {
+            _ if !self.has_envelope => {}
+            None => out.extend_from_slice(NO_SCHEMA_PREFIX),
+            Some(schema) => {
+                out.extend_from_slice(self.encoded.get(schema, || write::envelope_prefix(schema, options))?)
+            }
+        }
+        write::value(out, &data.value, data.schema.as_deref(), options)?;
+        if self.has_envelope {
+            out.extend_from_slice(b"}");
+        }
+        Ok(Some(out.split().freeze()))
+    }
+
+    pub(super) fn decode(&mut self, bytes: &[u8], setting: &str) -> anyhow::Result<Data> {
+        let not_json = || format!("not JSON; for plain text, set {setting}={}", super::STRING);
+        let text = str::from_utf8(bytes).with_context(not_json)?;
+        if let Some((prefix, schema)) = &self.decoded
+            && let Some(payload) = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix('}'))
+            && let Ok(value) = read::value(payload, schema.as_deref(), self.options, 0)
+        {
+            return Ok(Data { schema: schema.clone(), value });
+        }
+        let text = serde_json::from_str::<&RawValue>(text).with_context(not_json)?.get();
+        if !self.has_envelope {
+            return Ok(Data { schema: None, value: read::value(text, None, self.options, 0)? });
+        }
+        let Some(envelope) = serde_json::from_str::<Envelope<'_>>(text).ok().filter(|_| text.starts_with('{')) else {
+            bail!(
+                "expected only the fields \"schema\" and \"payload\"; for plain JSON, set {setting}.schemas.enable=false"
+            );
+        };
+        let prefix = format!(r#"{{"schema":{},"payload":"#, envelope.schema.get());
+        let schema = match (self.decoded.take(), envelope.schema.get()) {
+            (Some((cached, schema)), _) if cached == prefix => schema,
+            (_, "null") => None,
+            (_, text) => Some(read::schema(text, self.options, 0).context("invalid schema")?),
+        };
+        self.decoded = Some((prefix, schema.clone()));
+        Ok(Data { value: read::value(envelope.payload.get(), schema.as_deref(), self.options, 0)?, schema })
+    }
+}
+
+/// A value as JSON without a schema.
+pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
+    let mut out = BytesMut::new();
+    write::value(&mut out, value, schema, Options { numeric_decimals: true, replace_null_with_default: true })?;
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Type;
+
+    fn converter(settings: &str) -> JsonConverter {
+        JsonConverter::new(&Config::parse(settings).with_defaults(crate::converter::SETTINGS).unwrap()).unwrap()
+    }
+
+    /// Decodes twice, to cover the cached path, and encodes again.
+    fn copy(settings: &str, text: &str) -> Result<String, String> {
+        let mut converter = converter(settings);
+        let mut decode = || converter.decode(text.as_bytes(), "v").map_err(|error| format!("{error:#}"));
+        let data = decode();
+        assert_eq!(format!("{data:?}"), format!("{:?}", decode()));
+        Ok(String::from_utf8(converter.encode(&data?).unwrap().unwrap().to_vec()).unwrap())
+    }
+
+    fn envelope(schema: &str, payload: &str) -> String {
+        format!(r#"{{"schema":{schema},"payload":{payload}}}"#)
+    }
+
+    const DECIMAL: &str = r#"{"type":"bytes","optional":false,"name":"org.apache.kafka.connect.data.Decimal","version":1,"parameters":{"scale":"2"}}"#;
+    const INT8: &str = r#"{"type":"int8","optional":false}"#;
+
+    #[test]
+    fn every_type_keeps_its_bytes() {
+        let fields = r#"{"type":"struct","fields":[{"type":"int64","optional":false,"field":"z"},{"type":"float","optional":true,"doc":"d","default":0.1,"field":"a"}],"optional":false,"name":"row"}"#;
+        let map = |keys: &str| format!(r#"{{"type":"map","keys":{keys},"values":{INT8},"optional":false}}"#);
+        for (schema, payload) in [
+            (fields, r#"{"z":9223372036854775807,"a":0.3}"#),
+            (r#"{"type":"array","items":{"type":"double","optional":true},"optional":false}"#, r#"[1.5,null,"NaN"]"#),
+            (r#"{"type":"bytes","optional":false}"#, r#""/wA=""#),
+            (r#"{"type":"string","optional":true}"#, r#""\"\\\n\u001Fž\uD83D\uDE00""#),
+            (&map(INT8), "[[1,2]]"),
+            (&map(r#"{"type":"string","optional":false}"#), r#"{"b":1,"a":2}"#),
+            (DECIMAL, r#""z8c=""#),
+            ("null", r#"{"b":true,"a":[123456789012345678901234567890,0.5]}"#),
+        ] {
+            let text = envelope(schema, payload);
+            assert_eq!(copy("", &text), Ok(text));
+        }
+        assert_eq!(copy("", &envelope(fields, r#"{ "z": 1 }"#)), Ok(envelope(fields, r#"{"z":1,"a":0.1}"#)));
+        assert_eq!(copy("decimal.format=numeric", &envelope(DECIMAL, r#""z8c=""#)), Ok(envelope(DECIMAL, "-123.45")));
+        assert_eq!(copy("", &envelope(DECIMAL, "-1.2345e2")), Ok(envelope(DECIMAL, r#""z8c=""#)));
+    }
+
+    #[test]
+    fn errors_name_the_cause_or_the_setting() {
+        for (text, expected) in [
+            ("hello".to_owned(), "for plain text, set v="),
+            (r#"{"a":1}"#.to_owned(), "set v.schemas.enable=false"),
+            ("[null,1]".to_owned(), "set v.schemas.enable=false"),
+            (envelope(INT8, r#"1,"more":2"#), "set v.schemas.enable=false"),
+            (envelope(INT8, "128"), "expected int8"),
+            (envelope(INT8, r#""1""#), "expected int8"),
+            (envelope(INT8, "null"), "not optional"),
+            (envelope(DECIMAL, "1.234"), "more than 2 decimal places"),
+            (envelope(DECIMAL, "1e999999999"), "not a decimal"),
+            (envelope(r#"{"type":"date"}"#, "1"), "unknown type"),
+            (envelope("null", &("[".repeat(100) + &"]".repeat(100))), "nested"),
+        ] {
+            let error = copy("", &text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_cached_schema_does_not_excuse_invalid_json() {
+        let mut converter = converter("");
+        for (schema, invalid) in [(INT8, ["01", "+1", "1,\"x\":2"]), ("null", ["\"a\"b\"", "\"\n\"", "inf"])] {
+            converter.decode(envelope(schema, "1").as_bytes(), "v").unwrap();
+            for payload in invalid {
+                assert!(converter.decode(envelope(schema, payload).as_bytes(), "v").is_err(), "{payload}");
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn values_survive_a_round_trip(text in "(?s).*", float in -1e300..1e300, decimal in "-?[1-9][0-9]{0,40}\\.[0-9]{3}") {
+            let mut converter = converter("");
+            for (schema, value) in [
+                (Schema::new(Type::String), Value::String(text)),
+                (Schema::new(Type::Float64), Value::Float(float)),
+                (Schema::decimal(3), Value::Decimal(decimal)),
+            ] {
+                let data = Data::new(&Arc::new(schema), value);
+                let bytes = converter.encode(&data).unwrap().unwrap();
+                prop_assert_eq!(converter.decode(&bytes, "v").unwrap(), data);
+            }
+        }
+    }
+}

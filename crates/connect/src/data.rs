@@ -1,0 +1,258 @@
+//! Connect's data model: records, values and their optional schemas.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use indexmap::IndexMap;
+use vltava_protocol::batch::RecordHeader;
+use vltava_types::{Offset, TimestampMs};
+
+/// A record between a connector and the converters.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Record {
+    pub topic: Arc<str>,
+    /// Always known in a sink. A source leaves it out to partition by key.
+    pub partition: Option<i32>,
+    /// Known in a sink only.
+    pub offset: Option<Offset>,
+    pub timestamp: Option<TimestampMs>,
+    pub key: Data,
+    pub value: Data,
+    /// Headers are not converted.
+    pub headers: Vec<RecordHeader>,
+}
+
+/// A key or a value. Share one `Arc` among records of the same schema: converters and transforms cache by it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Data {
+    pub schema: Option<Arc<Schema>>,
+    pub value: Value,
+}
+
+/// The fields of a struct or the entries of a map with string keys, in order.
+pub type Fields = IndexMap<Arc<str>, Value>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Value {
+    #[default]
+    Null,
+    Boolean(bool),
+    /// Any integer type, and the logical types of dates and times.
+    Int(i64),
+    Float(f64),
+    /// Digits with an optional sign and decimal point.
+    Decimal(String),
+    String(String),
+    Bytes(Bytes),
+    Array(Vec<Value>),
+    Object(Box<Fields>),
+    /// A map whose keys are not strings.
+    Map(Vec<(Value, Value)>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Schema {
+    pub kind: Type,
+    pub optional: bool,
+    pub name: Option<String>,
+    pub version: Option<i32>,
+    pub doc: Option<String>,
+    pub parameters: IndexMap<String, String>,
+    pub default: Option<Value>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Type {
+    Boolean,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    Float32,
+    Float64,
+    String,
+    Bytes,
+    Array(Arc<Schema>),
+    Map { keys: Arc<Schema>, values: Arc<Schema> },
+    Struct(Vec<Field>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Field {
+    pub name: Arc<str>,
+    pub schema: Arc<Schema>,
+}
+
+impl Record {
+    /// A record without a key.
+    #[must_use]
+    pub fn new(topic: Arc<str>, value: Data) -> Self {
+        Self { topic, partition: None, offset: None, timestamp: None, key: Data::default(), value, headers: Vec::new() }
+    }
+}
+
+impl Data {
+    #[must_use]
+    pub fn new(schema: &Arc<Schema>, value: Value) -> Self {
+        Self { schema: Some(Arc::clone(schema)), value }
+    }
+}
+
+impl Value {
+    #[must_use]
+    pub fn object(fields: impl IntoIterator<Item = (Arc<str>, Self)>) -> Self {
+        Self::Object(Box::new(fields.into_iter().collect()))
+    }
+
+    /// The type, for messages that must not quote a record.
+    pub(crate) const fn type_name(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean(_) => "a boolean",
+            Self::Int(_) => "an integer",
+            Self::Float(_) => "a floating-point number",
+            Self::Decimal(_) => "a decimal",
+            Self::String(_) => "a string",
+            Self::Bytes(_) => "bytes",
+            Self::Array(_) => "an array",
+            Self::Object(_) => "an object",
+            Self::Map(_) => "a map",
+        }
+    }
+}
+
+impl Schema {
+    /// The name of a schema of [`Value::Decimal`].
+    pub const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+    /// The name of a schema of days since 1970.
+    pub const DATE: &str = "org.apache.kafka.connect.data.Date";
+    /// The name of a schema of milliseconds since midnight.
+    pub const TIME: &str = "org.apache.kafka.connect.data.Time";
+    /// The name of a schema of milliseconds since 1970.
+    pub const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+
+    /// A schema that does not allow null.
+    #[must_use]
+    pub fn new(kind: Type) -> Self {
+        Self { kind, optional: false, name: None, version: None, doc: None, parameters: IndexMap::new(), default: None }
+    }
+
+    /// One of the logical types above.
+    #[must_use]
+    pub fn logical(kind: Type, name: &str) -> Self {
+        Self { name: Some(name.to_owned()), version: Some(1), ..Self::new(kind) }
+    }
+
+    #[must_use]
+    pub fn decimal(scale: i16) -> Self {
+        Self {
+            parameters: [("scale".to_owned(), scale.to_string())].into(),
+            ..Self::logical(Type::Bytes, Self::DECIMAL)
+        }
+    }
+
+    #[must_use]
+    pub fn with_optional(self, optional: bool) -> Self {
+        Self { optional, ..self }
+    }
+
+    /// The fields of a struct; none for other types.
+    #[must_use]
+    pub fn fields(&self) -> &[Field] {
+        match &self.kind {
+            Type::Struct(fields) => fields,
+            _ => &[],
+        }
+    }
+
+    #[must_use]
+    pub fn field(&self, name: &str) -> Option<&Arc<Self>> {
+        self.fields().iter().find(|field| *field.name == *name).map(|field| &field.schema)
+    }
+
+    /// The schema of a field of a struct, or of an entry of a map.
+    pub(crate) fn member(&self, name: &str) -> Option<&Arc<Self>> {
+        match &self.kind {
+            Type::Map { values, .. } => Some(values),
+            _ => self.field(name),
+        }
+    }
+
+    pub(crate) fn is_struct(&self) -> bool {
+        matches!(self.kind, Type::Struct(_))
+    }
+
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.name.as_deref() == Some(name)
+    }
+}
+
+/// The text of Java's `toString`, as Kafka's file sink and string converter write it. Bytes are shown as UTF-8.
+impl fmt::Display for Data {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Text(&self.value, self.schema.as_deref()).fmt(formatter)
+    }
+}
+
+struct Text<'a>(&'a Value, Option<&'a Schema>);
+
+impl fmt::Display for Text<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(value, schema) = *self;
+        let kind = schema.map(|schema| &schema.kind);
+        let entry = |(name, value): (&Arc<str>, &Value)| {
+            format!("{name}={}", Text(value, schema.and_then(|schema| schema.member(name)).map(Arc::as_ref)))
+        };
+        match (value, kind) {
+            (Value::Null, _) => formatter.write_str("null"),
+            (Value::Boolean(value), _) => write!(formatter, "{value}"),
+            (Value::Int(value), _) => write!(formatter, "{value}"),
+            (Value::Float(value), Some(Type::Float32)) => write!(formatter, "{:?}", *value as f32),
+            (Value::Float(value), _) => write!(formatter, "{value:?}"),
+            (Value::Decimal(text) | Value::String(text), _) => formatter.write_str(text),
+            (Value::Bytes(bytes), _) => formatter.write_str(&String::from_utf8_lossy(bytes)),
+            (Value::Array(items), _) => {
+                let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
+                let items: Vec<_> = items.iter().map(|item| Text(item, schema).to_string()).collect();
+                write!(formatter, "[{}]", items.join(", "))
+            }
+            (Value::Object(fields), Some(Type::Struct(_))) => {
+                let fields: Vec<_> = fields.iter().filter(|(_, value)| **value != Value::Null).map(entry).collect();
+                write!(formatter, "Struct{{{}}}", fields.join(","))
+            }
+            (Value::Object(fields), _) => {
+                write!(formatter, "{{{}}}", fields.iter().map(entry).collect::<Vec<_>>().join(", "))
+            }
+            (Value::Map(entries), _) => {
+                let entry = |(key, value): &(Value, Value)| format!("{}={}", Text(key, None), Text(value, None));
+                write!(formatter, "{{{}}}", entries.iter().map(entry).collect::<Vec<_>>().join(", "))
+            }
+        }
+    }
+}
+
+/// A value derived from the most recent schema.
+pub(crate) struct SchemaCache<T>(Option<(Arc<Schema>, T)>);
+
+impl<T> Default for SchemaCache<T> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<T> SchemaCache<T> {
+    pub(crate) fn get(
+        &mut self,
+        schema: &Arc<Schema>,
+        derive: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<&T> {
+        let entry = match self.0.take().filter(|(cached, _)| Arc::ptr_eq(cached, schema)) {
+            Some(entry) => entry,
+            None => (Arc::clone(schema), derive()?),
+        };
+        Ok(&self.0.insert(entry).1)
+    }
+}

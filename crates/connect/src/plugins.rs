@@ -1,0 +1,127 @@
+//! The connector classes that a worker knows.
+
+use futures::future::BoxFuture;
+
+use crate::{Config, ConfigError, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, file, postgres};
+
+/// Advice for whatever the standalone worker does not do.
+pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/migration.md).";
+
+/// Connector classes by name. As in Kafka, `a.b.XConnector` is also found as `XConnector` and as `X`.
+#[derive(Default)]
+pub struct Plugins {
+    plugins: Vec<Plugin>,
+}
+
+pub(crate) struct Plugin {
+    pub(crate) class: &'static str,
+    pub(crate) settings: &'static [Setting],
+    pub(crate) factory: Factory,
+}
+
+type Create<T> = fn(&Config) -> Result<Box<T>, ConfigError>;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Factory {
+    Source(Create<dyn AnySource>),
+    Sink(Create<dyn AnySink>),
+}
+
+impl Plugins {
+    /// The file and PostgreSQL connectors, under the names of the Java connectors whose settings they take.
+    #[must_use]
+    pub fn built_in() -> Self {
+        Self::default()
+            .with_source::<file::FileSource>("org.apache.kafka.connect.file.FileStreamSourceConnector")
+            .with_sink::<file::FileSink>("org.apache.kafka.connect.file.FileStreamSinkConnector")
+            .with_source::<postgres::PostgresSource>("io.confluent.connect.jdbc.JdbcSourceConnector")
+            .with_sink::<postgres::PostgresSink>("io.confluent.connect.jdbc.JdbcSinkConnector")
+    }
+
+    #[must_use]
+    pub fn with_source<S: Source>(mut self, class: &'static str) -> Self {
+        let factory = Factory::Source(|config| Ok(Box::new(S::new(config)?)));
+        self.plugins.push(Plugin { class, settings: S::SETTINGS, factory });
+        self
+    }
+
+    #[must_use]
+    pub fn with_sink<S: Sink>(mut self, class: &'static str) -> Self {
+        let factory = Factory::Sink(|config| Ok(Box::new(S::new(config)?)));
+        self.plugins.push(Plugin { class, settings: S::SETTINGS, factory });
+        self
+    }
+
+    /// A sentence that lists the classes.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let names: Vec<_> = self.iter().map(|plugin| short_name(plugin.class)).collect();
+        format!("The available connectors are {}.", names.join(", "))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Plugin> {
+        self.plugins.iter()
+    }
+
+    pub(crate) fn find(&self, class: &str) -> Result<&Plugin, ConfigError> {
+        let is_match = |plugin: &&Plugin| {
+            plugin.class == class || short_name(plugin.class) == class.strip_suffix("Connector").unwrap_or(class)
+        };
+        self.iter().find(is_match).ok_or_else(|| ConfigError {
+            name: "connector.class".to_owned(),
+            message: format!("Unknown connector.class {class}. {} {JAVA_WORKERS}", self.describe()),
+        })
+    }
+}
+
+impl Plugin {
+    pub(crate) const fn is_source(&self) -> bool {
+        matches!(self.factory, Factory::Source(_))
+    }
+
+    pub(crate) const fn type_name(&self) -> &'static str {
+        if self.is_source() { "source" } else { "sink" }
+    }
+}
+
+fn short_name(class: &str) -> &str {
+    let simple = class.rsplit('.').next().unwrap_or(class);
+    simple.strip_suffix("Connector").unwrap_or(simple)
+}
+
+/// [`Source`] as a trait object.
+pub(crate) trait AnySource: Send {
+    fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()>;
+    fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
+}
+
+impl<S: Source> AnySource for S {
+    fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
+        Source::resume(self, offsets)
+    }
+
+    fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>> {
+        Box::pin(Source::poll(self))
+    }
+}
+
+/// [`Sink`] as a trait object.
+pub(crate) trait AnySink: Send {
+    fn start(&mut self) -> BoxFuture<'_, anyhow::Result<()>>;
+    fn put<'a>(&'a mut self, records: &'a [Record]) -> BoxFuture<'a, Result<(), SinkError>>;
+    fn flush(&mut self) -> BoxFuture<'_, anyhow::Result<()>>;
+}
+
+impl<S: Sink> AnySink for S {
+    fn start(&mut self) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(Sink::start(self))
+    }
+
+    fn put<'a>(&'a mut self, records: &'a [Record]) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(Sink::put(self, records))
+    }
+
+    fn flush(&mut self) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(Sink::flush(self))
+    }
+}

@@ -1,0 +1,292 @@
+//! Turns a record into an SQL statement. Names are quoted, and values are left to parameters.
+
+use std::borrow::Cow;
+
+use anyhow::{Context as _, bail, ensure};
+
+use super::quote;
+use crate::{Config, ConfigError, Data, Record, Schema, Type, Value};
+
+const KAFKA_KEY_COLUMNS: [&str; 3] = ["__connect_topic", "__connect_partition", "__connect_offset"];
+
+pub(super) struct Planner {
+    /// The schema, if any, and the table. They are split before the topic is inserted, which may contain dots.
+    table_format: Vec<String>,
+    insert_mode: InsertMode,
+    key_mode: KeyMode,
+    key_fields: Vec<String>,
+    included_fields: Vec<String>,
+    deletes: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InsertMode {
+    Insert,
+    Upsert,
+    Update,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyMode {
+    None,
+    Kafka,
+    RecordKey,
+    RecordValue,
+}
+
+pub(super) struct Plan<'a> {
+    pub(super) sql: String,
+    pub(super) is_delete: bool,
+    /// One for each parameter; those of the primary key come first.
+    pub(super) cells: Vec<Cell<'a>>,
+    key_count: usize,
+    table: String,
+}
+
+pub(super) struct Cell<'a> {
+    /// Quoted.
+    column: String,
+    pub(super) value: Cow<'a, Value>,
+    pub(super) schema: Option<&'a Schema>,
+}
+
+impl Planner {
+    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+        let insert_modes =
+            [("insert", InsertMode::Insert), ("upsert", InsertMode::Upsert), ("update", InsertMode::Update)];
+        let key_modes = [
+            ("none", KeyMode::None),
+            ("kafka", KeyMode::Kafka),
+            ("record_key", KeyMode::RecordKey),
+            ("record_value", KeyMode::RecordValue),
+        ];
+        let mut planner = Self {
+            table_format: config.text("table.name.format")?.splitn(2, '.').map(str::to_owned).collect(),
+            insert_mode: config.choice("insert.mode", &insert_modes)?,
+            key_mode: config.choice("pk.mode", &key_modes)?,
+            key_fields: config.list("pk.fields"),
+            included_fields: config.list("fields.whitelist"),
+            deletes: config.flag("delete.enabled")?,
+        };
+        if planner.key_mode == KeyMode::Kafka && planner.key_fields.is_empty() {
+            planner.key_fields = KAFKA_KEY_COLUMNS.map(str::to_owned).into();
+        }
+        match planner.key_mode {
+            KeyMode::None if planner.insert_mode != InsertMode::Insert => {
+                Err(config.invalid("insert.mode", "it needs a pk.mode"))
+            }
+            KeyMode::Kafka if planner.key_fields.len() != KAFKA_KEY_COLUMNS.len() => {
+                Err(config.invalid("pk.fields", "pk.mode=kafka needs three columns: topic, partition and offset"))
+            }
+            mode if planner.deletes && mode != KeyMode::RecordKey => {
+                Err(config.invalid("delete.enabled", "it needs pk.mode=record_key"))
+            }
+            _ => Ok(planner),
+        }
+    }
+
+    pub(super) fn plan<'a>(&self, record: &'a Record) -> anyhow::Result<Plan<'a>> {
+        let parts = self.table_format.iter().map(|part| quote(&part.replace("${topic}", &record.topic)));
+        let table = parts.collect::<Result<Vec<_>, _>>()?.join(".");
+        let is_delete = record.value.value == Value::Null;
+        ensure!(self.deletes || !is_delete, "the value is null; set delete.enabled=true, or filter tombstones out");
+        let mut cells = self.key_cells(record)?;
+        let key_count = cells.len();
+        ensure!(key_count > 0 || self.key_mode == KeyMode::None, "the primary key has no fields");
+        if let Some(cell) = cells.iter().find(|cell| *cell.value == Value::Null) {
+            bail!("the primary key field {} is null or absent", cell.column);
+        }
+        if !is_delete {
+            for cell in fields(&record.value, &self.included_fields)? {
+                if cells[..key_count].iter().all(|key| key.column != cell.column) {
+                    cells.push(cell);
+                }
+            }
+        }
+        let needed = if self.insert_mode == InsertMode::Update && !is_delete { key_count + 1 } else { 1 };
+        ensure!(cells.len() >= needed, "the value has no fields to write");
+        let mut plan = Plan { sql: String::new(), is_delete, cells, key_count, table };
+        plan.sql = plan.write_sql(self.insert_mode);
+        Ok(plan)
+    }
+
+    fn key_cells<'a>(&self, record: &'a Record) -> anyhow::Result<Vec<Cell<'a>>> {
+        let data = match self.key_mode {
+            KeyMode::None => return Ok(Vec::new()),
+            KeyMode::Kafka => {
+                let (partition, offset) = record.partition.zip(record.offset).context("the record has no offset")?;
+                let values =
+                    [Value::String(record.topic.to_string()), Value::Int(partition.into()), Value::Int(offset.0)];
+                let cell = |(name, value): (&String, _)| {
+                    Ok(Cell { column: quote(name)?, value: Cow::Owned(value), schema: None })
+                };
+                return self.key_fields.iter().zip(values).map(cell).collect();
+            }
+            KeyMode::RecordKey if !matches!(record.key.value, Value::Object(_)) => {
+                let [name] = &self.key_fields[..] else {
+                    bail!("the key is {}, so pk.fields must name one column", record.key.value.type_name());
+                };
+                return Ok(vec![Cell {
+                    column: quote(name)?,
+                    value: Cow::Borrowed(&record.key.value),
+                    schema: record.key.schema.as_deref(),
+                }]);
+            }
+            KeyMode::RecordKey => &record.key,
+            KeyMode::RecordValue => &record.value,
+        };
+        let cells = fields(data, &self.key_fields)?;
+        ensure!(cells.len() >= self.key_fields.len(), "the record lacks a field of pk.fields");
+        Ok(cells)
+    }
+}
+
+/// The fields with these names, or all if there are no names.
+fn fields<'a>(data: &'a Data, names: &[String]) -> anyhow::Result<Vec<Cell<'a>>> {
+    let Value::Object(fields) = &data.value else {
+        bail!("the value must be a struct or a JSON object, not {}", data.value.type_name());
+    };
+    let mut cells = Vec::with_capacity(fields.len());
+    for (name, value) in
+        fields.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|listed| **listed == ***name))
+    {
+        let schema = data.schema.as_ref().and_then(|schema| schema.member(name)).map(|schema| &**schema);
+        cells.push(Cell { column: quote(name)?, value: Cow::Borrowed(value), schema });
+    }
+    Ok(cells)
+}
+
+impl Plan<'_> {
+    pub(super) fn create_table(&self) -> String {
+        let mut definitions: Vec<_> = self
+            .cells
+            .iter()
+            .map(|cell| {
+                let constraint = if cell.schema.is_some_and(|schema| !schema.optional) { " NOT NULL" } else { "" };
+                format!("{} {}{constraint}", cell.column, cell.sql_type())
+            })
+            .collect();
+        definitions
+            .extend((self.key_count > 0).then(|| format!("PRIMARY KEY ({})", columns(&self.cells[..self.key_count]))));
+        format!("CREATE TABLE IF NOT EXISTS {} ({})", self.table, definitions.join(", "))
+    }
+
+    /// New columns allow null, which the existing rows get.
+    pub(super) fn add_columns(&self) -> String {
+        let additions: Vec<_> = self
+            .cells
+            .iter()
+            .map(|cell| format!("ADD COLUMN IF NOT EXISTS {} {}", cell.column, cell.sql_type()))
+            .collect();
+        format!("ALTER TABLE {} {}", self.table, additions.join(", "))
+    }
+
+    fn write_sql(&self, mode: InsertMode) -> String {
+        let (table, (keys, others)) = (&self.table, self.cells.split_at(self.key_count));
+        let equations = |cells: &[Cell<'_>], first: usize, separator: &str| {
+            cells
+                .iter()
+                .zip(first..)
+                .map(|(cell, number)| format!("{} = ${number}", cell.column))
+                .collect::<Vec<_>>()
+                .join(separator)
+        };
+        if self.is_delete {
+            return format!("DELETE FROM {table} WHERE {}", equations(keys, 1, " AND "));
+        }
+        if mode == InsertMode::Update {
+            return format!(
+                "UPDATE {table} SET {} WHERE {}",
+                equations(others, keys.len() + 1, ", "),
+                equations(keys, 1, " AND ")
+            );
+        }
+        let parameters: Vec<_> = (1..=self.cells.len()).map(|number| format!("${number}")).collect();
+        let insert = format!("INSERT INTO {table} ({}) VALUES ({})", columns(&self.cells), parameters.join(", "));
+        match mode {
+            InsertMode::Upsert if others.is_empty() => format!("{insert} ON CONFLICT ({}) DO NOTHING", columns(keys)),
+            InsertMode::Upsert => {
+                let updates: Vec<_> =
+                    others.iter().map(|Cell { column, .. }| format!("{column} = EXCLUDED.{column}")).collect();
+                format!("{insert} ON CONFLICT ({}) DO UPDATE SET {}", columns(keys), updates.join(", "))
+            }
+            InsertMode::Insert | InsertMode::Update => insert,
+        }
+    }
+}
+
+fn columns(cells: &[Cell<'_>]) -> String {
+    cells.iter().map(|cell| cell.column.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+impl Cell<'_> {
+    fn sql_type(&self) -> &'static str {
+        let Some(schema) = self.schema else {
+            return match *self.value {
+                Value::Boolean(_) => "boolean",
+                Value::Int(_) => "bigint",
+                Value::Float(_) => "double precision",
+                Value::Decimal(_) => "numeric",
+                Value::Bytes(_) => "bytea",
+                Value::Null | Value::String(_) => "text",
+                Value::Array(_) | Value::Object(_) | Value::Map(_) => "jsonb",
+            };
+        };
+        match (schema.name.as_deref(), &schema.kind) {
+            (Some(Schema::DECIMAL), _) => "numeric",
+            (Some(Schema::DATE), _) => "date",
+            (Some(Schema::TIME), _) => "time",
+            (Some(Schema::TIMESTAMP), _) => "timestamp",
+            (_, Type::Boolean) => "boolean",
+            (_, Type::Int8 | Type::Int16) => "smallint",
+            (_, Type::Int32) => "integer",
+            (_, Type::Int64) => "bigint",
+            (_, Type::Float32) => "real",
+            (_, Type::Float64) => "double precision",
+            (_, Type::String) => "text",
+            (_, Type::Bytes) => "bytea",
+            (_, Type::Array(_) | Type::Map { .. } | Type::Struct(_)) => "jsonb",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Sink as _;
+
+    fn check(settings: &str, field: Option<&str>) -> String {
+        let config = Config::parse(&format!("connection.url=x {settings}"))
+            .with_defaults(crate::postgres::PostgresSink::SETTINGS);
+        let value = field
+            .map_or(Value::Null, |field| Value::object([("id".into(), Value::Int(1)), (field.into(), Value::Int(2))]));
+        let mut record = Record::new("a.b".into(), Data { schema: None, value });
+        record.key.value = Value::Int(1);
+        let plan =
+            Planner::new(&config.unwrap()).map_err(anyhow::Error::from).and_then(|planner| planner.plan(&record));
+        plan.map_or_else(|error| error.to_string(), |plan| plan.sql)
+    }
+
+    #[test]
+    fn names_from_records_stay_names() {
+        assert_eq!(
+            check("table.name.format=s.${topic}", Some("x\"); --")),
+            r#"INSERT INTO "s"."a.b" ("id", "x""); --") VALUES ($1, $2)"#
+        );
+        assert!(check("", Some(&"x".repeat(64))).contains("not a valid name"));
+    }
+
+    #[test]
+    fn keys_select_the_row() {
+        let keyed = |settings: &str, field| check(&format!("pk.mode=record_key pk.fields=id {settings}"), field);
+        assert!(
+            keyed("insert.mode=upsert", Some("x")).ends_with(r#"ON CONFLICT ("id") DO UPDATE SET "x" = EXCLUDED."x""#)
+        );
+        assert!(keyed("insert.mode=upsert fields.whitelist=id", Some("x")).ends_with("DO NOTHING"));
+        assert_eq!(keyed("insert.mode=update", Some("x")), r#"UPDATE "a.b" SET "x" = $2 WHERE "id" = $1"#);
+        assert_eq!(keyed("delete.enabled=true", None), r#"DELETE FROM "a.b" WHERE "id" = $1"#);
+        assert!(keyed("", None).contains("set delete.enabled=true"));
+        assert!(check("pk.mode=record_value pk.fields=id,other", Some("x")).contains("lacks a field"));
+        assert!(check("insert.mode=upsert", Some("x")).contains("needs a pk.mode"));
+    }
+}

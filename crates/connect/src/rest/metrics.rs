@@ -1,0 +1,56 @@
+//! `/metrics`: the tasks' status as OpenMetrics.
+
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use http::{StatusCode, header};
+use prometheus_client::encoding::text;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use super::{ApiError, App, Reply};
+use crate::worker::Description;
+use crate::worker::status::Report;
+
+type Labels = Vec<(&'static str, String)>;
+type Count = fn(&Report) -> u64;
+
+const COUNTERS: [(&str, &str, Count); 4] = [
+    ("records", "Records acknowledged by the brokers or accepted by the sink", |task| task.records),
+    ("skipped_records", "Invalid records skipped under errors.tolerance=all", |task| task.skipped_records),
+    ("dead_letters", "Records written to the dead-letter topic", |task| task.dead_letters),
+    ("task_failures", "Failures of the task", |task| task.failures),
+];
+
+pub(super) async fn scrape(State(api): App) -> Reply<Response> {
+    let connectors = api.worker.describe_all();
+    let mut registry = Registry::with_prefix("vltava_connect");
+    for (name, help, count) in COUNTERS {
+        let family = Family::<Labels, Counter>::default();
+        for connector in &connectors {
+            family.get_or_create(&labels(connector)).inc_by(count(&connector.task));
+        }
+        registry.register(name, help, family);
+    }
+    let (states, progress) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
+    for connector in &connectors {
+        for state in ["RUNNING", "FAILED", "PAUSED", "STOPPED"] {
+            let labels = [labels(connector), vec![("state", state.to_lowercase())]].concat();
+            states.get_or_create(&labels).set((connector.task_state() == state).into());
+        }
+        if let Some(time_ms) = connector.task.last_progress_ms {
+            progress.get_or_create(&labels(connector)).set(time_ms / 1000);
+        }
+    }
+    registry.register("task_state", "1 for the task's current state", states);
+    registry.register("last_progress_timestamp_seconds", "When the task last completed a record", progress);
+    let mut body = String::new();
+    text::encode(&mut body, &registry)
+        .map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], body).into_response())
+}
+
+fn labels(connector: &Description<'_>) -> Labels {
+    vec![("connector", connector.name.clone())]
+}

@@ -1,0 +1,198 @@
+//! Resolves `${provider:[path:]key}` references (KIP-297), and keeps secrets out of responses and logs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use anyhow::{Context as _, ensure};
+use regex::Regex;
+
+use crate::{Config, ConfigError, FileAccess, Origin, Properties};
+
+/// Reads a properties file for `${file:…}`.
+pub type ReadProperties = fn(&Path) -> anyhow::Result<Properties>;
+
+/// Kafka's replacement for a secret.
+pub(crate) const HIDDEN: &str = "[hidden]";
+
+/// Shorter values occur in messages by chance.
+const MIN_SCRUBBED_BYTES: usize = 4;
+
+static REFERENCE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\$\{([^}:]*):([^}]*)\}").expect("a valid pattern"));
+
+static PASSWORD_IN_URL: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"(password=)[^&]*|(://[^:/@?]*:)[^?]*(@)").expect("a valid pattern"));
+
+/// The config providers by name. `file` and `env` need no declaration.
+pub(crate) struct Providers {
+    providers: BTreeMap<String, Provider>,
+    read_properties: ReadProperties,
+}
+
+/// The values that references stood for.
+#[derive(Default)]
+pub(crate) struct Secrets(Vec<String>);
+
+enum Provider {
+    File { allowed: Option<FileAccess> },
+    Directory { allowed: Option<FileAccess> },
+    Environment { allowed: Option<Regex> },
+}
+
+impl Providers {
+    pub(crate) fn new(worker: &Config, read_properties: ReadProperties) -> Result<Self, ConfigError> {
+        let mut providers = BTreeMap::new();
+        for name in ["file", "env"].map(str::to_owned).into_iter().chain(worker.list("config.providers")) {
+            let config = worker.section(&format!("config.providers.{name}."));
+            let class = match (config.get("class"), name.as_str()) {
+                (None, "file") => "FileConfigProvider",
+                (None, "env") => "EnvVarConfigProvider",
+                _ => config.text("class")?,
+            };
+            let (paths, pattern) = ("param.allowed.paths", "param.allowlist.pattern");
+            let setting = format!("config.providers.{name}.{paths}");
+            let allowed = config.get(paths).map(|_| FileAccess::within(config.list(paths), &setting));
+            let provider = match class.trim_start_matches("org.apache.kafka.common.config.provider.") {
+                "FileConfigProvider" => Provider::File { allowed },
+                "DirectoryConfigProvider" => Provider::Directory { allowed },
+                "EnvVarConfigProvider" => {
+                    Provider::Environment { allowed: config.get(pattern).map(|_| config.pattern(pattern)).transpose()? }
+                }
+                _ => return Err(config.invalid("class", "not one of Kafka's built-in config providers")),
+            };
+            providers.insert(name, provider);
+        }
+        Ok(Self { providers, read_properties })
+    }
+
+    /// Replaces references. As in Kafka, one to an unknown provider stays as it is.
+    pub(crate) fn resolve(&self, properties: &Properties, origin: Origin) -> Result<(Config, Secrets), ConfigError> {
+        let (mut resolved, mut secrets) = (Properties::new(), Secrets::default());
+        for (name, value) in properties {
+            let (mut text, mut copied) = (String::new(), 0);
+            for reference in REFERENCE.captures_iter(value) {
+                let Some(provider) = self.providers.get(&reference[1]) else { continue };
+                let secret =
+                    self.look_up(provider, &reference[1], &reference[2], origin).map_err(|error| ConfigError {
+                        name: name.clone(),
+                        message: format!("cannot resolve {} in {name}: {error:#}", &reference[0]),
+                    })?;
+                let range = reference.get_match().range();
+                text.extend([&value[copied..range.start], &secret]);
+                copied = range.end;
+                secrets.0.push(secret.trim().to_owned());
+            }
+            resolved.insert(name.clone(), text + &value[copied..]);
+        }
+        Ok((Config::new(resolved), secrets))
+    }
+
+    /// A request could copy any value into a topic, so it may use only a provider that the operator has restricted.
+    fn look_up(&self, provider: &Provider, name: &str, target: &str, origin: Origin) -> anyhow::Result<String> {
+        let (path, key) = target.split_once(':').unwrap_or(("", target));
+        let unrestricted = |parameter: &str| {
+            let setting = format!("config.providers.{name}.param.{parameter}");
+            ensure!(origin == Origin::File, "a request may use this provider only if the worker sets {setting}");
+            Ok(())
+        };
+        let check = |allowed: &Option<FileAccess>, path: &Path| match allowed {
+            Some(allowed) => Ok(allowed.check(path)?),
+            None => unrestricted("allowed.paths"),
+        };
+        match provider {
+            Provider::File { allowed } => {
+                ensure!(!path.is_empty(), "write it ${{{name}:PATH:KEY}}");
+                check(allowed, Path::new(path))?;
+                (self.read_properties)(Path::new(path))?
+                    .remove(key)
+                    .with_context(|| format!("{path} does not set {key}"))
+            }
+            Provider::Directory { allowed } => {
+                let file = Path::new(path).join(key);
+                check(allowed, &file)?;
+                vltava_host::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))
+            }
+            Provider::Environment { allowed } => {
+                match allowed {
+                    Some(allowed) => {
+                        ensure!(allowed.is_match(key), "{key} does not match the provider's allowlist.pattern")
+                    }
+                    None => unrestricted("allowlist.pattern")?,
+                }
+                std::env::var(key).ok().with_context(|| format!("the variable {key} is not set"))
+            }
+        }
+    }
+}
+
+impl Secrets {
+    pub(crate) fn scrub(&self, message: String) -> String {
+        let secrets = self.0.iter().filter(|secret| secret.len() >= MIN_SCRUBBED_BYTES);
+        secrets.fold(message, |message, secret| message.replace(secret, HIDDEN))
+    }
+}
+
+/// The value as it may be shown, judging by the setting's name.
+pub(crate) fn mask(name: &str, value: &str) -> String {
+    const MARKS: [&str; 7] = ["password", "secret", "token", "credential", "jaas", "keystore.key", "api.key"];
+    let name = name.to_ascii_lowercase();
+    if MARKS.iter().any(|mark| name.contains(mark)) {
+        return mask_password(value);
+    }
+    PASSWORD_IN_URL.replace_all(value, format!("${{1}}${{2}}{HIDDEN}${{3}}")).into_owned()
+}
+
+/// A reference reveals nothing, so it is shown.
+pub(crate) fn mask_password(value: &str) -> String {
+    let is_reference = REFERENCE.find(value).is_some_and(|found| found.as_str() == value.trim());
+    if is_reference || value.is_empty() { value } else { HIDDEN }.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolve(worker: &str, value: &str, origin: Origin) -> Result<String, String> {
+        let read: ReadProperties = |_| Ok(Config::parse("key=hunter2").values().clone());
+        let providers = Providers::new(&Config::parse(worker), read).unwrap();
+        let (config, secrets) =
+            providers.resolve(&[("a".to_owned(), value.to_owned())].into(), origin).map_err(|error| error.message)?;
+        let value = config.text("a").unwrap().to_owned();
+        assert!(!secrets.scrub(value.clone()).contains("hunter2"));
+        Ok(value)
+    }
+
+    #[test]
+    fn only_references_to_providers_are_replaced() {
+        let resolved = resolve("", "${topic}-${file:/s/db:key}-${vault:x}-${env:CARGO_PKG_NAME}", Origin::File);
+        assert_eq!(resolved.unwrap(), "${topic}-hunter2-${vault:x}-vltava-connect");
+        let error = resolve("", "${file:/s/db:other}", Origin::File).unwrap_err();
+        assert_eq!(error, "cannot resolve ${file:/s/db:other} in a: /s/db does not set other");
+    }
+
+    #[test]
+    fn requests_use_only_restricted_providers() {
+        let worker =
+            "config.providers.file.param.allowed.paths=/s config.providers.env.param.allowlist.pattern=CARGO_PKG_.*";
+        for reference in ["${file:/s/db:key}", "${env:CARGO_PKG_NAME}"] {
+            assert!(resolve("", reference, Origin::Rest).unwrap_err().contains("only if the worker sets"));
+            assert!(resolve(worker, reference, Origin::Rest).is_ok());
+        }
+        for origin in [Origin::File, Origin::Rest] {
+            assert!(resolve(worker, "${file:/t/db:key}", origin).unwrap_err().contains("outside"));
+            assert!(resolve(worker, "${env:PATH}", origin).unwrap_err().contains("allowlist"));
+        }
+    }
+
+    #[test]
+    fn passwords_are_masked_in_settings_and_urls() {
+        assert_eq!(mask("connection.password", "p"), HIDDEN);
+        assert_eq!(mask("connection.password", "p${env:P}"), HIDDEN);
+        assert_eq!(mask("connection.password", "${env:P}"), "${env:P}");
+        assert_eq!(
+            mask("url", "jdbc:postgresql://h:1/d?password=p@q&user=u"),
+            "jdbc:postgresql://h:1/d?password=[hidden]&user=u"
+        );
+        assert_eq!(mask("url", "postgresql://u:p@h:1/d"), "postgresql://u:[hidden]@h:1/d");
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads and alters a connector's offsets (KIP-875).
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+
+use super::clients::Clients;
+use super::pipeline::End;
+use super::source_output::{Output, committed_offsets};
+use super::{TargetState, Worker, WorkerError};
+use crate::Offsets;
+
+impl Worker {
+    /// The committed offsets. Those of a sink have the keys `kafka_topic`, `kafka_partition` and `kafka_offset`.
+    pub async fn offsets(&self, name: &str) -> Result<Offsets, WorkerError> {
+        let pipeline = self.connector(name)?.definition.build(&self.shared)?;
+        Ok(match pipeline.end {
+            End::Source(..) => committed_offsets(&self.shared, name, &pipeline.clients).await?,
+            End::Sink(..) => group_offsets(&pipeline.clients).await?,
+        })
+    }
+
+    /// Changes the offsets of a stopped connector, or deletes them all if `changes` is `None`.
+    pub async fn alter_offsets(&self, name: &str, changes: Option<Offsets>) -> Result<(), WorkerError> {
+        let _exclusive = self.supervisors.lock().await;
+        let connector = self.connector(name)?;
+        if connector.target != TargetState::Stopped {
+            return Err(WorkerError::Invalid(format!(
+                "Connector {name} must be stopped before its offsets can be modified"
+            )));
+        }
+        let is_valid =
+            |(partition, offset): (&Value, &Value)| partition.is_object() && (offset.is_object() || offset.is_null());
+        if changes.as_ref().is_some_and(|changes| changes.is_empty() || !changes.iter().all(is_valid)) {
+            return Err(WorkerError::Invalid(
+                "offsets must list partitions as objects, each with an object or null".to_owned(),
+            ));
+        }
+        let pipeline = connector.definition.build(&self.shared)?;
+        let End::Source(mut source, _) = pipeline.end else {
+            return alter_group_offsets(&pipeline.clients, changes).await;
+        };
+        let (mut output, mut offsets) = Output::open(&self.shared, name, &pipeline.clients, &connector.status).await?;
+        let changes = changes.unwrap_or_else(|| offsets.clone().deletions());
+        offsets.apply(changes.clone());
+        source.resume(&offsets).map_err(|error| WorkerError::Invalid(format!("{error:#}")))?;
+        output.commit(changes).await?;
+        Ok(output.close().await?)
+    }
+}
+
+fn group(clients: &Clients) -> anyhow::Result<&str> {
+    clients.consumer.group_id.as_deref().context("the consumer has no group.id")
+}
+
+async fn group_offsets(clients: &Clients) -> anyhow::Result<Offsets> {
+    let mut offsets = Offsets::default();
+    for ((topic, partition), committed) in clients.admin().await?.committed_offsets(group(clients)?).await? {
+        offsets.insert(
+            json!({"kafka_topic": topic, "kafka_partition": partition}),
+            json!({"kafka_offset": committed.offset}),
+        );
+    }
+    Ok(offsets)
+}
+
+async fn alter_group_offsets(clients: &Clients, changes: Option<Offsets>) -> Result<(), WorkerError> {
+    let changes = match changes {
+        Some(changes) => changes,
+        None => group_offsets(clients).await?.deletions(),
+    };
+    let invalid = || {
+        WorkerError::Invalid(
+            "a sink's offsets need kafka_topic, kafka_partition and a kafka_offset of 0 or more".to_owned(),
+        )
+    };
+    let (mut commits, mut deletions) = (BTreeMap::new(), Vec::new());
+    for (partition, offset) in changes.iter() {
+        let index = partition["kafka_partition"].as_i64().and_then(|index| i32::try_from(index).ok());
+        let partition = partition["kafka_topic"].as_str().map(str::to_owned).zip(index).ok_or_else(invalid)?;
+        match offset["kafka_offset"].as_i64() {
+            Some(offset) if offset >= 0 => _ = commits.insert(partition, offset),
+            None if offset.is_null() => deletions.push(partition),
+            _ => return Err(invalid()),
+        }
+    }
+    let (mut admin, group) = (clients.admin().await?, group(clients)?);
+    if !commits.is_empty() {
+        admin.commit_offsets(group, &commits).await.context("cannot commit offsets")?;
+    }
+    if !deletions.is_empty() {
+        let outcomes = admin.delete_offsets(group, &deletions).await.context("cannot delete offsets")?;
+        outcomes.into_values().collect::<Result<(), _>>().context("cannot delete offsets")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,251 @@
+//! The Kafka clients of one connector.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use vltava_client::consumer::IsolationLevel;
+use vltava_client::{
+    Admin, AdminError, Consumer, ConsumerConfig, GroupProtocol, ProduceError, Producer, ProducerConfig, ProducerRecord,
+    Security, SettingError, Settings, TransactionConfig, TransactionalProducer,
+};
+use vltava_protocol::make;
+use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use vltava_types::ErrorCode;
+
+use crate::{Config, ConfigError, InvalidRecord, Origin, Properties};
+
+pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
+
+/// Larger batches and smaller buffers than Kafka's defaults.
+const PRODUCER_DEFAULTS: &[(&str, &str)] = &[("batch.size", "262144"), ("buffer.memory", "4194304")];
+
+const CONSUMER_DEFAULTS: &[(&str, &str)] = &[
+    ("auto.offset.reset", "earliest"),
+    ("isolation.level", "read_committed"),
+    ("max.poll.records", "2000"),
+    ("fetch.max.bytes", "2097152"),
+];
+
+/// A worker that was killed waits this long for its old member to leave the group.
+const SESSION_TIMEOUT_MS: &str = "10000";
+
+/// Each client has the worker's shared settings, then those with its prefix, then the connector's overrides.
+pub(super) struct Clients {
+    pub(super) producer: ProducerConfig,
+    pub(super) transaction_timeout: Duration,
+    pub(super) consumer: ConsumerConfig,
+    protocol: GroupProtocol,
+    producer_security: Security,
+    consumer_security: Security,
+    admin: Settings,
+    /// The settings that no client knows.
+    pub(super) unused: Vec<String>,
+}
+
+/// A producer that remembers its first failure.
+pub(super) struct CheckedProducer {
+    producer: Producer,
+    failure: Arc<OnceLock<ProduceError>>,
+}
+
+/// Whether a top-level setting of the worker applies to all clients.
+pub(super) fn is_shared(name: &str) -> bool {
+    matches!(name, "bootstrap.servers" | "security.protocol") || name.starts_with("ssl.") || name.starts_with("sasl.")
+}
+
+impl Clients {
+    pub(super) fn new(worker: &Config, connector: &Config, name: &str, origin: Origin) -> Result<Self, ConfigError> {
+        check_overrides(worker, connector, origin)?;
+        let settings = |role: &str, defaults: &[(&str, &str)]| {
+            let mut values: Properties =
+                defaults.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+            values.insert("client.id".to_owned(), format!("connector-{role}-{name}-0"));
+            values.extend(worker.values().clone().into_iter().filter(|(name, _)| is_shared(name)));
+            values.extend(worker.section(&format!("{role}.")).values().clone());
+            values.extend(connector.section(&format!("{role}.override.")).values().clone());
+            values.into_iter().collect::<Settings>()
+        };
+        let invalid = |role: &'static str| {
+            move |error: SettingError| ConfigError {
+                name: format!("{role}.override"),
+                message: format!("{role}: {error}"),
+            }
+        };
+        let mut producer = settings("producer", PRODUCER_DEFAULTS);
+        let mut consumer = settings("consumer", CONSUMER_DEFAULTS);
+        let mut admin = settings("admin", &[]);
+        consumer.set_default("group.id", format!("connect-{name}"));
+        if consumer.flag("enable.auto.commit", false).map_err(invalid("consumer"))? {
+            return Err(invalid("consumer")(SettingError::Conflict(
+                "enable.auto.commit=true would lose records".to_owned(),
+            )));
+        }
+        consumer.set("enable.auto.commit", "false");
+        let protocol = GroupProtocol::from_settings(&mut consumer).map_err(invalid("consumer"))?;
+        if protocol == GroupProtocol::Classic {
+            consumer.set_default("session.timeout.ms", SESSION_TIMEOUT_MS);
+        }
+        let mut clients = Self {
+            producer_security: Security::from_settings(&mut producer).map_err(invalid("producer"))?,
+            consumer_security: Security::from_settings(&mut consumer).map_err(invalid("consumer"))?,
+            transaction_timeout: producer.millis("transaction.timeout.ms", 60_000).map_err(invalid("producer"))?,
+            producer: ProducerConfig::from_settings(&mut producer).map_err(invalid("producer"))?,
+            consumer: ConsumerConfig::from_settings(&mut consumer).map_err(invalid("consumer"))?,
+            protocol,
+            admin: admin.clone(),
+            unused: Vec::new(),
+        };
+        Admin::from_settings(&mut admin).map_err(invalid("admin"))?;
+        clients.producer.buffer_memory = clients.producer.buffer_memory.max(clients.producer.max_request_size);
+        for (role, rest) in [("producer", producer), ("consumer", consumer), ("admin", admin)] {
+            clients.unused.extend(rest.names().map(|name| format!("{role}.{name}")));
+        }
+        Ok(clients)
+    }
+
+    pub(super) fn checked_producer(&self) -> CheckedProducer {
+        let producer = Producer::with_security(self.producer.clone(), self.producer_security.clone());
+        CheckedProducer { producer, failure: Arc::default() }
+    }
+
+    pub(super) async fn transactional_producer(&self, id: String) -> anyhow::Result<TransactionalProducer> {
+        let mut transaction = TransactionConfig::new(id);
+        transaction.timeout = self.transaction_timeout;
+        Ok(TransactionalProducer::init_with_security(
+            self.producer.clone(),
+            transaction,
+            self.producer_security.clone(),
+        )
+        .await?)
+    }
+
+    /// A consumer without a group.
+    pub(super) fn reader(&self, isolation_level: IsolationLevel) -> Consumer {
+        let config = ConsumerConfig { group_id: None, isolation_level, ..self.consumer.clone() };
+        Consumer::with_security(config, GroupProtocol::Classic, self.consumer_security.clone())
+    }
+
+    pub(super) fn group_consumer(&self) -> Consumer {
+        Consumer::with_security(self.consumer.clone(), self.protocol.clone(), self.consumer_security.clone())
+    }
+
+    /// A client whose requests share one time limit.
+    pub(super) async fn admin(&self) -> anyhow::Result<Admin> {
+        let servers = self.admin.get("bootstrap.servers").unwrap_or_default();
+        let mut admin = Admin::from_settings(&mut self.admin.clone())?;
+        let reached = admin.reach(|error| tracing::warn!("waiting for a broker at {servers}: {error}")).await;
+        reached.with_context(|| format!("cannot connect to a broker at {servers}"))?;
+        Ok(admin)
+    }
+
+    /// Creates a topic unless it exists, so an existing one needs no right to create. -1 is the broker's default.
+    pub(super) async fn ensure_topic(
+        &self,
+        name: &str,
+        num_partitions: i32,
+        replication_factor: i16,
+        configs: &Properties,
+    ) -> anyhow::Result<()> {
+        let mut admin = self.admin().await?;
+        if admin.topics(Some(&[name.to_owned()])).await?.iter().any(|topic| topic.error_code == 0) {
+            return Ok(());
+        }
+        let config = |(name, value): (&String, &String)| {
+            make!(CreatableTopicConfig { name: name.as_str().into(), value: Some(value.trim().into()) })
+        };
+        let configs = configs.iter().map(config).collect();
+        match admin
+            .create_topic(make!(CreatableTopic { name: name.into(), num_partitions, replication_factor, configs }))
+            .await
+        {
+            Err(AdminError::Api(error)) if error.code == ErrorCode::TopicAlreadyExists => Ok(()),
+            outcome => outcome.with_context(|| format!("cannot create topic {name}")),
+        }
+    }
+}
+
+fn check_overrides(worker: &Config, connector: &Config, origin: Origin) -> Result<(), ConfigError> {
+    const POLICY: &str = "connector.client.config.override.policy";
+    const PRINCIPAL: &[&str] = &["security.protocol", "sasl.mechanism", "sasl.jaas.config"];
+    let allowed = worker.choice(POLICY, &[("All", None), ("Principal", Some(PRINCIPAL)), ("None", Some(&[]))])?;
+    for overrides in OVERRIDE_PREFIXES.map(|prefix| connector.section(prefix)) {
+        for name in overrides.values().keys() {
+            if allowed.is_some_and(|allowed| !allowed.contains(&name.as_str())) {
+                return Err(overrides.invalid(name, format!("the worker's {POLICY} does not allow it")));
+            }
+            if origin == Origin::Rest && (name == "bootstrap.servers" || name.ends_with(".url")) {
+                return Err(
+                    overrides.invalid(name, "a request may not send the worker's credentials to another server")
+                );
+            }
+            if name.ends_with(".location") || name.ends_with(".file") {
+                overrides.path(name)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+impl CheckedProducer {
+    /// Calls `on_acknowledged` once the record is written.
+    pub(super) async fn send(
+        &self,
+        record: ProducerRecord,
+        on_acknowledged: impl FnOnce() + Send + 'static,
+    ) -> anyhow::Result<()> {
+        self.check()?;
+        let failure = Arc::clone(&self.failure);
+        let report = move |outcome| match outcome {
+            Ok(_) => on_acknowledged(),
+            Err(error) => _ = failure.set(error),
+        };
+        self.producer.produce(record, report).await.map_err(|error| classify(&error))
+    }
+
+    /// Succeeds only if every record so far was acknowledged.
+    pub(super) async fn flush(&self) -> anyhow::Result<()> {
+        self.producer.flush().await;
+        self.check()
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        self.failure.get().map_or(Ok(()), |error| Err(classify(error)))
+    }
+}
+
+fn classify(error: &ProduceError) -> anyhow::Error {
+    let message = format!("cannot produce a record: {error}");
+    match error {
+        ProduceError::TooLarge { .. }
+        | ProduceError::NoSuchPartition { .. }
+        | ProduceError::Refused(ErrorCode::MessageTooLarge | ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp) => {
+            InvalidRecord(message).into()
+        }
+        _ => anyhow::anyhow!(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn clients(policy: &str, connector: &str, origin: Origin) -> Result<Clients, ConfigError> {
+        let worker = format!(
+            "bootstrap.servers=a:1 producer.linger.ms=7 producer.batch.size=8 connector.client.config.override.policy={policy}"
+        );
+        Clients::new(&Config::parse(&worker), &Config::parse(connector), "c", origin)
+    }
+
+    #[test]
+    fn overrides_win_where_the_policy_allows_them() {
+        let Clients { producer, consumer, .. } =
+            clients("All", "producer.override.batch.size=9", Origin::Rest).unwrap();
+        assert_eq!((producer.linger.as_millis(), producer.batch_size), (7, 9));
+        assert_eq!((consumer.bootstrap_servers.as_str(), consumer.group_id.as_deref()), ("a:1", Some("connect-c")));
+        assert!(clients("Principal", "producer.override.batch.size=9", Origin::File).is_err());
+        assert!(clients("All", "producer.override.bootstrap.servers=b:1", Origin::File).is_ok());
+        assert!(clients("All", "producer.override.bootstrap.servers=b:1", Origin::Rest).is_err());
+        assert!(clients("All", "consumer.override.enable.auto.commit=true", Origin::File).is_err());
+    }
+}

@@ -1,0 +1,99 @@
+//! The worker's own settings.
+
+use std::time::Duration;
+
+use super::clients::{self, Clients};
+use crate::converter::Converter;
+use crate::secrets::Providers;
+use crate::{Config, ConfigError, FileAccess, Kind, Origin, Properties, ReadProperties, Setting, converter, rest};
+
+const FILE_DIRECTORY: &str = "vltava.rest.file.directory";
+
+const SETTINGS: &[Setting] = &[
+    Setting::with_default("bootstrap.servers", Kind::List, "localhost:9092", "The brokers to connect to first."),
+    Setting::with_default("key.converter", Kind::String, converter::JSON, "The default converter of keys."),
+    Setting::with_default("value.converter", Kind::String, converter::JSON, "The default converter of values."),
+    Setting::required("offset.storage.file.filename", Kind::String, "The file for source offsets."),
+    Setting::with_default("offset.flush.interval.ms", Kind::Long, "60000", "How often a busy task commits offsets."),
+    Setting::with_default("exactly.once.source.support", Kind::String, "disabled", "Whether sources use transactions."),
+    Setting::with_default("group.id", Kind::String, "connect-standalone", "The prefix of transactional ids."),
+    Setting::with_default(
+        "offset.storage.topic",
+        Kind::String,
+        "connect-offsets",
+        "Holds transactional source offsets.",
+    ),
+    Setting::with_default("offset.storage.partitions", Kind::Long, "1", "The partitions of that topic."),
+    Setting::with_default("offset.storage.replication.factor", Kind::Long, "-1", "The replicas of that topic."),
+    Setting::with_default("task.shutdown.graceful.timeout.ms", Kind::Long, "5000", "How long a task may take to stop."),
+    Setting::with_default("connector.client.config.override.policy", Kind::String, "All", "All, Principal or None."),
+    Setting::with_default("vltava.restart.backoff.ms", Kind::Long, "1000", "The first delay before a restart."),
+    Setting::with_default("vltava.restart.backoff.max.ms", Kind::Long, "60000", "The longest delay before a restart."),
+    Setting::optional(FILE_DIRECTORY, Kind::List, "The directories whose files a request may name."),
+    Setting::superseded("plugin.path", "the connectors are built in"),
+    Setting::superseded("header.converter", "headers are passed on as bytes"),
+];
+
+const PREFIXES: [&str; 6] =
+    ["key.converter.", "value.converter.", "config.providers", "producer.", "consumer.", "admin."];
+
+/// The validated settings of a worker, under Kafka's names.
+pub struct WorkerConfig {
+    pub(crate) values: Config,
+    pub(crate) rest: rest::RestConfig,
+    pub(super) providers: Providers,
+    pub(super) flush_interval: Duration,
+    pub(super) shutdown_timeout: Duration,
+    pub(super) restart_backoff: Duration,
+    pub(super) restart_backoff_max: Duration,
+    /// Present if sources commit their offsets in transactions.
+    pub(super) offset_topic: Option<OffsetTopic>,
+}
+
+pub(super) struct OffsetTopic {
+    pub(super) name: String,
+    pub(super) partitions: i32,
+    pub(super) replication_factor: i16,
+}
+
+impl WorkerConfig {
+    /// Unknown settings are logged.
+    pub fn new(properties: &Properties, read_properties: ReadProperties) -> Result<Self, ConfigError> {
+        let providers = Providers::new(&Config::new(properties.clone()), read_properties)?;
+        let settings = [SETTINGS, rest::SETTINGS].concat();
+        let values = providers.resolve(properties, Origin::File)?.0.with_defaults(&settings)?;
+        values.log_superseded(&settings);
+        for name in values.undeclared(&settings, &PREFIXES.map(str::to_owned)).filter(|name| !clients::is_shared(name))
+        {
+            tracing::warn!("{name} is not a setting of the standalone worker, and has no effect");
+        }
+        for setting in ["key.converter", "value.converter"] {
+            Converter::new(setting, &Config::default(), &values)?;
+        }
+        Clients::new(&values, &Config::default(), "worker", Origin::File)?;
+        let offset_topic = OffsetTopic {
+            name: values.text("offset.storage.topic")?.to_owned(),
+            partitions: values.number("offset.storage.partitions", -1)?,
+            replication_factor: values.number("offset.storage.replication.factor", -1)?,
+        };
+        let is_exactly_once =
+            values.choice("exactly.once.source.support", &[("disabled", false), ("enabled", true)])?;
+        Ok(Self {
+            rest: rest::RestConfig::new(&values, read_properties)?,
+            providers,
+            flush_interval: values.millis("offset.flush.interval.ms", 0)?,
+            shutdown_timeout: values.millis("task.shutdown.graceful.timeout.ms", 0)?,
+            restart_backoff: values.millis("vltava.restart.backoff.ms", 1)?,
+            restart_backoff_max: values.millis("vltava.restart.backoff.max.ms", 1)?,
+            offset_topic: is_exactly_once.then_some(offset_topic),
+            values,
+        })
+    }
+
+    pub(super) fn file_access(&self, origin: Origin) -> FileAccess {
+        match origin {
+            Origin::File => FileAccess::default(),
+            Origin::Rest => FileAccess::within(self.values.list(FILE_DIRECTORY), FILE_DIRECTORY),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Builds the parts of a task from a connector's settings. Validation builds them too, and runs nothing.
+
+use std::sync::Arc;
+
+use super::Shared;
+use super::clients::{Clients, OVERRIDE_PREFIXES};
+use super::sink_task::SinkOptions;
+use super::source_task::SourceOptions;
+use crate::converter::Converter;
+use crate::plugins::{AnySink, AnySource, Factory, Plugin};
+use crate::secrets::{self, Secrets};
+use crate::transform::Transforms;
+use crate::{Config, ConfigError, Kind, Origin, Properties, Setting};
+
+const MAX_NAME_BYTES: usize = 200;
+
+const RESTARTS: &str = "a failed task restarts with back-off";
+
+const COMMON_SETTINGS: &[Setting] = &[
+    Setting::required("name", Kind::String, "The connector's unique name."),
+    Setting::required("connector.class", Kind::String, "The connector's class."),
+    Setting::with_default("tasks.max", Kind::Long, "1", "The most tasks to run. The standalone worker runs one."),
+    Setting::optional("key.converter", Kind::String, "Replaces the worker's converter of keys."),
+    Setting::optional("value.converter", Kind::String, "Replaces the worker's converter of values."),
+    Setting::optional("transforms", Kind::List, "The aliases of the transforms, in order."),
+    Setting::optional("predicates", Kind::List, "The aliases of the predicates."),
+    Setting::with_default(
+        "errors.tolerance",
+        Kind::String,
+        "none",
+        "With all, invalid records are logged and skipped.",
+    ),
+    Setting::superseded("errors.log.enable", "errors are always logged"),
+    Setting::superseded("errors.log.include.messages", "errors name the record's position, not its contents"),
+    Setting::superseded("errors.retry.timeout", RESTARTS),
+    Setting::superseded("errors.retry.delay.max.ms", RESTARTS),
+    Setting::superseded("header.converter", "headers are passed on as bytes"),
+];
+
+/// A connector's settings as given, with references unresolved.
+#[derive(Clone)]
+pub(crate) struct Definition {
+    pub(crate) properties: Properties,
+    pub(crate) origin: Origin,
+}
+
+pub(super) struct Pipeline {
+    pub(super) end: End,
+    pub(super) stages: Stages,
+    pub(super) clients: Clients,
+    pub(super) secrets: Arc<Secrets>,
+}
+
+pub(super) enum End {
+    Source(Box<dyn AnySource>, SourceOptions),
+    Sink(Box<dyn AnySink>, SinkOptions),
+}
+
+/// What lies between a connector and its topics.
+pub(super) struct Stages {
+    pub(super) key_converter: Converter,
+    pub(super) value_converter: Converter,
+    pub(super) transforms: Transforms,
+    pub(super) tolerates_errors: bool,
+}
+
+/// All settings that a connector of this class takes.
+pub(crate) fn settings(plugin: &Plugin) -> Vec<Setting> {
+    [COMMON_SETTINGS, if plugin.is_source() { SourceOptions::SETTINGS } else { SinkOptions::SETTINGS }, plugin.settings]
+        .concat()
+}
+
+impl Definition {
+    pub(super) fn name(&self) -> &str {
+        self.properties.get("name").map_or("", |name| name.trim())
+    }
+
+    pub(super) fn plugin<'a>(&self, worker: &'a Shared) -> Result<&'a Plugin, ConfigError> {
+        worker.plugins.find(Config::new(self.properties.clone()).text("connector.class")?)
+    }
+
+    /// Resolves references anew, so a restart picks up changed secrets.
+    pub(super) fn build(&self, worker: &Shared) -> Result<Pipeline, ConfigError> {
+        let plugin = self.plugin(worker)?;
+        let (config, secrets) = worker.config.providers.resolve(&self.properties, self.origin)?;
+        let secrets = Arc::new(secrets);
+        let config = config.with_files(worker.config.file_access(self.origin));
+        self.assemble(worker, plugin, config, Arc::clone(&secrets))
+            .map_err(|error| ConfigError { message: secrets.scrub(error.message), ..error })
+    }
+
+    fn assemble(
+        &self,
+        worker: &Shared,
+        plugin: &Plugin,
+        config: Config,
+        secrets: Arc<Secrets>,
+    ) -> Result<Pipeline, ConfigError> {
+        let mut prefixes: Vec<_> =
+            ["key.converter.", "value.converter."].into_iter().chain(OVERRIDE_PREFIXES).map(str::to_owned).collect();
+        for list in ["transforms", "predicates"] {
+            prefixes.extend(config.list(list).iter().map(|alias| format!("{list}.{alias}.")));
+        }
+        prefixes.extend(plugin.is_source().then(|| SourceOptions::TOPIC_CREATION.to_owned()));
+        let config = config.declared(&settings(plugin), &prefixes)?;
+        let name = self.name();
+        if name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
+            let message = format!("name must have at most {MAX_NAME_BYTES} bytes and no control characters");
+            return Err(config.error("name", message));
+        }
+        config.number("tasks.max", 1_u32)?;
+        let clients = Clients::new(&worker.config.values, &config, name, self.origin)?;
+        let end = match plugin.factory {
+            Factory::Source(new) => End::Source(new(&config)?, SourceOptions::new(&config, &worker.config, &clients)?),
+            Factory::Sink(new) => End::Sink(new(&config)?, SinkOptions::new(&config)?),
+        };
+        let stages = Stages {
+            key_converter: Converter::new("key.converter", &config, &worker.config.values)?,
+            value_converter: Converter::new("value.converter", &config, &worker.config.values)?,
+            transforms: Transforms::new(&config, plugin.is_source())?,
+            tolerates_errors: config.choice("errors.tolerance", &[("none", false), ("all", true)])?,
+        };
+        Ok(Pipeline { end, stages, clients, secrets })
+    }
+
+    /// The settings as they may be shown.
+    pub(crate) fn masked(&self, plugin: &Plugin) -> Properties {
+        let mask = |name: &str, value: &str| {
+            let is_password =
+                plugin.settings.iter().any(|setting| setting.name == name && setting.kind == Kind::Password);
+            if is_password { secrets::mask_password(value) } else { secrets::mask(name, value) }
+        };
+        self.properties.iter().map(|(name, value)| (name.clone(), mask(name, value))).collect()
+    }
+}

@@ -1,0 +1,224 @@
+//! Consumes a sink's topics, and commits the offsets of the records that the sink has flushed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use regex::Regex;
+use tokio::time::Instant;
+use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, TopicPartition};
+use vltava_types::Offset;
+
+use super::dead_letters::{DeadLetterOptions, DeadLetters, Stage};
+use super::pipeline::Stages;
+use super::source_task::IDLE_COMMIT_INTERVAL;
+use super::supervisor::Context;
+use crate::plugins::AnySink;
+use crate::{Config, ConfigError, Kind, Record, Setting, SinkError};
+
+pub(super) struct SinkOptions {
+    subscription: Subscription,
+    dead_letters: Option<DeadLetterOptions>,
+}
+
+enum Subscription {
+    Topics(Vec<String>),
+    Pattern(Regex),
+}
+
+struct SinkTask<'a> {
+    context: &'a Context<'a>,
+    sink: Box<dyn AnySink>,
+    stages: Stages,
+    consumer: Consumer,
+    dead_letters: Option<DeadLetters>,
+    committed: BTreeMap<TopicPartition, Offset>,
+}
+
+/// The task cannot continue, and the polled records from `index` on are not done.
+struct Stopped {
+    index: usize,
+    error: anyhow::Error,
+}
+
+impl SinkOptions {
+    pub(super) const SETTINGS: &[Setting] = &[
+        Setting::optional("topics", Kind::List, "The topics to consume."),
+        Setting::optional("topics.regex", Kind::String, "Matches the topics to consume."),
+        Setting::optional(DeadLetterOptions::TOPIC, Kind::String, "Receives invalid records unchanged."),
+        Setting::with_default(DeadLetterOptions::REPLICATION_FACTOR, Kind::Long, "-1", "By default, the broker's."),
+        Setting::with_default(DeadLetterOptions::HEADERS, Kind::Boolean, "false", "Adds __connect.errors.* headers."),
+    ];
+
+    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+        let topics = config.list("topics");
+        let subscription = match (topics.is_empty(), config.get("topics.regex")) {
+            (false, None) => Subscription::Topics(topics),
+            (true, Some(_)) => Subscription::Pattern(config.pattern("topics.regex")?),
+            _ => return Err(config.error("topics", "Must configure exactly one of topics and topics.regex".to_owned())),
+        };
+        let is_consumed = |topic: &str| match &subscription {
+            Subscription::Topics(topics) => topics.iter().any(|listed| listed == topic),
+            Subscription::Pattern(pattern) => pattern.is_match(topic),
+        };
+        if config.get(DeadLetterOptions::TOPIC).is_some_and(is_consumed) {
+            return Err(config.invalid(DeadLetterOptions::TOPIC, "the connector also consumes this topic"));
+        }
+        Ok(Self { subscription, dead_letters: DeadLetterOptions::new(config)? })
+    }
+}
+
+pub(super) async fn run(
+    context: &Context<'_>,
+    mut sink: Box<dyn AnySink>,
+    stages: Stages,
+    options: SinkOptions,
+) -> anyhow::Result<()> {
+    let start = async {
+        sink.start().await?;
+        match options.dead_letters {
+            Some(options) => DeadLetters::open(options, &context.clients).await.map(Some),
+            None => Ok(None),
+        }
+    };
+    let dead_letters = tokio::select! {
+        started = start => started?,
+        () = context.stopped() => return Ok(()),
+    };
+    let mut consumer = context.clients.group_consumer();
+    match options.subscription {
+        Subscription::Topics(topics) => consumer.subscribe(topics)?,
+        Subscription::Pattern(pattern) => consumer.subscribe_matching(move |topic| pattern.is_match(topic))?,
+    }
+    let mut task = SinkTask { context, sink, stages, consumer, dead_letters, committed: BTreeMap::new() };
+    let outcome = task.copy().await;
+    let closed = task.consumer.close().await;
+    outcome.and(closed.map_err(Into::into))
+}
+
+impl SinkTask<'_> {
+    async fn copy(&mut self) -> anyhow::Result<()> {
+        let mut committed_at = Instant::now();
+        loop {
+            let event = tokio::select! {
+                biased;
+                () = self.context.stopped() => return self.commit(&[]).await,
+                event = self.consumer.poll_event(IDLE_COMMIT_INTERVAL) => event?,
+            };
+            let is_due = match event {
+                ConsumerEvent::Records(records) if !records.is_empty() => {
+                    if let Err(Stopped { index, error }) = self.deliver(&records).await {
+                        // A restart then begins with the first record that is not done.
+                        if let Err(error) = self.commit(&records[index..]).await {
+                            self.context.on_error(format!("cannot commit offsets: {error:#}"));
+                        }
+                        return Err(error);
+                    }
+                    // A backlog must not starve the connections and other tasks on this thread.
+                    tokio::task::yield_now().await;
+                    committed_at.elapsed() >= self.context.worker.config.flush_interval
+                }
+                ConsumerEvent::Records(_) | ConsumerEvent::Revoked(_) => true,
+                ConsumerEvent::Assigned(_) | ConsumerEvent::Lost(_) => false,
+            };
+            if is_due {
+                self.commit(&[]).await?;
+                committed_at = Instant::now();
+            }
+        }
+    }
+
+    /// Puts each run of valid records before it handles the invalid record that ends the run.
+    async fn deliver(&mut self, polled: &[ConsumerRecord]) -> Result<(), Stopped> {
+        let (mut records, mut indexes) = (Vec::with_capacity(polled.len()), Vec::with_capacity(polled.len()));
+        for (index, consumed) in polled.iter().enumerate() {
+            if index == 0 || !Arc::ptr_eq(&polled[index - 1].topic, &consumed.topic) {
+                self.context.status.on_topic(&consumed.topic);
+            }
+            match self.decode(consumed) {
+                Ok(Some(record)) => {
+                    records.push(record);
+                    indexes.push(index);
+                }
+                Ok(None) => {}
+                Err((stage, cause)) => {
+                    self.put(polled, &records, &indexes).await?;
+                    records.clear();
+                    indexes.clear();
+                    self.reject(consumed, stage, cause).await.map_err(|error| Stopped { index, error })?;
+                }
+            }
+        }
+        self.put(polled, &records, &indexes).await
+    }
+
+    fn decode(&mut self, consumed: &ConsumerRecord) -> Result<Option<Record>, (Stage, anyhow::Error)> {
+        let Stages { key_converter, value_converter, transforms, .. } = &mut self.stages;
+        let mut record = Record {
+            topic: Arc::clone(&consumed.topic),
+            partition: Some(consumed.partition),
+            offset: Some(consumed.offset),
+            timestamp: Some(consumed.timestamp).filter(|timestamp| timestamp.0 >= 0),
+            key: key_converter.decode(consumed.key.as_ref()).map_err(|error| (Stage::KeyConverter, error))?,
+            value: value_converter.decode(consumed.value.as_ref()).map_err(|error| (Stage::ValueConverter, error))?,
+            headers: consumed.headers.clone(),
+        };
+        let is_kept = transforms.apply(&mut record).map_err(|error| (Stage::Transformation, error))?;
+        Ok(is_kept.then_some(record))
+    }
+
+    /// `indexes` holds the place of each record in `polled`.
+    async fn put(&mut self, polled: &[ConsumerRecord], records: &[Record], indexes: &[usize]) -> Result<(), Stopped> {
+        let mut next = 0;
+        while next < records.len() {
+            match self.sink.put(&records[next..]).await {
+                Ok(()) => {
+                    self.context.status.on_progress(records.len() - next);
+                    break;
+                }
+                Err(SinkError::Failed(error)) => return Err(Stopped { index: indexes[next], error }),
+                Err(SinkError::Rejected { index: written, cause }) => {
+                    if written > 0 {
+                        self.context.status.on_progress(written);
+                    }
+                    let index = indexes[next + written];
+                    self.reject(&polled[index], Stage::TaskPut, cause)
+                        .await
+                        .map_err(|error| Stopped { index, error })?;
+                    next += written + 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn reject(&mut self, record: &ConsumerRecord, stage: Stage, cause: anyhow::Error) -> anyhow::Result<()> {
+        let cause = format!("{cause:#}");
+        if let Some(dead_letters) = &self.dead_letters {
+            dead_letters.send(self.context, record, stage, &cause).await?;
+        }
+        let place =
+            format!("the record at topic {}, partition {}, offset {}", record.topic, record.partition, record.offset.0);
+        Ok(self.context.skip(self.stages.tolerates_errors, format!("{place}: {cause}"))?)
+    }
+
+    /// Commits everything polled except `undone`.
+    async fn commit(&mut self, undone: &[ConsumerRecord]) -> anyhow::Result<()> {
+        let mut offsets = self.consumer.positions();
+        for record in undone.iter().rev() {
+            offsets.insert(TopicPartition::new(&*record.topic, record.partition), record.offset);
+        }
+        if offsets == self.committed {
+            return Ok(());
+        }
+        self.sink.flush().await?;
+        if let Some(dead_letters) = &self.dead_letters {
+            dead_letters.flush().await?;
+        }
+        match self.consumer.commit_offsets(offsets.clone()).await {
+            Ok(()) => self.committed = offsets,
+            // The next commit includes these offsets, or the next owner delivers the records again.
+            Err(error) => self.context.on_error(format!("cannot commit offsets: {error}")),
+        }
+        Ok(())
+    }
+}

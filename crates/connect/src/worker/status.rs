@@ -1,0 +1,80 @@
+//! What a task reports about itself.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use vltava_host::clock;
+
+/// Further topics are used, but not listed.
+const MAX_TRACKED_TOPICS: usize = 10_000;
+
+/// Lives as long as the connector, across restarts of its task.
+#[derive(Default)]
+pub(super) struct Status(Mutex<Report>);
+
+/// Times are in milliseconds since 1970.
+#[derive(Clone, Default)]
+pub(crate) struct Report {
+    /// Why the task is not running, if it failed.
+    pub(crate) failure: Option<String>,
+    pub(crate) restart_at_ms: Option<i64>,
+    pub(crate) last_error: Option<(i64, String)>,
+    pub(crate) last_progress_ms: Option<i64>,
+    /// Acknowledged by the brokers or accepted by the sink.
+    pub(crate) records: u64,
+    pub(crate) skipped_records: u64,
+    pub(crate) dead_letters: u64,
+    pub(crate) failures: u64,
+    pub(crate) topics: BTreeSet<Arc<str>>,
+}
+
+impl Status {
+    pub(super) fn report(&self) -> Report {
+        self.0.lock().clone()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
+        change(&mut self.0.lock());
+    }
+
+    pub(super) fn clear_failure(&self) {
+        self.update(|report| (report.failure, report.restart_at_ms) = (None, None));
+    }
+
+    pub(super) fn on_progress(&self, records: usize) {
+        self.update(|report| {
+            report.records += records as u64;
+            report.last_progress_ms = Some(clock::now().0);
+        });
+    }
+
+    pub(super) fn on_topic(&self, topic: &Arc<str>) {
+        self.update(|report| {
+            if report.topics.len() < MAX_TRACKED_TOPICS {
+                report.topics.insert(Arc::clone(topic));
+            }
+        });
+    }
+
+    /// An error that the task survives.
+    pub(super) fn on_error(&self, message: String) {
+        tracing::warn!("{message}");
+        self.update(|report| report.last_error = Some((clock::now().0, message)));
+    }
+
+    pub(super) fn on_failure(&self, message: String, restart_after: Option<Duration>) {
+        match restart_after {
+            Some(delay) => tracing::error!("the task failed, and restarts in {delay:?}: {message}"),
+            None => tracing::error!("the task failed, and stays stopped until it is restarted: {message}"),
+        }
+        let now = clock::now().0;
+        self.update(|report| {
+            report.failures += 1;
+            report.restart_at_ms = restart_after.map(|delay| now + delay.as_millis() as i64);
+            report.last_error = Some((now, message.clone()));
+            report.failure = Some(message);
+        });
+    }
+}

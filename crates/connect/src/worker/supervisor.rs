@@ -1,0 +1,124 @@
+//! Runs a connector's task, and restarts it with back-off when it fails.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::Instrument as _;
+use vltava_host::task::{self, JoinHandle};
+
+use super::clients::Clients;
+use super::pipeline::{Definition, End, Pipeline};
+use super::status::Status;
+use super::{Shared, sink_task, source_task};
+use crate::InvalidRecord;
+use crate::secrets::Secrets;
+
+/// Dropping it also asks the task to stop.
+pub(super) struct Supervisor {
+    stop: watch::Sender<()>,
+    handle: JoinHandle<()>,
+}
+
+/// What one run of a task works with.
+pub(super) struct Context<'a> {
+    pub(super) worker: &'a Shared,
+    pub(super) name: &'a str,
+    pub(super) status: &'a Arc<Status>,
+    pub(super) clients: Clients,
+    secrets: Arc<Secrets>,
+    stop: &'a watch::Receiver<()>,
+}
+
+impl Supervisor {
+    pub(super) fn start(worker: Arc<Shared>, definition: Definition, status: Arc<Status>) -> Self {
+        let (stop, stopped) = watch::channel(());
+        let span = tracing::info_span!("task", connector = definition.name());
+        let supervised = async move { supervise(&worker, &definition, &status, &stopped).await };
+        Self { stop, handle: task::spawn(supervised.instrument(span)) }
+    }
+
+    /// Lets the task commit its offsets, and cancels it after `limit`.
+    pub(super) async fn stop(self, limit: Duration) {
+        let Self { stop, mut handle } = self;
+        drop(stop);
+        if timeout(limit, &mut handle).await.is_err() {
+            tracing::warn!("a task did not stop within task.shutdown.graceful.timeout.ms, and is cancelled");
+            handle.abort();
+            let _cancelled = handle.await;
+        }
+    }
+}
+
+impl Context<'_> {
+    /// Completes when the task is to commit and end.
+    pub(super) async fn stopped(&self) {
+        stopped(self.stop).await;
+    }
+
+    pub(super) fn on_error(&self, message: String) {
+        self.status.on_error(self.secrets.scrub(message));
+    }
+
+    /// Applies `errors.tolerance` to an invalid record.
+    pub(super) fn skip(&self, is_tolerated: bool, message: String) -> Result<(), InvalidRecord> {
+        if !is_tolerated {
+            return Err(InvalidRecord(message));
+        }
+        self.on_error(format!("skipped {message}"));
+        self.status.update(|report| report.skipped_records += 1);
+        Ok(())
+    }
+}
+
+async fn stopped(stop: &watch::Receiver<()>) {
+    let _closed = stop.clone().changed().await;
+}
+
+async fn supervise(worker: &Shared, definition: &Definition, status: &Arc<Status>, stop: &watch::Receiver<()>) {
+    let (first_backoff, max_backoff) = (worker.config.restart_backoff, worker.config.restart_backoff_max);
+    let mut backoff = first_backoff;
+    loop {
+        tracing::info!("the task starts");
+        status.clear_failure();
+        let started = Instant::now();
+        let outcome = AssertUnwindSafe(run(worker, definition, status, stop)).catch_unwind().await;
+        let Err(error) = outcome.unwrap_or_else(|_| Err(anyhow::anyhow!("the task panicked"))) else { return };
+        if stop.has_changed().is_err() {
+            return status.on_error(format!("the task failed while it stopped: {error}"));
+        }
+        if error.is::<InvalidRecord>() {
+            return status.on_failure(error.to_string(), None);
+        }
+        if started.elapsed() > max_backoff {
+            backoff = first_backoff;
+        }
+        status.on_failure(error.to_string(), Some(backoff));
+        tokio::select! {
+            () = sleep(backoff) => backoff = max_backoff.min(backoff * 2),
+            () = stopped(stop) => return,
+        }
+    }
+}
+
+/// Succeeds when the task was asked to stop. An error's own message holds its causes, without secrets.
+async fn run(
+    worker: &Shared,
+    definition: &Definition,
+    status: &Arc<Status>,
+    stop: &watch::Receiver<()>,
+) -> anyhow::Result<()> {
+    let Pipeline { end, stages, clients, secrets } = definition.build(worker)?;
+    let context = Context { worker, name: definition.name(), status, clients, secrets, stop };
+    let outcome = match end {
+        End::Source(source, options) => source_task::run(&context, source, stages, options).await,
+        End::Sink(sink, options) => sink_task::run(&context, sink, stages, options).await,
+    };
+    outcome.map_err(|error| {
+        let message = context.secrets.scrub(format!("{error:#}"));
+        error.context(message)
+    })
+}
