@@ -10,6 +10,9 @@ use crate::console::Console;
 use crate::kafka::Tool;
 use crate::zookeeper;
 
+/// Connect's scripts, which are commands of the program itself.
+pub const CONNECT_SCRIPTS: [&str; 3] = ["connect-standalone", "connect-distributed", "connect-mirror-maker"];
+
 #[derive(Debug, Args)]
 pub struct InstallLinks {
     /// Where the links are made.
@@ -41,7 +44,7 @@ pub fn run(arguments: &InstallLinks, console: &mut Console<'_>) -> anyhow::Resul
 /// Each tool with and without `.sh`.
 fn names() -> impl Iterator<Item = String> {
     let tools = Tool::ALL.iter().map(|tool| tool.name()).chain(zookeeper::SCRIPTS.map(|(name, _)| name));
-    tools.flat_map(|name| [name.to_owned(), format!("{name}.sh")])
+    tools.chain(CONNECT_SCRIPTS).flat_map(|name| [name.to_owned(), format!("{name}.sh")])
 }
 
 /// Makes one link. One that is there already and right is left alone; anything else is replaced only on demand.

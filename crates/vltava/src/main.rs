@@ -1,6 +1,7 @@
 //! The `vltava` binary: reads the command line and runs nodes.
 
 mod cluster;
+mod connect;
 mod console;
 mod demo;
 mod environment;
@@ -45,6 +46,8 @@ enum Command {
     /// Look into log directories without a broker.
     #[command(subcommand)]
     Log(log_command::LogCommand),
+    #[command(flatten)]
+    Connect(connect::Command),
     #[command(flatten)]
     People(people::Command),
     /// Write a completion script for a shell to standard output.
@@ -129,7 +132,11 @@ fn main() -> ExitCode {
     if let Some((tool, arguments)) = kafka::Tool::requested(&command_line) {
         return talk(async |console| kafka::run(tool, arguments, console).await);
     }
-    let outcome = match Arguments::parse().command {
+    let outcome = match connect::script_command_line(&command_line)
+        .map_or_else(Arguments::parse, Arguments::parse_from)
+        .command
+    {
+        Command::Connect(command) => connect::run(command),
         Command::Serve(arguments) if arguments.check => settings::check(&arguments),
         Command::Serve(arguments) => {
             logging::init();

@@ -75,7 +75,7 @@ pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
     Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
-fn read_properties(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+pub fn read_properties(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let unreadable = || format!("cannot read {}", file.display());
     properties::parse_bytes(&fs::read(file).with_context(unreadable)?).with_context(unreadable)
 }

@@ -38,6 +38,7 @@ pub(crate) mod transactions;
 
 pub(crate) use configs::source_name;
 pub(crate) use consumer_groups::group_offsets;
+pub use server::launch;
 
 use std::ffi::OsStr;
 use std::io;

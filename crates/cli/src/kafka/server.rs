@@ -20,15 +20,20 @@ pub fn start(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Fail
         console.line(usage)?;
         return Ok(1);
     };
+    launch(&request.serve, request.is_daemon.then_some("kafkaServer.out"))
+}
+
+/// Runs this program with other arguments: in place of this process, or as a daemon that logs to a file in `LOG_DIR`.
+pub fn launch(arguments: &[String], daemon_log: Option<&str>) -> Result<u8, Failure> {
     let failed = |what: &str, error: std::io::Error| Failure::Message(format!("{what}: {error}"));
     let program = std::env::current_exe().map_err(|error| failed("cannot find this program's own file", error))?;
     let mut command = Command::new(program);
-    command.arg0("vltava").args(request.serve);
-    if !request.is_daemon {
+    command.arg0("vltava").args(arguments);
+    let Some(daemon_log) = daemon_log else {
         return Err(failed("cannot start", command.exec()));
-    }
+    };
     let logs = std::env::var_os("LOG_DIR").map_or_else(|| PathBuf::from("logs"), PathBuf::from);
-    let file = logs.join("kafkaServer.out");
+    let file = logs.join(daemon_log);
     let opened = fs::create_dir_all(&logs)
         .and_then(|()| std::fs::OpenOptions::new().create(true).append(true).open(&file))
         .and_then(|out| Ok((out.try_clone()?, out)));

@@ -1,0 +1,160 @@
+//! `vltava connect`: manages the connectors of a worker.
+
+use anyhow::Context as _;
+use clap::Subcommand;
+use hyper::Method;
+use serde_json::{Value, json};
+use vltava_cli::console::Console;
+use vltava_cli::people::report::{Format, Report};
+use vltava_connect::TargetState;
+
+use super::read_connector;
+use super::rest_client::RestClient;
+
+#[derive(clap::Args)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RestClient,
+    /// How to show results.
+    #[arg(short, long, global = true, value_enum, default_value_t)]
+    output: Format,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Show all connectors and the states of their tasks.
+    List,
+    /// Show a connector's tasks, with their last progress and last error.
+    Status { name: String },
+    /// Create a connector from a properties file or a JSON file.
+    Create { file: String },
+    /// Replace a connector's settings by those in a file, or create it.
+    Update { file: String },
+    /// Show a connector's settings.
+    Config { name: String },
+    /// Pause a connector.
+    Pause { name: String },
+    /// Run a paused or stopped connector.
+    Resume { name: String },
+    /// Stop a connector, so that its offsets can be reset.
+    Stop { name: String },
+    /// Restart a connector's tasks.
+    Restart { name: String },
+    /// Delete a connector. Its offsets remain.
+    Delete { name: String },
+    /// Show a connector's committed offsets.
+    Offsets { name: String },
+    /// Delete a stopped connector's offsets, so that it starts from the beginning.
+    ResetOffsets { name: String },
+    /// Show the connector classes of the worker.
+    Plugins,
+}
+
+/// What to print.
+enum Outcome {
+    Found(Report),
+    Done(String),
+}
+
+pub fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut console = Console::of_process();
+    let printed = match runtime.block_on(perform(arguments.action, &arguments.client))? {
+        Outcome::Found(report) => console.text(report.show(arguments.output, console.colours)),
+        Outcome::Done(message) => console.complain(message),
+    };
+    printed.or_else(|error| if error.kind() == std::io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error.into()) })
+}
+
+async fn perform(action: Action, client: &RestClient) -> anyhow::Result<Outcome> {
+    let get = async |path: &[&str]| client.call(Method::GET, path, None).await;
+    let change = async |method, name: &str, rest: &[&str], body, done: &str| {
+        client.call(method, &[&["connectors", name], rest].concat(), body).await?;
+        Ok(Outcome::Done(format!("{done} {name}")))
+    };
+    match action {
+        Action::List => {
+            let mut statuses = Vec::new();
+            for name in items(&get(&["connectors"]).await?).iter().filter_map(Value::as_str) {
+                statuses.push(get(&["connectors", name, "status"]).await?);
+            }
+            let row = |status: &Value| {
+                let tasks = items(&status["tasks"]).iter().map(|task| task["state"].clone()).collect();
+                vec![status["name"].clone(), status["type"].clone(), status["connector"]["state"].clone(), tasks]
+            };
+            Ok(found(&["name", "type", "state", "tasks"], statuses.iter().map(row)))
+        }
+        Action::Status { name } => Ok(status(&get(&["connectors", &name, "status"]).await?)),
+        Action::Create { file } => {
+            let connector = read_connector(&file)?;
+            let name = connector.properties.get("name").with_context(|| format!("{file} does not set name"))?.trim();
+            let mut body = json!({"name": name, "config": connector.properties});
+            if connector.initial_state != TargetState::Running {
+                body["initial_state"] = json!(connector.initial_state);
+            }
+            client.call(Method::POST, &["connectors"], Some(body)).await?;
+            Ok(Outcome::Done(format!("created {name}")))
+        }
+        Action::Update { file } => {
+            let properties = read_connector(&file)?.properties;
+            let name = properties.get("name").with_context(|| format!("{file} does not set name"))?.trim();
+            change(Method::PUT, name, &["config"], Some(json!(properties)), "updated").await
+        }
+        Action::Config { name } => {
+            let config = get(&["connectors", &name, "config"]).await?;
+            let settings = config.as_object().into_iter().flatten();
+            Ok(found(&["name", "value"], settings.map(|(name, value)| vec![json!(name), value.clone()])))
+        }
+        Action::Pause { name } => change(Method::PUT, &name, &["pause"], None, "paused").await,
+        Action::Resume { name } => change(Method::PUT, &name, &["resume"], None, "resumed").await,
+        Action::Stop { name } => change(Method::PUT, &name, &["stop"], None, "stopped").await,
+        Action::Restart { name } => {
+            for task in items(&get(&["connectors", &name, "status"]).await?["tasks"]) {
+                change(Method::POST, &name, &["tasks", &task["id"].to_string(), "restart"], None, "").await?;
+            }
+            Ok(Outcome::Done(format!("restarted {name}")))
+        }
+        Action::Delete { name } => change(Method::DELETE, &name, &[], None, "deleted").await,
+        Action::Offsets { name } => {
+            Ok(table(&get(&["connectors", &name, "offsets"]).await?["offsets"], &["partition", "offset"]))
+        }
+        Action::ResetOffsets { name } => {
+            change(Method::DELETE, &name, &["offsets"], None, "reset the offsets of").await
+        }
+        Action::Plugins => Ok(table(&get(&["connector-plugins"]).await?, &["class", "type", "version"])),
+    }
+}
+
+/// One row for each task, or one for a connector without tasks.
+fn status(status: &Value) -> Outcome {
+    let now = vltava_host::clock::now().0;
+    let age =
+        |time_ms: &Value| json!(time_ms.as_i64().map(|time_ms| format!("{} s ago", (now - time_ms).max(0) / 1000)));
+    let row = |task: &Value| {
+        let error = task["last_error"]["message"].as_str().or_else(|| task["trace"].as_str()?.lines().next());
+        let (progress, error_age) = (age(&task["last_progress_ms"]), age(&task["last_error"]["time_ms"]));
+        vec![task["id"].clone(), task["state"].clone(), task["records"].clone(), progress, error_age, json!(error)]
+    };
+    let tasks = Some(items(&status["tasks"]))
+        .filter(|tasks| !tasks.is_empty())
+        .unwrap_or(std::slice::from_ref(&status["connector"]));
+    found(&["task", "state", "records", "last_progress", "last_error", "message"], tasks.iter().map(row))
+}
+
+/// These fields of each object in a list.
+fn table(list: &Value, columns: &[&'static str]) -> Outcome {
+    found(columns, items(list).iter().map(|item| columns.iter().map(|column| item[column].clone()).collect()))
+}
+
+fn found(columns: &[&'static str], rows: impl Iterator<Item = Vec<Value>>) -> Outcome {
+    let is_failed = |_: &str, cell: &Value| cell == "FAILED" || items(cell).iter().any(|state| state == "FAILED");
+    let mut report = Report::new(columns).with_alarm(is_failed);
+    rows.for_each(|row| report.push(row));
+    Outcome::Found(report)
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}

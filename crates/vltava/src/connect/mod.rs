@@ -1,0 +1,65 @@
+//! Connect's commands: the standalone worker, and a client of its REST API.
+
+mod manage;
+mod rest_client;
+mod standalone;
+
+use std::io::Read as _;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Subcommand;
+use vltava_cli::install_links::CONNECT_SCRIPTS;
+use vltava_cli::text_file;
+use vltava_connect::{JAVA_WORKERS, NewConnector, Plugins};
+
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// List, create, inspect and control the connectors of a Connect worker.
+    #[command(name = "connect")]
+    Manage(manage::Arguments),
+    /// Run a Connect worker with file and PostgreSQL connectors.
+    #[command(name = "connect-standalone")]
+    Standalone(standalone::Arguments),
+    #[command(name = "connect-distributed", alias = "connect-mirror-maker", hide = true)]
+    Distributed {
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+}
+
+pub fn run(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Manage(arguments) => manage::run(arguments),
+        Command::Standalone(arguments) => standalone::run(&arguments),
+        Command::Distributed { .. } => {
+            bail!("only connect-standalone is built in. {} {JAVA_WORKERS}", Plugins::built_in().describe())
+        }
+    }
+}
+
+/// The command line of `vltava` that a call of one of Connect's scripts stands for.
+pub fn script_command_line(command_line: &[String]) -> Option<Vec<&str>> {
+    let (index, script) = command_line.iter().take(2).enumerate().find_map(|(index, word)| {
+        let name = word.rsplit('/').next()?.trim_end_matches(".sh");
+        CONNECT_SCRIPTS.contains(&name).then_some((index, name))
+    })?;
+    let arguments = command_line[index + 1..].iter().map(|word| if word == "-daemon" { "--daemon" } else { word });
+    Some(["vltava", script].into_iter().chain(arguments).collect())
+}
+
+/// Reads a connector from a properties file or a JSON file.
+fn read_connector(file: &str) -> anyhow::Result<NewConnector> {
+    let unreadable = || format!("cannot read {file}");
+    let mut bytes = Vec::new();
+    let opened = vltava_host::fs::OpenOptions::new().read(true).open(file).with_context(unreadable)?;
+    opened.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).with_context(unreadable)?;
+    ensure!(bytes.len() as u64 <= MAX_FILE_BYTES, "{file} is larger than {MAX_FILE_BYTES} bytes");
+    let text = text_file::decode(&bytes);
+    if !file.ends_with(".json") && !text.as_ref().is_ok_and(|text| text.trim_start().starts_with('{')) {
+        return Ok(NewConnector::new(vltava_cli::properties::parse_bytes(&bytes).with_context(unreadable)?));
+    }
+    let json = serde_json::from_str(&text.map_err(anyhow::Error::msg).with_context(unreadable)?);
+    NewConnector::from_json(&json.with_context(|| format!("{file} is not valid JSON"))?).with_context(unreadable)
+}
