@@ -32,6 +32,10 @@ differential *arguments:
 rolling-upgrade *old_binary:
     cargo xtask rolling-upgrade {{old_binary}}
 
+# Measure Connect's file pipeline beside Apache Kafka's.
+bench-connect *arguments:
+    cargo xtask bench-connect {{arguments}}
+
 # Measure transactions beside Apache Kafka's.
 bench-transactions *arguments:
     cargo xtask bench-transactions {{arguments}}

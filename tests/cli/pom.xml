@@ -25,6 +25,17 @@
       <artifactId>kafka-streams</artifactId>
       <version>4.3.1</version>
     </dependency>
+    <!-- For tests/connect. kafka-tools brings connect-runtime. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-file</artifactId>
+      <version>4.3.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-mirror</artifactId>
+      <version>4.3.1</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>

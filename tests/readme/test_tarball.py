@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 
 import pytest
 from harness.processes import wait_for
@@ -26,6 +27,20 @@ def test_a_tutorial_from_zookeepers_time(machine):
                        ).startswith("ahoj\n")
     machine.run("bin/kafka-server-stop.sh --node-id=1")
     assert machine.server.wait(60) == 0
+
+
+def test_the_connect_tutorial(machine):
+    machine.start("bin/kafka-server-start.sh config/server.properties")
+    (machine.directory / "test.txt").write_text("foo\nbar\n")
+    sink = machine.directory / "test.sink.txt"
+    worker = machine.spawn("exec bin/connect-standalone.sh config/connect-standalone.properties "
+                           "config/connect-file-source.properties config/connect-file-sink.properties")
+    try:
+        wait_for("the copy", lambda: sink.read_text() == "foo\nbar\n", 180)
+        assert re.search(r"local-file-source +source +RUNNING +RUNNING", machine.run("bin/vltava connect list"))
+    finally:
+        worker.send_signal(signal.SIGINT)
+    assert worker.wait(60) == 0
 
 
 @pytest.mark.parametrize("columns, rows", [(80, 24), (50, 12)])

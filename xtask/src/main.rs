@@ -85,6 +85,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure Connect's file pipeline beside Apache Kafka's.
+    BenchConnect {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure transactions beside Apache Kafka's.
     BenchTransactions {
         /// Passed on to the script.
@@ -201,6 +207,7 @@ fn main() -> ExitCode {
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
+        Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::BenchStreams { arguments } => bench_streams(&arguments),
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),

@@ -32,6 +32,8 @@ pub enum Suite {
     Security,
     /// kafka-python 2.0.2 and librdkafka 2.5.3 over TLS, with each SASL mechanism.
     OldSecureClients,
+    /// The Connect worker with files and PostgreSQL, and Kafka's own worker and MirrorMaker 2.
+    Connect,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
     /// The web console, in headless Chromium.
@@ -74,6 +76,7 @@ impl Suite {
         Self::Security,
         Self::Cli,
         Self::Differential,
+        Self::Connect,
         Self::Readme,
         Self::Java,
         Self::FranzGo,
@@ -127,6 +130,7 @@ impl Suite {
             Self::Cli => "Command line beside Kafka's tools 4.3.1",
             Self::Security => "Security: TLS, SASL, ACLs and quotas",
             Self::OldSecureClients => "Old clients with TLS and SASL",
+            Self::Connect => "Connect and MirrorMaker 2",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::Console => "Web console in Chromium",
             Self::KafkaPython => "kafka-python 3.0.12",
@@ -179,6 +183,7 @@ impl Suite {
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
             Self::Cli => with_cluster(&mut process_tests("cli")?),
+            Self::Connect => run(&mut process_tests("connect")?),
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);

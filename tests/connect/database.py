@@ -1,0 +1,121 @@
+"""A PostgreSQL server of the tests' own, on loopback, with a password and TLS."""
+
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+
+from harness.connect import TIMEOUT
+from harness.processes import free_ports, wait_for
+
+PASSWORD = "open&sesame"
+
+
+class Database:
+    def __init__(self) -> None:
+        installed = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
+        assert installed, "PostgreSQL is needed (on Debian: apt-get install postgresql)"
+        self.bin = installed[-1]
+        self.port = free_ports(1)[0]
+        self.url = f"jdbc:postgresql://localhost:{self.port}/postgres"
+        self.process: subprocess.Popen[bytes] | None = None
+        # The server refuses to run as root, and its user cannot enter pytest's directories.
+        self.directory = Path(tempfile.mkdtemp(prefix="vltava-postgres-"))
+        self.prefix = ["setpriv", "--pdeathsig", "QUIT"]
+        if os.geteuid() == 0:
+            shutil.chown(self.directory, "postgres")
+            self.prefix += ["--reuid=postgres", "--regid=postgres", "--clear-groups"]
+        (self.directory / "password").write_text(PASSWORD)
+        (self.directory / "password").chmod(0o644)
+        self.run(
+            str(self.bin / "initdb"),
+            "data",
+            "--no-sync",
+            "--encoding=UTF8",
+            "--locale=C",
+            "--username=connect",
+            "--pwfile=password",
+            "--auth=scram-sha-256",
+        )
+        self.certificate = self.make_certificate("data/server")
+
+    def run(self, *command: str) -> None:
+        done = subprocess.run([*self.prefix, *command], cwd=self.directory, capture_output=True, check=False)
+        assert done.returncode == 0, done
+
+    def make_certificate(self, name: str) -> Path:
+        self.run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-subj",
+            "/CN=localhost",
+            "-addext",
+            "subjectAltName=DNS:localhost",
+            "-addext",
+            "basicConstraints=CA:FALSE",
+            "-keyout",
+            f"{name}.key",
+            "-out",
+            f"{name}.crt",
+        )
+        return self.directory / f"{name}.crt"
+
+    def start(self) -> None:
+        # A time zone and a date style that the connectors must not depend on.
+        settings = [
+            "listen_addresses=127.0.0.1",
+            f"port={self.port}",
+            "unix_socket_directories=",
+            "ssl=on",
+            "fsync=off",
+            "timezone=America/New_York",
+            "datestyle=German",
+        ]
+        with (self.directory / "log").open("ab") as log:
+            command = [*self.prefix, str(self.bin / "postgres"), "-D", "data", *(f"--{each}" for each in settings)]
+            self.process = subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
+        wait_for("the database to start", lambda: self.psql("SELECT 1").returncode == 0, TIMEOUT, interval=0.2)
+
+    def crash(self) -> None:
+        """An immediate shutdown: connections break, and the next start recovers from the log."""
+        if self.process is not None:
+            self.process.send_signal(signal.SIGQUIT)
+            self.process.wait(TIMEOUT)
+
+    def destroy(self) -> None:
+        self.crash()
+        shutil.rmtree(self.directory)
+
+    def psql(self, text: str) -> subprocess.CompletedProcess[str]:
+        command = [
+            str(self.bin / "psql"),
+            "-XAtq",
+            "-v",
+            "ON_ERROR_STOP=1",
+            "-h",
+            "127.0.0.1",
+            "-p",
+            str(self.port),
+            "-U",
+            "connect",
+            "postgres",
+        ]
+        environment = {"PGPASSWORD": PASSWORD, "PGTZ": "UTC", "PGDATESTYLE": "ISO", "PGCLIENTENCODING": "UTF8"}
+        return subprocess.run(command, input=text, env=environment, capture_output=True, encoding="utf-8", check=False)
+
+    def sql(self, text: str) -> str:
+        done = self.psql(text)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    @property
+    def login(self) -> dict[str, str]:
+        return {"connection.url": self.url, "connection.user": "connect", "connection.password": PASSWORD}
