@@ -93,9 +93,12 @@ beside-kafka *arguments:
     cargo xtask beside-kafka {{arguments}}
 
 # Measure what 10,000 ACLs cost a broker.
-acl-cost *arguments:
-    cargo build --release
-    python3 tests/performance/acl_cost.py {{arguments}}
+bench-acls *arguments:
+    cargo xtask bench-acls {{arguments}}
+
+# Measure how closely a broker holds byte rate quotas.
+bench-quotas *arguments:
+    cargo xtask bench-quotas {{arguments}}
 
 # Run three brokers on this machine until Ctrl-C.
 cluster *arguments:

@@ -1,9 +1,9 @@
 """How closely a broker holds byte rate quotas against librdkafka clients that try to exceed them.
 
-    cd tests && VLTAVA_BINARY=... python3 -m performance.quotas
+    just bench-quotas
 
-Rates are bytes of record values per second, measured after the initial burst is spent. The broker also counts the protocol's
-overhead, which is about 1 % for these records.
+Rates are bytes of record values per second, measured after the initial burst is spent. The broker also counts the
+protocol's overhead, which is about 1 % for these records.
 """
 
 import argparse

@@ -85,6 +85,18 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure what 10,000 ACLs cost a broker.
+    BenchAcls {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Measure how closely a broker holds byte rate quotas.
+    BenchQuotas {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure Connect's file pipeline beside Apache Kafka's.
     BenchConnect {
         /// Passed on to the script.
@@ -207,6 +219,8 @@ fn main() -> ExitCode {
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
+        Task::BenchAcls { arguments } => bench("performance.acl_cost", &arguments),
+        Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::BenchStreams { arguments } => bench_streams(&arguments),
