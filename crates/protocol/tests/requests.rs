@@ -32,6 +32,11 @@ macro_rules! with_request_type {
             TxnOffsetCommit TxnOffsetCommitRequest, UpdateFeatures UpdateFeaturesRequest,
             DescribeTransactions DescribeTransactionsRequest, ListTransactions ListTransactionsRequest,
             ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest, ConsumerGroupDescribe ConsumerGroupDescribeRequest,
+            SaslHandshake SaslHandshakeRequest, SaslAuthenticate SaslAuthenticateRequest,
+            DescribeAcls DescribeAclsRequest, CreateAcls CreateAclsRequest, DeleteAcls DeleteAclsRequest,
+            DescribeClientQuotas DescribeClientQuotasRequest, AlterClientQuotas AlterClientQuotasRequest,
+            DescribeUserScramCredentials DescribeUserScramCredentialsRequest,
+            AlterUserScramCredentials AlterUserScramCredentialsRequest,
             ListConfigResources ListConfigResourcesRequest, DescribeTopicPartitions DescribeTopicPartitionsRequest)
     };
     (@arms $api:expr, $Request:ident => $body:expr; $($key:ident $ty:ident),*) => {
