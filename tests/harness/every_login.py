@@ -48,8 +48,8 @@ class EveryLogin(SecureCluster):
         (self.directory / "keys.json").write_text(json.dumps({"keys": [public]}))
         now = int(time.time())
         claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": subject, "iat": now, "exp": now + 3600}
-        parts = ({"alg": "RS256", "typ": "JWT", "kid": "one"}, claims)
-        signed.write_text(".".join(map(base64url, parts)))
+        header = {"alg": "RS256", "typ": "JWT", "kid": "one"}
+        signed.write_text(f"{base64url(header)}.{base64url(claims)}")
         certificates.openssl("dgst", "-sha256", "-sign", key, "-out", signature, signed)
         return f"{signed.read_text()}.{base64url(signature.read_bytes())}"
 
