@@ -597,18 +597,18 @@ async fn metadata_in_every_version() {
         8-9: brokers 1 controller 1 cluster ours ops 8096
             t NONE ops 3576 0:0/1@0[1][1][] 1:0/1@0[1][1][]
             __consumer_offsets internal NONE ops 3576 0:0/1@0[1][1][]
-            missing UNKNOWN_TOPIC_OR_PARTITION ops -2147483648
-            bad name INVALID_TOPIC_EXCEPTION ops -2147483648
+            missing UNKNOWN_TOPIC_OR_PARTITION ops 3576
+            bad name INVALID_TOPIC_EXCEPTION ops 3576
         10: brokers 1 controller 1 cluster ours ops 8096
             t id NONE ops 3576 0:0/1@0[1][1][] 1:0/1@0[1][1][]
             __consumer_offsets id internal NONE ops 3576 0:0/1@0[1][1][]
-            missing UNKNOWN_TOPIC_OR_PARTITION ops -2147483648
-            bad name INVALID_TOPIC_EXCEPTION ops -2147483648
+            missing UNKNOWN_TOPIC_OR_PARTITION ops 3576
+            bad name INVALID_TOPIC_EXCEPTION ops 3576
         11-13: brokers 1 controller 1 cluster ours ops -2147483648
             t id NONE ops 3576 0:0/1@0[1][1][] 1:0/1@0[1][1][]
             __consumer_offsets id internal NONE ops 3576 0:0/1@0[1][1][]
-            missing UNKNOWN_TOPIC_OR_PARTITION ops -2147483648
-            bad name INVALID_TOPIC_EXCEPTION ops -2147483648
+            missing UNKNOWN_TOPIC_OR_PARTITION ops 3576
+            bad name INVALID_TOPIC_EXCEPTION ops 3576
     "#]]
     .assert_eq(&by_version(shown));
 }

@@ -7,14 +7,18 @@ use std::time::{Duration, Instant};
 
 use vltava::node::{Node, metrics};
 use vltava_broker::config::BrokerConfig;
-use vltava_client::{Client, Options};
+use vltava_client::{Client, Connection, Options, Security, Settings};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a free port").port();
+    let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let [port, sasl_port] = sockets.map(|socket| socket.local_addr().expect("an address").port());
+    let users = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";"#;
     let properties = BTreeMap::from([
-        ("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{port}")),
+        ("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:{sasl_port}")),
+        ("sasl.enabled.mechanisms".to_owned(), "PLAIN".to_owned()),
+        ("listener.name.sasl_plaintext.plain.sasl.jaas.config".to_owned(), users.to_owned()),
         ("log.dirs".to_owned(), directory.path().display().to_string()),
         ("offsets.topic.num.partitions".to_owned(), "1".to_owned()),
     ]);
@@ -28,6 +32,15 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     }
     let mut client = Client::new(&format!("127.0.0.1:{port}"), Options::default());
     client.metadata(Some(&["measured"]), true).await.expect("an answer");
+    let security = Security::from_settings(&mut Settings::from_iter([
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "alice"),
+        ("sasl.password", "secret"),
+    ]))
+    .expect("valid settings");
+    let address = format!("127.0.0.1:{sasl_port}");
+    Connection::connect_with_security(&address, Options::default(), &security).await.expect("a login");
 
     let text = metrics::encode(Some(&view));
     let published: BTreeSet<String> =
