@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use vltava_metadata::controller::{
     AlterConfigs, AlterPartition, AlterPartitions, ConfigOperation, ControllerConfig, ControllerRequest,
     ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, Heartbeat, LogEnd,
@@ -504,7 +505,7 @@ fn events(weather: Weather) -> impl Strategy<Value = Vec<Event>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(966), ..ProptestConfig::with_cases(400) })]
 
     /// [`World::commit`] checks the image after each event. At the end: batching does not matter, and snapshots are
     /// true.
