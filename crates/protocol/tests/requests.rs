@@ -112,6 +112,7 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         14 SyncGroup 0-5
         15 DescribeGroups 0-6
         16 ListGroups 0-5
+        17 SaslHandshake 0-1
         18 ApiVersions 0-4
         19 CreateTopics 2-7
         20 DeleteTopics 1-6
@@ -123,10 +124,14 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         26 EndTxn 0-5
         27 WriteTxnMarkers 1-2
         28 TxnOffsetCommit 0-5
+        29 DescribeAcls 1-3
+        30 CreateAcls 1-3
+        31 DeleteAcls 1-3
         32 DescribeConfigs 1-4
         33 AlterConfigs 0-2
         34 AlterReplicaLogDirs 1-2
         35 DescribeLogDirs 1-5
+        36 SaslAuthenticate 0-2
         37 CreatePartitions 0-3
         42 DeleteGroups 0-2
         43 ElectLeaders 0-2
@@ -134,6 +139,10 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         45 AlterPartitionReassignments 0-1
         46 ListPartitionReassignments 0-0
         47 OffsetDelete 0-0
+        48 DescribeClientQuotas 0-1
+        49 AlterClientQuotas 0-1
+        50 DescribeUserScramCredentials 0-0
+        51 AlterUserScramCredentials 0-0
         55 DescribeQuorum 0-2
         57 UpdateFeatures 0-2
         60 DescribeCluster 0-2
