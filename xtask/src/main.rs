@@ -219,7 +219,7 @@ fn main() -> ExitCode {
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
-        Task::BenchAcls { arguments } => bench("performance.acl_cost", &arguments),
+        Task::BenchAcls { arguments } => bench_acls(&arguments),
         Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
@@ -280,6 +280,14 @@ fn containers() -> anyhow::Result<()> {
         .args(["-m", "pytest"])
         .current_dir(root().join("tests/containers"))
         .env("PYTHONDONTWRITEBYTECODE", "1"))
+}
+
+fn bench_acls(arguments: &[String]) -> anyhow::Result<()> {
+    run(Command::new("python3")
+        .arg("-B")
+        .arg(root().join("tests/performance/acl_cost.py"))
+        .args(arguments)
+        .env("VLTAVA_BINARY", cluster::build_release()?))
 }
 
 fn bench_console(arguments: &[String]) -> anyhow::Result<()> {
