@@ -27,7 +27,7 @@ mod metadata_quorum;
 mod names;
 pub mod options;
 pub(crate) mod producer_perf_test;
-mod reassign_partitions;
+pub(crate) mod reassign_partitions;
 mod server;
 mod storage;
 mod streams_application_reset;

@@ -7,7 +7,7 @@ mod execute;
 mod generate;
 mod placement;
 mod progress;
-mod throttles;
+pub(crate) mod throttles;
 mod verify;
 
 use std::time::Duration;

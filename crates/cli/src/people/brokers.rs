@@ -8,6 +8,7 @@ use vltava_protocol::messages::describe_quorum_response::{PartitionData, Replica
 use vltava_types::Uuid;
 
 use super::drain::{self, DrainArguments};
+use super::rebalance::{self, RebalanceArguments};
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
@@ -28,6 +29,8 @@ enum BrokersCommand {
     /// Move all replicas away from brokers that are to go, and wait until that is done. Broken off, it goes on when typed
     /// again.
     Drain(DrainArguments),
+    /// Spread replicas and leaders evenly over the live brokers, and wait until that is done. Run it again to resume.
+    Rebalance(RebalanceArguments),
 }
 
 #[derive(Debug, Args)]
@@ -41,6 +44,7 @@ pub async fn brokers(arguments: BrokersArguments, console: &mut Console<'_>) -> 
         None => list(&arguments.common, console).await,
         Some(BrokersCommand::List(arguments)) => list(&arguments.common, console).await,
         Some(BrokersCommand::Drain(arguments)) => drain::run(arguments, console).await,
+        Some(BrokersCommand::Rebalance(arguments)) => rebalance::run(arguments, console).await,
     }
 }
 

@@ -7,10 +7,12 @@ mod consume;
 mod drain;
 mod features;
 pub(crate) mod groups;
+mod moves;
 mod partitions;
 mod perf;
 mod produce;
 mod quotas;
+mod rebalance;
 pub mod report;
 pub(crate) mod streams;
 mod topics;
@@ -76,7 +78,7 @@ pub enum Command {
     Features(features::Arguments),
     /// Show the metadata quorum.
     Quorum(brokers::QuorumArguments),
-    /// List the brokers of a cluster, or empty some that are to go.
+    /// List, drain or rebalance the brokers of a cluster.
     Brokers(brokers::BrokersArguments),
     /// Show the log directories of brokers and what lies in them.
     LogDirs(partitions::LogDirsArguments),

@@ -11,19 +11,23 @@ use super::document::Target;
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// Limits the brokers and partitions that take part in moves, those under way and those to come.
-pub async fn set(
+pub(super) async fn set(
     rate: i64,
     under_way: &Moves,
     targets: &[Target],
     current: &BTreeMap<Partition, Vec<i32>>,
     admin: &mut Admin,
 ) -> Result<(), AdminError> {
-    let ends = ends(under_way, targets, current);
-    for (topic, (leaders, followers)) in throttled(&ends) {
+    limit(rate, &ends(under_way, targets, current), admin).await
+}
+
+/// Limits these moves to `rate` bytes per second, in place of the throttled replicas that their topics had.
+pub async fn limit(rate: i64, ends: &Ends, admin: &mut Admin) -> Result<(), AdminError> {
+    for (topic, (leaders, followers)) in throttled(ends) {
         let changes = [set_to(LEADER_REPLICAS, &leaders), set_to(FOLLOWER_REPLICAS, &followers)];
         admin.alter_configs(None, ConfigResourceType::Topic, topic, &changes).await?;
     }
@@ -39,6 +43,11 @@ pub async fn set_for_directories(rate: i64, brokers: BTreeSet<i32>, admin: &mut 
 
 pub async fn clear_brokers(brokers: BTreeSet<i32>, admin: &mut Admin) -> Result<(), AdminError> {
     alter_brokers(brokers, &[unset(LEADER_RATE), unset(FOLLOWER_RATE), unset(DIRECTORY_RATE)], admin).await
+}
+
+/// Removes the limits on moves between brokers only.
+pub async fn clear_rates(brokers: BTreeSet<i32>, admin: &mut Admin) -> Result<(), AdminError> {
+    alter_brokers(brokers, &[unset(LEADER_RATE), unset(FOLLOWER_RATE)], admin).await
 }
 
 pub async fn clear_topics(topics: BTreeSet<String>, admin: &mut Admin) -> Result<(), AdminError> {
@@ -66,7 +75,7 @@ fn unset(name: &str) -> ConfigChange {
 }
 
 /// The brokers that a partition's records come from, and those that they go to.
-type Ends = BTreeMap<Partition, (BTreeSet<i32>, BTreeSet<i32>)>;
+pub type Ends = BTreeMap<Partition, (BTreeSet<i32>, BTreeSet<i32>)>;
 
 fn ends(under_way: &Moves, targets: &[Target], current: &BTreeMap<Partition, Vec<i32>>) -> Ends {
     let mut ends = Ends::new();

@@ -4,27 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::Partition;
 
-/// Where a partition is, its move under way included.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hosted {
-    pub replicas: Vec<i32>,
-    /// Those of them that go when its move is done.
-    pub removing: Vec<i32>,
-}
+use crate::people::moves::{Hosted, Move};
 
 /// A broker that may take replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub id: i32,
     pub rack: Option<String>,
-}
-
-/// A partition's new place.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
-    pub partition: Partition,
-    pub from: Vec<i32>,
-    pub to: Vec<i32>,
 }
 
 /// There is nowhere to go for some partitions. Nothing should be moved then.
@@ -39,18 +25,6 @@ pub struct NoPlace {
     replicas: usize,
     targets: usize,
     more: usize,
-}
-
-impl Hosted {
-    /// Where it will be.
-    fn destination(&self) -> Vec<i32> {
-        self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
-    }
-
-    /// Whether it is still on one of these brokers, and on its way from there.
-    pub fn is_leaving(&self, brokers: &BTreeSet<i32>) -> bool {
-        self.replicas.iter().any(|id| brokers.contains(id)) && !self.destination().iter().any(|id| brokers.contains(id))
-    }
 }
 
 /// The moves after which none of `leaving` hosts anything. A replica that goes is replaced in its place, so that other

@@ -1,0 +1,90 @@
+//! The replication throttle of a rebalance, in the configs that `kafka-reassign-partitions --throttle` uses (KIP-73).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_client::admin::{ConfigResourceType, Partition};
+use vltava_client::{Admin, ApiError};
+use vltava_types::ErrorCode;
+
+use crate::kafka::reassign_partitions::throttles::{self, Ends, FOLLOWER_REPLICAS, LEADER_REPLICAS};
+use crate::people::moves::{Assignment, Move};
+use crate::people::{Outcome, cannot};
+
+pub struct Throttle {
+    bytes_per_second: i64,
+    /// The partitions that this run or an interrupted one has throttled.
+    partitions: BTreeSet<Partition>,
+    /// Whether this run has set its rate, which may differ from that of an interrupted run.
+    is_rate_set: bool,
+}
+
+impl Throttle {
+    /// Finds the partitions that are throttled already. Changes nothing.
+    pub async fn read(admin: &mut Admin, assignment: &Assignment, bytes_per_second: i64) -> anyhow::Result<Self> {
+        let mut partitions = BTreeSet::new();
+        for (topic, replicas) in throttled_replicas(admin, assignment).await? {
+            let indexes = replicas.split(',').filter_map(|replica| replica.split_once(':')?.0.trim().parse().ok());
+            partitions.extend(indexes.map(|index| (topic.clone(), index)));
+        }
+        Ok(Self { bytes_per_second, partitions, is_rate_set: false })
+    }
+
+    pub fn covers(&self, partition: &Partition) -> bool {
+        self.partitions.contains(partition)
+    }
+
+    /// Throttles `batch` before it starts. The configs list only the moves in progress, so that they stay short.
+    pub async fn extend(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> Outcome {
+        if self.is_rate_set && batch.is_empty() {
+            return Ok(());
+        }
+        let mut ends = Ends::new();
+        for (partition, adding) in assignment.adding.iter().filter(|(partition, _)| self.covers(partition)) {
+            let sources = assignment.hosted[partition].replicas.iter().copied().filter(|id| !adding.contains(id));
+            ends.insert(partition.clone(), (sources.collect(), adding.iter().copied().collect()));
+        }
+        for next in batch.iter().filter(|next| next.added().next().is_some()) {
+            ends.insert(next.partition.clone(), (next.from.iter().copied().collect(), next.added().collect()));
+        }
+        throttles::limit(self.bytes_per_second, &ends, admin).await.map_err(cannot("set the throttle"))?;
+        self.partitions = ends.into_keys().collect();
+        self.is_rate_set = true;
+        Ok(())
+    }
+}
+
+/// Removes the replication throttles of all brokers and topics, including those that an interrupted run has left.
+pub async fn remove(admin: &mut Admin) -> Outcome {
+    let assignment = Assignment::read(admin).await?;
+    let brokers = assignment.brokers.iter().map(|broker| broker.broker_id).collect();
+    throttles::clear_rates(brokers, admin).await.map_err(cannot("remove the throttle"))?;
+    for topic in throttled_replicas(admin, &assignment).await?.into_keys() {
+        // Each topic has the whole time limit.
+        admin.reach(|_| ()).await.map_err(|error| cannot("remove the throttle")(error.into()))?;
+        throttles::clear_topics(BTreeSet::from([topic]), admin).await.map_err(cannot("remove the throttle"))?;
+    }
+    Ok(())
+}
+
+/// The topics that have throttled replicas, with these as `partition:broker,...`.
+async fn throttled_replicas(admin: &mut Admin, assignment: &Assignment) -> anyhow::Result<BTreeMap<String, String>> {
+    let topics: BTreeSet<&String> = assignment.hosted.keys().map(|(topic, _)| topic).collect();
+    let topics: Vec<_> = topics.into_iter().map(|topic| (ConfigResourceType::Topic, topic.clone())).collect();
+    let mut throttled = BTreeMap::new();
+    for page in topics.chunks(500) {
+        for topic in admin.describe_configs(None, page).await.map_err(cannot("read the throttles"))? {
+            match ApiError::check(topic.error_code, topic.error_message.as_ref()) {
+                Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => continue,
+                outcome => outcome.map_err(|error| cannot("read the throttles")(error.into()))?,
+            }
+            let lists =
+                topic.configs.iter().filter(|c| [LEADER_REPLICAS, FOLLOWER_REPLICAS].contains(&c.name.as_str()));
+            let lists: Vec<&str> =
+                lists.filter_map(|config| Some(config.value.as_ref()?.as_str())).filter(|v| !v.is_empty()).collect();
+            if !lists.is_empty() {
+                throttled.insert(topic.resource_name.to_string(), lists.join(","));
+            }
+        }
+    }
+    Ok(throttled)
+}
