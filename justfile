@@ -32,6 +32,10 @@ differential *arguments:
 rolling-upgrade *old_binary:
     cargo xtask rolling-upgrade {{old_binary}}
 
+# Measure three replicated brokers beside Apache Kafka's.
+bench-cluster *arguments:
+    cargo xtask bench-cluster {{arguments}}
+
 # Measure Connect's file pipeline beside Apache Kafka's.
 bench-connect *arguments:
     cargo xtask bench-connect {{arguments}}

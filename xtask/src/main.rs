@@ -79,6 +79,12 @@ enum Task {
         /// A binary of the last release. By default it is built from the git history.
         old: Option<PathBuf>,
     },
+    /// Measure three replicated brokers beside Apache Kafka's.
+    BenchCluster {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
     BenchTls {
         /// Passed on to the script.
@@ -218,6 +224,7 @@ fn main() -> ExitCode {
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::RollingUpgrade { old } => upgrade::roll(old),
+        Task::BenchCluster { arguments } => bench_cluster(&arguments),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
         Task::BenchAcls { arguments } => bench_acls(&arguments),
         Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
@@ -286,6 +293,14 @@ fn bench_acls(arguments: &[String]) -> anyhow::Result<()> {
     run(Command::new("python3")
         .arg("-B")
         .arg(root().join("tests/performance/acl_cost.py"))
+        .args(arguments)
+        .env("VLTAVA_BINARY", cluster::build_release()?))
+}
+
+fn bench_cluster(arguments: &[String]) -> anyhow::Result<()> {
+    run(Command::new(install::python("plots", &["matplotlib==3.11.2"])?)
+        .args(["-B", "-m", "performance.cluster"])
+        .current_dir(root().join("tests"))
         .args(arguments)
         .env("VLTAVA_BINARY", cluster::build_release()?))
 }

@@ -1,0 +1,1 @@
+"""Three replicated brokers under load, beside Apache Kafka. `__main__.py` has the commands."""

@@ -1,0 +1,130 @@
+"""Three replicated brokers under load, beside Apache Kafka. docs/performance.md describes the method.
+
+The full run takes at most 17 minutes and needs Go, Maven, a JDK, perf and 15 GB of disk:
+
+    just bench-cluster
+
+One load on one mode takes about 10 seconds. `--perf` keeps a profile of the brokers:
+
+    just bench-cluster --systems flush --loads 100p --rounds 1 --perf
+
+One report from several invocations, where a later file replaces the same load on the same system:
+
+    just bench-cluster --report /tmp/a/results.json /tmp/b/results.json --output /tmp/combined
+
+The same without `just`, with any binary; the plots need matplotlib:
+
+    cd tests && VLTAVA_BINARY=... python3 -B -m performance.cluster --systems flush --loads 100p --rounds 1
+
+The output directory gets results.json, which is saved after every sample, report.md, the plots and the brokers' logs.
+The exit status is 1 if a measurement failed. A missed goal or a system that falls behind is not a failure.
+"""
+
+import argparse
+import math
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from harness.processes import binary
+
+from . import loads, programs, report
+from .measurements import Window
+from .results import Results, Sample
+from .run import Run
+
+
+def positive(text: str) -> float:
+    if not 0 < float(text) < math.inf:
+        raise ValueError(text)
+    return float(text)
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    names = [load.name for load in loads.ALL]
+    parser.add_argument("--systems", nargs="+", choices=loads.SYSTEMS, default=loads.SYSTEMS)
+    parser.add_argument("--loads", nargs="+", choices=names, default=names)
+    parser.add_argument("--rounds", type=int, default=3, help="of each load; syscalls, sigstop, sigkill and 10000p "
+                        "have one (default 3)")
+    for flag, default, meaning in [
+        ("--seconds", 4, "measured time of a round"),
+        ("--warm-up", 1, "seconds of load before each measured time"),
+        ("--kafka-warm-up", 150, "seconds of mixed load before Kafka is measured"),
+        ("--minutes", 16.5, "time limit; rounds that do not fit are left out"),
+    ]:
+        parser.add_argument(flag, type=positive, default=default, help=f"{meaning} (default {default})")
+    parser.add_argument("--perf", nargs="?", const="fp", choices=["fp", "dwarf"],
+                        help="profile the brokers during each measured time, with this kind of call graph")
+    parser.add_argument("--directory", type=Path, default=Path(tempfile.gettempdir()),
+                        help="where the brokers keep their data; use a real disk")
+    parser.add_argument("--output", type=Path, default=programs.TARGET / time.strftime("%Y%m%d-%H%M%S"),
+                        help="the output directory (default: a new one in target/bench-cluster)")
+    parser.add_argument("--report", nargs="+", type=Path, metavar="JSON", help="measure nothing; report saved results")
+    options = parser.parse_args()
+    if options.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    if options.perf and not shutil.which("perf"):
+        parser.error("--perf needs perf on the PATH")
+    if not options.directory.is_dir():
+        parser.error(f"{options.directory} is not a directory")
+    if missing := [str(file) for file in options.report or [] if not file.is_file()]:
+        parser.error(f"no such file: {', '.join(missing)}")
+    if not options.report and (options.output / "results.json").exists():
+        parser.error(f"{options.output} already has results")
+    return options
+
+
+def measure(options: argparse.Namespace) -> Results:
+    programs.build_load_program()
+    description: dict[str, object] = {
+        "date": time.strftime("%Y-%m-%d %H:%M"),
+        "cores": os.cpu_count(),
+        "processor": "".join(re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())[:1]),
+        "load average": round(os.getloadavg()[0], 2),
+        "arguments": " ".join(sys.argv[1:]),
+    }
+    if loads.KAFKA in options.systems:
+        description["Kafka"] = programs.fetch_kafka()
+    if options.systems != [loads.KAFKA]:
+        description["Vltava"] = subprocess.check_output([binary(), "--version"], text=True).strip()
+    results = Results([description])
+    chosen = [load for load in loads.ALL if load.name in options.loads]
+    # 10,000 partitions take long, so a run of several loads measures them on the default mode only.
+    alone = chosen == [loads.MANY_PARTITIONS] or len(options.systems) == 1
+    run = Run(
+        systems=options.systems,
+        chosen=chosen,
+        many_partitions_on=[system for system in options.systems if alone or system == loads.FLUSH],
+        rounds=options.rounds,
+        window=Window(options.warm_up, options.seconds, options.output if options.perf else None, options.perf or "fp"),
+        kafka_warm_up_seconds=options.kafka_warm_up,
+        directory=options.directory,
+        measure_limits=loads.LARGE_BATCHES in chosen,
+        results=results,
+        results_file=options.output / "results.json",
+    )
+    try:
+        run.execute(options.minutes * 60)
+    except KeyboardInterrupt:
+        results.samples.append(Sample("run", "run", error="interrupted"))
+    return results
+
+
+def main() -> int:
+    options = parse_options()
+    options.output.mkdir(parents=True, exist_ok=True)
+    results = Results.combine(options.report) if options.report else measure(options)
+    text = report.markdown(results)
+    (options.output / "report.md").write_text(text)
+    print(f"\n{text}\nSaved in {options.output}", flush=True)
+    return int(any(sample.error for sample in results.samples))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,95 @@
+"""Three brokers of one system, and their topics."""
+
+import os
+import struct
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+from harness import wire
+from harness.kafka import PRODUCTION_JVM, KafkaCluster
+from harness.processes import Cluster, wait_for
+
+from .loads import KAFKA, Load
+
+CREATE_TOPICS, DELETE_TOPICS = 19, 20
+REPLICATION_FACTOR = 3
+
+#: A deleted topic must leave the disk before the next load starts. Vltava removes it at a retention check.
+PROMPT_DELETION = {"log_segment_delete_delay_ms": "200", "log_retention_check_interval_ms": "1000"}
+
+
+class Brokers:
+    """Each wait ends at `deadline`, on the clock of `time.monotonic`, at the latest."""
+
+    def __init__(self, system: str, directory: Path, deadline: float, deletes_topics: bool) -> None:
+        self.system = system
+        self.deadline = deadline
+        self.topic_numbers = count()
+        settings = PROMPT_DELETION if deletes_topics else {}
+        self.cluster: Cluster
+        if system == KAFKA:
+            self.cluster = KafkaCluster(directory, 3, PRODUCTION_JVM, log_initial_task_delay_ms="200", **settings)
+        else:
+            self.cluster = Cluster(directory, 3, False, None, None, "human", vltava_durability=system, **settings)
+
+    @property
+    def pids(self) -> list[int]:
+        return [broker.pid for broker in self.cluster.brokers]
+
+    def timeout(self, seconds: float) -> float:
+        return max(1, min(seconds, self.deadline - time.monotonic()))
+
+    def start(self) -> None:
+        """Starts or resumes each broker that does not run, and waits until all are live."""
+        for broker in self.cluster.brokers:
+            broker.resume()
+        self.cluster.start(self.timeout(120))
+
+    def create_topic(self, load: Load) -> str:
+        name = f"{load.name}.{next(self.topic_numbers)}"
+        # No replica assignments and no configurations.
+        topic = wire.string(name) + struct.pack(">ihii", load.partitions, REPLICATION_FACTOR, 0, 0)
+        self.change_topic(CREATE_TOPICS, 2, topic, validate_only=b"\0")
+        return name
+
+    def delete_topic(self, name: str) -> None:
+        self.change_topic(DELETE_TOPICS, 1, wire.string(name))
+        wait_for(f"the files of {name} to be deleted", lambda: not self.partition_directories(name), self.timeout(20))
+
+    @contextmanager
+    def topic(self, load: Load) -> Iterator[str]:
+        """A new topic that every broker knows. A failure to delete it is printed and loses no measurement."""
+        name = self.create_topic(load)
+        try:
+            self.cluster.wait_in_sync(name, timeout=self.timeout(60))
+            yield name
+        finally:
+            try:
+                self.delete_topic(name)
+            except (AssertionError, OSError, wire.ConnectionClosed) as error:
+                print(f"{self.system}: cannot delete {name}: {error}", flush=True)
+
+    def change_topic(self, api_key: int, version: int, topic: bytes, validate_only: bytes = b"") -> None:
+        timeout = self.timeout(60)
+        body = struct.pack(">i", 1) + topic + struct.pack(">i", int(timeout * 1000)) + validate_only
+        with self.cluster.running()[0].connect(timeout + 1) as connection:
+            response = connection.call(api_key, version, body)
+        _throttle, _topics, name, error = response.int32(), response.int32(), response.string(), response.int16()
+        assert error == 0, f"request {api_key} for topic {name} failed with error code {error}"
+
+    def partition_directories(self, topic: str) -> list[Path]:
+        return [path for broker in self.cluster.brokers for path in broker.data.glob(f"{topic}-*")]
+
+    def evict_from_page_cache(self, topic: str) -> None:
+        segments = [file for directory in self.partition_directories(topic) for file in directory.glob("*.log")]
+        assert segments, f"{topic} has no segments"
+        for segment in segments:
+            with suppress(FileNotFoundError), segment.open("rb") as file:
+                os.fdatasync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def resident_mb(self) -> float:
+        return float(sum(broker.resident_bytes() for broker in self.cluster.running()) / 1e6)

@@ -1,0 +1,47 @@
+"""The systems and the loads that the benchmark knows."""
+
+from dataclasses import dataclass
+
+KAFKA, PAGE_CACHE, FLUSH = "kafka", "page-cache", "flush"
+SYSTEMS = [KAFKA, PAGE_CACHE, FLUSH]
+
+
+@dataclass(frozen=True)
+class Load:
+    """One producer and one consumer on the tail. A rate of 0 means as fast as the brokers accept records."""
+
+    name: str
+    title: str
+    rate: int = 0
+    partitions: int = 6
+    record_bytes: int = 1024
+    batch_bytes: int = 1_000_000
+    lz4: bool = False
+
+
+LARGE_BATCHES = Load("1mb", "1 MB batches")
+SMALL_BATCHES = Load("16kib", "16 KiB batches", batch_bytes=16384)
+SMALL_RECORDS = Load("100b", "100 B records, lz4", record_bytes=100, lz4=True)
+THROUGHPUT = [LARGE_BATCHES, SMALL_BATCHES, SMALL_RECORDS]
+
+THOUSAND_PARTITIONS = Load("1000p", "10,000/s, 1,000 partitions", rate=10_000, partitions=1000)
+FIXED_RATES = [
+    Load("1k", "1,000/s", rate=1000),
+    Load("20k", "20,000/s", rate=20_000),
+    Load("100p", "10,000/s, 100 partitions", rate=10_000, partitions=100),
+    THOUSAND_PARTITIONS,
+]
+
+#: These take turns within a round, each on a new topic.
+ALTERNATING = [load for load in THROUGHPUT + FIXED_RATES if load is not THOUSAND_PARTITIONS]
+
+CATCH_UP = Load("catch-up", "catch-up read beside 10,000/s", rate=10_000)
+LONE_RECORDS = Load("syscalls", "system calls per lone record", rate=100)
+SIGSTOP = Load("sigstop", "SIGSTOP of a leader", rate=1000)
+SIGKILL = Load("sigkill", "SIGKILL of a leader", rate=1000)
+MANY_PARTITIONS = Load("10000p", "10,000 partitions", partitions=10_000)
+
+ALL = [*THROUGHPUT, *FIXED_RATES, CATCH_UP, LONE_RECORDS, SIGSTOP, SIGKILL, MANY_PARTITIONS]
+
+#: The name under which the limits of the disk and of loopback are saved, as a system and as a load.
+LIMITS = "limits"

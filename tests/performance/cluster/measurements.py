@@ -1,0 +1,131 @@
+"""One function for each kind of measurement. Each returns the figures of one round, or raises."""
+
+import signal
+import time
+from contextlib import ExitStack
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+
+from . import client, loads, probes
+from .brokers import Brokers
+from .loads import Load
+from .results import Figures
+
+BACKLOG_BYTES = 512 << 20
+
+
+@dataclass(frozen=True)
+class Window:
+    """The measured time of a load."""
+
+    warm_up_seconds: float
+    seconds: float
+    #: Where `perf record` writes, or None for no profile.
+    profiles: Path | None = None
+    call_graph: str = "fp"
+
+
+def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides: object) -> Figures:
+    """Throughput and latency, with the brokers' CPU time and memory."""
+    timeout = brokers.timeout(window.warm_up_seconds + window.seconds + 45)
+    with ExitStack() as stack:
+        running = stack.enter_context(client.start(
+            brokers.cluster.bootstrap, topic, load, timeout, warm_up_seconds=window.warm_up_seconds,
+            seconds=window.seconds, **overrides))
+        running.expect("start")
+        brokers_before, client_before = probes.cpu_seconds(brokers.pids), probes.cpu_seconds([running.process.pid])
+        perf = None
+        if window.profiles:
+            files = (window.profiles / f"{brokers.system}-{load.name}-{number}.perf" for number in count(1))
+            file = next(file for file in files if not file.exists())
+            perf = stack.enter_context(probes.profile(brokers.pids, file, window.call_graph))
+        running.expect("end")
+        broker_cpu = probes.cpu_seconds(brokers.pids) - brokers_before
+        client_cpu = probes.cpu_seconds([running.process.pid]) - client_before
+        memory = brokers.resident_mb()
+        if perf:
+            perf.send_signal(signal.SIGINT)
+        figures = running.expect("result")
+    if figures["records"]:
+        figures["cpu_us_per_record"] = broker_cpu / figures["records"] * 1e6
+    return figures | {"broker_cores": broker_cpu / figures["seconds"], "client_cores": client_cpu / figures["seconds"],
+                      "memory_mb": memory}
+
+
+def stream_on_new_topic(brokers: Brokers, load: Load, window: Window) -> Figures:
+    with brokers.topic(load) as topic:
+        return stream(brokers, topic, load, window)
+
+
+def fill_backlog(brokers: Brokers, topic: str) -> int:
+    """Returns the number of records written."""
+    figures = stream(brokers, topic, loads.LARGE_BATCHES, Window(0, 20), max_bytes=BACKLOG_BYTES, drain_seconds=20)
+    assert figures["drained"], "the backlog was not acknowledged"
+    return int(figures["records_sent"])
+
+
+def catch_up(brokers: Brokers, backlog_topic: str, backlog_records: int, window: Window) -> Figures:
+    """A read of the backlog from disk, and the latency of a stream on another topic for as long as the read lasts."""
+    brokers.evict_from_page_cache(backlog_topic)
+    with brokers.topic(loads.CATCH_UP) as topic:
+        return stream(brokers, topic, loads.CATCH_UP, window, backlog_topic=backlog_topic,
+                      backlog_records=backlog_records)
+
+
+def system_calls(brokers: Brokers) -> Figures:
+    """The calls that one record adds to those of idle brokers, including its delivery to the consumer."""
+    load = loads.LONE_RECORDS
+    with brokers.topic(load) as topic:
+        with client.start(brokers.cluster.bootstrap, topic, load, brokers.timeout(60), warm_up_seconds=0.5,
+                          seconds=30) as running:
+            running.expect("start")
+            busy = probes.system_calls_per_second(brokers.pids, 2)
+            assert running.process.poll() is None, "the load ended while system calls were counted"
+        idle = probes.system_calls_per_second(brokers.pids, 1)
+    return {"calls_per_record": (busy - idle) / load.rate, "idle_calls_per_second": idle}
+
+
+def pause(brokers: Brokers, load: Load) -> Figures:
+    """The longest wait of a record after a signal to a partition leader that is not the active controller.
+
+    The broker stays killed or stopped until `Brokers.start`, so the topic is not deleted. It holds 2 MB.
+    """
+    cluster = brokers.cluster
+    topic = brokers.create_topic(load)
+    cluster.wait_in_sync(topic, timeout=brokers.timeout(30))
+    # Only a timeout tells the client that a stopped broker will not answer.
+    with client.start(cluster.bootstrap, topic, load, brokers.timeout(60), warm_up_seconds=0.5, seconds=1.5,
+                      drain_seconds=40, request_timeout_seconds=1) as running:
+        leaders = {partition["leader"] for partition in cluster.topic(topic).values()}
+        victim = cluster.broker(min(leaders - {cluster.controller()}))
+        running.expect("start")
+        if load is loads.SIGKILL:
+            victim.kill()
+        else:
+            victim.signal(signal.SIGSTOP)
+        running.expect("end")
+        figures = running.expect("result")
+    assert figures["drained"], "writes did not resume within 40 s"
+    return {"pause_seconds": figures["ack_max_ms"] / 1000, "consumer_pause_seconds": figures["max_ms"] / 1000}
+
+
+def many_partitions(brokers: Brokers) -> Figures:
+    """The time to write one record to each partition: from creation, once more, and after SIGKILL of a broker."""
+    load, cluster = loads.MANY_PARTITIONS, brokers.cluster
+    began = time.monotonic()
+    topic = brokers.create_topic(load)
+    with client.start(cluster.bootstrap, topic, load, brokers.timeout(300), command="touch") as running:
+        def seconds_to_touch(since: float) -> float:
+            running.touch()
+            return time.monotonic() - since
+
+        first = seconds_to_touch(began)
+        second = seconds_to_touch(time.monotonic())
+        memory = brokers.resident_mb()
+        victim = cluster.others(cluster.broker(cluster.controller()))[0]
+        killed = time.monotonic()
+        victim.kill()
+        third = seconds_to_touch(killed)
+    return {"first_seconds": first, "second_seconds": second, "after_kill_seconds": third,
+            "added_by_kill_seconds": third - second, "memory_mb": memory}
