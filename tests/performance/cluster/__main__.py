@@ -29,6 +29,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from importlib.util import find_spec
 from pathlib import Path
 
 from harness.processes import binary
@@ -81,6 +82,7 @@ def parse_options() -> argparse.Namespace:
 
 
 def measure(options: argparse.Namespace) -> Results:
+    deadline = time.monotonic() + options.minutes * 60
     programs.build_load_program()
     description: dict[str, object] = {
         "date": time.strftime("%Y-%m-%d %H:%M"),
@@ -110,7 +112,7 @@ def measure(options: argparse.Namespace) -> Results:
         results_file=options.output / "results.json",
     )
     try:
-        run.execute(options.minutes * 60)
+        run.execute(deadline)
     except KeyboardInterrupt:
         results.samples.append(Sample("run", "run", error="interrupted"))
     return results
@@ -123,6 +125,11 @@ def main() -> int:
     text = report.markdown(results)
     (options.output / "report.md").write_text(text)
     print(f"\n{text}\nSaved in {options.output}", flush=True)
+    if find_spec("matplotlib"):
+        from . import plots
+        plots.draw(results, options.output)
+    else:
+        print("No plots: matplotlib is not installed.")
     return int(any(sample.error for sample in results.samples))
 
 

@@ -39,8 +39,8 @@ class Run:
     results: Results
     results_file: Path
 
-    def execute(self, seconds: float) -> None:
-        end = time.monotonic() + seconds
+    def execute(self, end: float) -> None:
+        """`end` is the time limit, on the clock of `time.monotonic`."""
         parts = [system for system in SHARES if system in self.systems and set(self.chosen) - {loads.MANY_PARTITIONS}]
         if loads.MANY_PARTITIONS in self.chosen and self.many_partitions_on:
             parts.append(loads.MANY_PARTITIONS.name)

@@ -99,7 +99,7 @@ func newProducer(s settings, options ...kgo.Opt) *kgo.Client {
 		kgo.ProducerBatchCompression(codec),
 		kgo.ProducerBatchMaxBytes(int32(s.BatchBytes)),
 		kgo.ProducerLinger(linger),
-		kgo.MaxBufferedRecords(min(32<<20, 128*s.BatchBytes)/s.RecordBytes),
+		kgo.MaxBufferedRecords(min(50_000, min(32<<20, 128*s.BatchBytes)/s.RecordBytes)),
 		kgo.UnknownTopicRetries(-1),
 		kgo.StopProducerOnDataLossDetected(),
 	)...)
