@@ -16,7 +16,7 @@ The same without `just`, with any binary; the plots need matplotlib:
 
     cd tests && VLTAVA_BINARY=... python3 -B -m performance.cluster --systems flush --loads 100p --rounds 1
 
-The output directory gets results.json, which is saved after every sample, report.md, the plots and the brokers' logs.
+The output directory gets results.json and report.md after every sample, and then the plots and the brokers' logs.
 The exit status is 1 if a measurement failed. A missed goal or a system that falls behind is not a failure.
 """
 
@@ -25,6 +25,7 @@ import math
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -111,6 +112,7 @@ def measure(options: argparse.Namespace) -> Results:
         results=results,
         results_file=options.output / "results.json",
     )
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         run.execute(deadline)
     except KeyboardInterrupt:

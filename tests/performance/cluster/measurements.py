@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 
+from harness.processes import wait_for
+
 from . import client, loads, probes
 from .brokers import Brokers
 from .loads import Load
@@ -35,6 +37,8 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides
             seconds=window.seconds, **overrides))
         running.expect("start")
         brokers_before, client_before = probes.cpu_seconds(brokers.pids), probes.cpu_seconds([running.process.pid])
+        jvms = brokers.pids if brokers.system == loads.KAFKA else []
+        compilers_before = probes.compiler_cpu_seconds(jvms)
         perf = None
         if window.profiles:
             files = (window.profiles / f"{brokers.system}-{load.name}-{number}.perf" for number in count(1))
@@ -43,10 +47,14 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides
         running.expect("end")
         broker_cpu = probes.cpu_seconds(brokers.pids) - brokers_before
         client_cpu = probes.cpu_seconds([running.process.pid]) - client_before
+        compiler_cpu = sum(seconds - compilers_before.get(thread, 0)
+                           for thread, seconds in probes.compiler_cpu_seconds(jvms).items())
         memory = brokers.resident_mb()
         if perf:
             perf.send_signal(signal.SIGINT)
         figures = running.expect("result")
+    if jvms and broker_cpu:
+        figures["compiler_percent"] = compiler_cpu / broker_cpu * 100
     if figures["records"]:
         figures["cpu_us_per_record"] = broker_cpu / figures["records"] * 1e6
     return figures | {"broker_cores": broker_cpu / figures["seconds"], "client_cores": client_cpu / figures["seconds"],
@@ -75,19 +83,22 @@ def catch_up(brokers: Brokers, backlog_topic: str, backlog_records: int, window:
 
 def system_calls(brokers: Brokers) -> Figures:
     """The calls that one record adds to those of idle brokers, including its delivery to the consumer."""
-    load = loads.LONE_RECORDS
+    load, seconds = loads.LONE_RECORDS, 5
     with brokers.topic(load) as topic:
         with client.start(brokers.cluster.bootstrap, topic, load, brokers.timeout(60), warm_up_seconds=0.5,
-                          seconds=30) as running:
+                          seconds=seconds) as running:
             running.expect("start")
+            began = time.monotonic()
             busy = probes.system_calls_per_second(brokers.pids, 2)
-            assert running.process.poll() is None, "the load ended while system calls were counted"
+            assert time.monotonic() - began < seconds, "the load ended while system calls were counted"
+            running.expect("end")
+            assert not running.expect("result")["falls_behind"], "the brokers fell behind, so records were not alone"
         idle = probes.system_calls_per_second(brokers.pids, 1)
     return {"calls_per_record": (busy - idle) / load.rate, "idle_calls_per_second": idle}
 
 
 def pause(brokers: Brokers, load: Load) -> Figures:
-    """The longest wait of a record after a signal to a partition leader that is not the active controller.
+    """Signals a partition leader that is not the active controller. Times the election and the longest wait.
 
     The broker stays killed or stopped until `Brokers.start`, so the topic is not deleted. It holds 2 MB.
     """
@@ -98,16 +109,26 @@ def pause(brokers: Brokers, load: Load) -> Figures:
     with client.start(cluster.bootstrap, topic, load, brokers.timeout(60), warm_up_seconds=0.5, seconds=1.5,
                       drain_seconds=40, request_timeout_seconds=1) as running:
         leaders = {partition["leader"] for partition in cluster.topic(topic).values()}
-        victim = cluster.broker(min(leaders - {cluster.controller()}))
+        controller = cluster.broker(cluster.controller())
+        victim = cluster.broker(min(leaders - {controller.node_id}))
+
+        def has_new_leaders() -> bool:
+            partitions = cluster.topic_as_known_by(controller, topic).values()
+            return bool(partitions) and all(each["leader"] not in (-1, victim.node_id) for each in partitions)
+
         running.expect("start")
+        signalled = time.monotonic()
         if load is loads.SIGKILL:
             victim.kill()
         else:
             victim.signal(signal.SIGSTOP)
+        wait_for("new leaders", has_new_leaders, brokers.timeout(40), 0.02)
+        election = time.monotonic() - signalled
         running.expect("end")
         figures = running.expect("result")
     assert figures["drained"], "writes did not resume within 40 s"
-    return {"pause_seconds": figures["ack_max_ms"] / 1000, "consumer_pause_seconds": figures["max_ms"] / 1000}
+    return {"pause_seconds": figures["ack_max_ms"] / 1000, "consumer_pause_seconds": figures["max_ms"] / 1000,
+            "election_seconds": election}
 
 
 def many_partitions(brokers: Brokers) -> Figures:

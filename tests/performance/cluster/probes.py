@@ -4,14 +4,28 @@ import os
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 
 def cpu_seconds(pids: list[int]) -> float:
     """User and system time of all threads."""
-    stats = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
-    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+    return sum(cpu_seconds_in(Path(f"/proc/{pid}/stat").read_text()) for pid in pids)
+
+
+def compiler_cpu_seconds(pids: list[int]) -> dict[Path, float]:
+    """The CPU time of each thread of a JVM's just-in-time compilers. These threads come and go."""
+    seconds = {}
+    for file in (file for pid in pids for file in Path(f"/proc/{pid}/task").glob("*/stat")):
+        with suppress(OSError):
+            if "CompilerThre" in (stat := file.read_text()):
+                seconds[file] = cpu_seconds_in(stat)
+    return seconds
+
+
+def cpu_seconds_in(stat: str) -> float:
+    fields = stat.rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def system_calls_per_second(pids: list[int], seconds: float) -> float:

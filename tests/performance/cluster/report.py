@@ -19,10 +19,13 @@ def markdown(results: Results) -> str:
     limit_rows = [[title, spread(values)] for figure, title in LIMIT_FIGURES
                   if (values := results.values(LIMITS, LIMITS, figure))]
     unmeasured = sum(goal.value is None for goal in goals(results))
+    compiling = [sample.figures["compiler_percent"] for sample in results.samples
+                 if "compiler_percent" in sample.figures]
     sections = [
         "\n".join("- " + "; ".join(f"{name}: {value}" for name, value in run.items() if value != "")
                   for run in results.runs),
         table(["median (lowest–highest)", "Kafka", "`page-cache`", "`flush`"], list(figure_rows(results))),
+        f"Share of Kafka's CPU time spent on JIT compilation, %: {spread(compiling)}." if compiling else "",
         table(["limit of the machine", "median (lowest–highest)"], limit_rows),
         table(["goal for `flush`", "measured", "goal", "met"], list(goal_rows(results))),
         f"{unmeasured} goals lack a measurement." if unmeasured else "",
@@ -40,8 +43,10 @@ def figure_rows(results: Results) -> Iterator[list[str]]:
     rows += [
         (loads.CATCH_UP, "catch_up_mb_per_second", "MB/s"),
         (loads.CATCH_UP, "p99_ms", "p99 on the tail, ms"),
-        (loads.SIGKILL, "pause_seconds", "pause, s"),
-        (loads.SIGSTOP, "pause_seconds", "pause, s"),
+        (loads.SIGKILL, "election_seconds", "until new leaders, s"),
+        (loads.SIGKILL, "pause_seconds", "the producer's pause, s"),
+        (loads.SIGSTOP, "election_seconds", "until new leaders, s"),
+        (loads.SIGSTOP, "pause_seconds", "the producer's pause, s"),
         (loads.LONE_RECORDS, "calls_per_record", ""),
         *((loads.MANY_PARTITIONS, figure, what) for figure, what, _ in MANY_PARTITIONS_FIGURES),
     ]

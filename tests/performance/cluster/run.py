@@ -9,7 +9,7 @@ from functools import cache, partial
 from itertools import cycle
 from pathlib import Path
 
-from . import limits, loads, measurements
+from . import limits, loads, measurements, report
 from .brokers import Brokers
 from .loads import FLUSH, KAFKA, PAGE_CACHE, Load
 from .measurements import Window
@@ -22,7 +22,7 @@ SHARES = {FLUSH: 23, PAGE_CACHE: 21, KAFKA: 49, loads.MANY_PARTITIONS.name: 7}
 RESERVED_SECONDS = {FLUSH: 45, PAGE_CACHE: 45, KAFKA: 110}
 
 PRINTED_FIGURES = ["records_per_second", "p50_ms", "p99_ms", "cpu_us_per_record", "broker_cores", "client_cores",
-                   "mean_batch_bytes", "memory_mb", "catch_up_mb_per_second", "falls_behind"]
+                   "mean_batch_bytes", "memory_mb", "catch_up_mb_per_second", "compiler_percent", "falls_behind"]
 
 
 @dataclass
@@ -68,12 +68,13 @@ class Run:
                 self.measure(brokers, loads.LONE_RECORDS, partial(measurements.system_calls, brokers))
             if loads.CATCH_UP in self.chosen:
                 self.measure_catch_up(brokers)
+            if loads.SIGSTOP in self.chosen:
+                self.measure(brokers, loads.SIGSTOP, partial(measurements.pause, brokers, loads.SIGSTOP))
             if loads.THOUSAND_PARTITIONS in self.chosen:
                 self.measure_thousand_partitions(brokers)
-            # These come last, because a restarted JVM is cold.
-            for load in (loads.SIGSTOP, loads.SIGKILL):
-                if load in self.chosen:
-                    self.measure(brokers, load, partial(measurements.pause, brokers, load))
+            # This comes last, because a restarted JVM is cold.
+            if loads.SIGKILL in self.chosen:
+                self.measure(brokers, loads.SIGKILL, partial(measurements.pause, brokers, loads.SIGKILL))
 
     def measure_catch_up(self, brokers: Brokers) -> None:
         """The rounds share one backlog."""
@@ -91,7 +92,7 @@ class Run:
         load = loads.THOUSAND_PARTITIONS
         with ExitStack() as stack:
             topic = cache(lambda: stack.enter_context(brokers.topic(load)))
-            for _ in self.rounds_until(brokers.deadline - RESERVED_SECONDS[brokers.system] * 0.5):
+            for _ in self.rounds_until(brokers.deadline - RESERVED_SECONDS[brokers.system] * 0.35):
                 self.measure(brokers, load, lambda: measurements.stream(brokers, topic(), load, self.window))
 
     def warm_up(self, brokers: Brokers) -> None:
@@ -152,6 +153,7 @@ class Run:
         sample.wall_seconds = time.monotonic() - began
         self.results.samples.append(sample)
         self.results.save(self.results_file)
+        self.results_file.with_name("report.md").write_text(report.markdown(self.results))
         names = [name for name in PRINTED_FIGURES if name in sample.figures] if "records" in sample.figures else None
         figures = " ".join(f"{name}={round(sample.figures[name], 2)}" for name in names or sample.figures)
         outcome = f"FAILED: {sample.error}" if sample.error else figures
