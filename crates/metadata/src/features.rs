@@ -32,11 +32,15 @@ pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0
 /// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
 pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
 
+/// Level 1 enables the journal in each log directory.
+pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables transactions; unlike in Kafka, level 0 has none. Level 2 adds the protocol of KIP-890.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min_level: 0, max_level: 2 };
 
 /// Every feature of this release, ordered by name.
-pub const ALL: &[Feature] = &[ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, SECURITY_VERSION, TRANSACTION_VERSION];
+pub const ALL: &[Feature] =
+    &[ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, SECURITY_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
 
 impl Feature {
     /// The finalized level, or 0 if there is none.

@@ -165,7 +165,7 @@ impl Partition {
         disk: Arc<Disk>,
         surroundings: Arc<Surroundings>,
     ) -> Arc<Self> {
-        log.set_config(Arc::clone(&config.log));
+        config.configure(&mut log);
         Self::withdraw_voucher_if_cached(&config, &disk);
         let offsets = LogOffsets {
             log_start_offset: log.log_start_offset(),

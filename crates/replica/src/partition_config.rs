@@ -7,7 +7,7 @@ use vltava_metadata::configs::{CompressionType, TimestampType as ConfiguredTimes
 use vltava_protocol::batch::{CompressionPolicy, Origin, TimestampType, ValidationRules};
 use vltava_protocol::compression::Compression;
 use vltava_replication::{Durability, ReplicationConfig};
-use vltava_storage::LogConfig;
+use vltava_storage::{Log, LogConfig};
 use vltava_types::TimestampMs;
 
 use vltava_config::BrokerConfig;
@@ -46,6 +46,12 @@ impl PartitionConfig {
             session_timeout_ms: millis(broker.lifecycle.session_timeout),
         };
         Self { topic, log, replication }
+    }
+
+    /// Applies the settings to a log.
+    pub(crate) fn configure(&self, log: &mut Log) {
+        log.set_config(Arc::clone(&self.log));
+        log.set_journaled(self.replication.durability == Durability::Flush);
     }
 
     /// What a batch has to satisfy to be appended now.

@@ -455,7 +455,7 @@ fn open_disk(
         };
         let on_flushed = move |took: Duration| flush_duration.observe(took.as_secs_f64());
         Disk {
-            flusher: Flusher::start(log_dir.path().to_owned(), FLUSH_THREADS, on_flushed, on_failure),
+            flusher: Flusher::start_with_journal(&log_dir, FLUSH_THREADS, on_flushed, on_failure),
             log_dir,
             patience: config.replication.replica_lag_time_max,
             cold_reads: ColdReads::default(),

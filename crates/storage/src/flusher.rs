@@ -1,10 +1,12 @@
 //! Group commit: one flush serves everything appended meanwhile, over all logs of a directory.
 //!
-//! Nobody waits for more work to arrive: the flusher takes whatever is dirty, and what becomes dirty while it flushes
-//! is taken together by the next round. The busier the directory, the larger the groups.
+//! One task takes whatever is dirty and commits the small appends to the [`Journal`]. It never waits for more work: what becomes
+//! dirty meanwhile forms the next group. Logs that need a sync of their own files go to a pool of tasks, and delay no commit.
 //!
 //! A flush that fails ends the directory: what the page cache says afterwards is worth nothing. A full file system is no
 //! such failure as long as only a checkpoint beside the data lacks room, which is then written later.
+
+mod queue;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,11 +21,14 @@ use vltava_host::fs;
 use vltava_host::task;
 use vltava_types::{Offset, mutation};
 
-use crate::StorageError;
 use crate::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
 use crate::error::AtPath;
+use crate::journal::JournalAppend;
 use crate::lazy_file::LazyFile;
 use crate::presence::Presence;
+use crate::{Commit, Journal, LogDir, StorageError};
+
+use queue::{Request, SyncQueue};
 
 /// The pause before a checkpoint is written again that there was no room for.
 const ROOM_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -42,6 +47,10 @@ pub struct Flush {
     pub(crate) directory: Option<PathBuf>,
     pub(crate) directory_version: u64,
     pub(crate) epochs: Option<(Arc<EpochCheckpoint>, EpochsVersion)>,
+    /// What the journal can commit instead of a sync of `files`.
+    pub(crate) journaled: Option<JournalAppend>,
+    /// If the flush covers the active segment: the resets of the log's journal tail so far.
+    pub(crate) tail_resets: Option<u64>,
 }
 
 impl Flush {
@@ -49,6 +58,12 @@ impl Flush {
     #[must_use]
     pub const fn up_to(&self) -> Offset {
         self.up_to
+    }
+
+    /// Whether [`Journal::commit`] can be used instead of [`Flush::run`].
+    #[must_use]
+    pub const fn is_journaled(&self) -> bool {
+        self.journaled.is_some()
     }
 
     /// The part of it that has yet to be written, without flushing that: for a caller who flushes the whole file system.
@@ -89,30 +104,41 @@ pub trait Flushable: Send + Sync + 'static {
     fn end_flush(&self, flush: &Flush);
 }
 
-/// The flushing task of one log directory.
+/// The flushing tasks of one log directory.
 pub struct Flusher {
     shared: Arc<Shared>,
-    task: task::JoinHandle<()>,
+    tasks: Vec<task::JoinHandle<()>>,
 }
+
+type OnFailure = Box<dyn FnOnce(StorageError) + Send>;
 
 struct Shared {
+    log_dir: PathBuf,
+    journal: Option<Arc<Journal>>,
     dirty: Mutex<Dirty>,
-    wake: Notify,
+    has_dirty_logs: Notify,
+    syncs: Mutex<SyncQueue>,
+    has_syncs: Notify,
+    /// Logs with a checkpoint that there was no room for.
+    retries: Mutex<Dirty>,
+    has_retries: Notify,
     failed: AtomicBool,
-    /// While a round is under way: when it began, or last got a log flushed.
-    last_progress: Mutex<Option<Instant>>,
+    on_flushed: Box<dyn Fn(Duration) + Send + Sync>,
+    on_failure: Mutex<Option<OnFailure>>,
 }
 
-/// The logs to flush in the next round, each once.
+/// The logs of the next group, each once.
 #[derive(Default)]
 struct Dirty {
     logs: Vec<Arc<dyn Flushable>>,
     addresses: BTreeSet<usize>,
+    /// While groups are being committed: when the current one began.
+    busy_since: Option<Instant>,
 }
 
 impl Flusher {
-    /// Starts the task of a log directory on the current runtime; it ends when the flusher is dropped. `parallelism` logs are
-    /// flushed at the same time. `on_flushed` is told how long each log took. `on_failure` is called once, with the first
+    /// Starts the tasks of a log directory on the current runtime; they end when the flusher is dropped. `parallelism` logs are
+    /// synced at the same time. `on_flushed` is told how long each flush took. `on_failure` is called once, with the first
     /// error; from then on nothing is flushed any more, and who waits for durability there waits in vain: the directory must
     /// be taken offline.
     #[must_use]
@@ -122,140 +148,254 @@ impl Flusher {
         on_flushed: impl Fn(Duration) + Send + Sync + 'static,
         on_failure: impl FnOnce(StorageError) + Send + 'static,
     ) -> Self {
+        Self::spawn(log_dir, None, parallelism, Box::new(on_flushed), Box::new(on_failure))
+    }
+
+    /// As [`Flusher::start`], but commits small appends to the directory's journal, and maintains that.
+    #[must_use]
+    pub fn start_with_journal(
+        log_dir: &LogDir,
+        parallelism: usize,
+        on_flushed: impl Fn(Duration) + Send + Sync + 'static,
+        on_failure: impl FnOnce(StorageError) + Send + 'static,
+    ) -> Self {
+        let journal = Some(Arc::clone(log_dir.journal()));
+        Self::spawn(log_dir.path().to_owned(), journal, parallelism, Box::new(on_flushed), Box::new(on_failure))
+    }
+
+    fn spawn(
+        log_dir: PathBuf,
+        journal: Option<Arc<Journal>>,
+        parallelism: usize,
+        on_flushed: Box<dyn Fn(Duration) + Send + Sync>,
+        on_failure: OnFailure,
+    ) -> Self {
         let shared = Arc::new(Shared {
+            log_dir,
+            journal,
             dirty: Mutex::default(),
-            wake: Notify::new(),
+            has_dirty_logs: Notify::new(),
+            syncs: Mutex::default(),
+            has_syncs: Notify::new(),
+            retries: Mutex::default(),
+            has_retries: Notify::new(),
             failed: AtomicBool::new(false),
-            last_progress: Mutex::default(),
+            on_flushed,
+            on_failure: Mutex::new(Some(on_failure)),
         });
-        let progressing = Arc::clone(&shared);
-        let on_flushed = move |took: Duration| {
-            *progressing.last_progress.lock() = Some(Instant::now());
-            on_flushed(took);
-        };
-        let rounds = flush_rounds(log_dir, Arc::clone(&shared), parallelism.max(1), Arc::new(on_flushed), on_failure);
-        Self { shared, task: task::spawn(task::vital("flusher", rounds)) }
+        let mut tasks = vec![
+            task::spawn(task::vital("flusher", commit_groups(Arc::clone(&shared)))),
+            task::spawn(task::vital("flush retries", retry_syncs(Arc::clone(&shared)))),
+            task::spawn(task::vital("journal", maintain_journal(Arc::clone(&shared)))),
+        ];
+        tasks
+            .extend((0..parallelism.max(1)).map(|_| task::spawn(task::vital("syncs", sync_logs(Arc::clone(&shared))))));
+        Self { shared, tasks }
     }
 
     /// Has the log flushed soon, together with all others that are dirty by then. Cheap, never blocks, and may be
     /// called again while a flush is under way; a log is queued at most once.
     pub fn mark_dirty(&self, log: Arc<dyn Flushable>) {
-        if self.has_failed() {
-            return;
-        }
-        let address = address_of(&log);
-        let mut dirty = self.shared.dirty.lock();
-        if dirty.addresses.insert(address) {
-            dirty.logs.push(log);
-            drop(dirty);
-            self.shared.wake.notify_one();
-        }
+        self.shared.mark_dirty(log);
     }
 
     /// Whether the directory failed.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.shared.failed.load(Ordering::Acquire)
+        self.shared.has_failed()
     }
 
-    /// For how long flushes have been under way of which none ends. A disk that hangs may give no error for ever.
+    /// For how long the oldest flush has been under way. A disk that hangs may give no error for ever.
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
-        self.shared.last_progress.lock().map_or(Duration::ZERO, |last| last.elapsed())
+        let committing = self.shared.dirty.lock().busy_since;
+        let syncing = self.shared.syncs.lock().busy_since();
+        committing.into_iter().chain(syncing).min().map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 
 impl Drop for Flusher {
     fn drop(&mut self) {
-        self.task.abort();
+        self.tasks.iter().for_each(task::JoinHandle::abort);
     }
 }
 
-type OnFlushed = Arc<dyn Fn(Duration) + Send + Sync>;
+impl Shared {
+    fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
 
-async fn flush_rounds(
-    log_dir: PathBuf,
-    shared: Arc<Shared>,
-    parallelism: usize,
-    on_flushed: OnFlushed,
-    on_failure: impl FnOnce(StorageError) + Send,
-) {
-    // Logs with a checkpoint that there was no room for.
-    let mut unfinished: Vec<Arc<dyn Flushable>> = Vec::new();
-    loop {
-        let pause = if unfinished.is_empty() { Duration::MAX } else { ROOM_RETRY_PAUSE };
-        // Either way there is something to do now.
-        let _ = tokio::time::timeout(pause, shared.wake.notified()).await;
-        let mut dirty = std::mem::take(&mut *shared.dirty.lock());
-        for log in unfinished.drain(..) {
-            if dirty.addresses.insert(address_of(&log)) {
-                dirty.logs.push(log);
+    fn mark_dirty(&self, log: Arc<dyn Flushable>) {
+        if self.has_failed() {
+            return;
+        }
+        let mut dirty = self.dirty.lock();
+        // A thread that is committing takes the next group without being woken.
+        if dirty.insert(log) && dirty.busy_since.is_none() {
+            drop(dirty);
+            self.has_dirty_logs.notify_one();
+        }
+    }
+
+    fn request_sync(&self, log: Arc<dyn Flushable>, may_use_journal: bool) {
+        if !self.has_failed() && self.syncs.lock().push(Request { log, may_use_journal }) {
+            self.has_syncs.notify_one();
+        }
+    }
+
+    /// Takes the dirty logs. `None` if there are none: the next one wakes the task.
+    fn next_group(&self) -> Option<Vec<Arc<dyn Flushable>>> {
+        let mut dirty = self.dirty.lock();
+        let logs = std::mem::take(&mut *dirty).logs;
+        dirty.busy_since = (!logs.is_empty() && !self.has_failed()).then(Instant::now);
+        dirty.busy_since.map(|_| logs)
+    }
+
+    /// Commits what the journal can take, and passes the other logs on.
+    fn commit(&self, group: Vec<Arc<dyn Flushable>>) -> Result<(), StorageError> {
+        let (mut logs, mut flushes) = (Vec::with_capacity(group.len()), Vec::with_capacity(group.len()));
+        for log in group {
+            match log.begin_flush(&self.log_dir) {
+                Some(flush) if flush.is_journaled() && self.journal.is_some() => {
+                    logs.push((log, flush.epochs.is_some()));
+                    flushes.push(flush);
+                }
+                Some(_) => self.request_sync(log, self.journal.is_some()),
+                None => {}
             }
         }
-        *shared.last_progress.lock() = Some(Instant::now());
-        let flushed = flush_all(&log_dir, dirty.logs, parallelism, &on_flushed).await;
-        *shared.last_progress.lock() = None;
-        match flushed {
-            Ok(without_room) => unfinished = without_room,
+        let Some(journal) = self.journal.as_ref().filter(|_| !flushes.is_empty()) else { return Ok(()) };
+        let began = Instant::now();
+        let commit = journal.commit(&mut flushes).or_else(|error| unless_ignored(error).map(|()| Commit::Durable))?;
+        if commit == Commit::Durable {
+            (self.on_flushed)(began.elapsed());
+        }
+        for ((log, has_new_epochs), flush) in logs.into_iter().zip(flushes) {
+            match commit {
+                Commit::Durable => {
+                    log.end_flush(&flush);
+                    if has_new_epochs {
+                        self.request_sync(log, false);
+                    }
+                }
+                Commit::NoSpace => self.request_sync(log, false),
+                Commit::Stale => self.mark_dirty(log),
+            }
+        }
+        Ok(())
+    }
+
+    /// Syncs the files of one log.
+    fn sync(&self, request: &Request) -> Result<(), StorageError> {
+        let log = &request.log;
+        let Some(flush) = log.begin_flush(&self.log_dir) else { return Ok(()) };
+        if request.may_use_journal && flush.is_journaled() {
+            // Otherwise a log with steady small appends would never return to the journal after a large one.
+            self.mark_dirty(Arc::clone(log));
+            return Ok(());
+        }
+        let began = Instant::now();
+        match flush.run() {
+            Ok(()) => (self.on_flushed)(began.elapsed()),
+            Err(error) if error.is_full() => {
+                self.retries.lock().insert(Arc::clone(log));
+                self.has_retries.notify_one();
+                return Ok(());
+            }
+            Err(error) => unless_ignored(error)?,
+        }
+        log.end_flush(&flush);
+        Ok(())
+    }
+
+    fn fail(&self, error: StorageError) {
+        self.failed.store(true, Ordering::Release);
+        // The logs are dropped without the locks.
+        let dirty = std::mem::take(&mut *self.dirty.lock());
+        let retries = std::mem::take(&mut *self.retries.lock());
+        let syncs = std::mem::take(&mut *self.syncs.lock());
+        drop((dirty, retries, syncs));
+        let on_failure = self.on_failure.lock().take();
+        if let Some(on_failure) = on_failure {
+            tracing::error!(%error, "flush failed, the log directory goes offline");
+            on_failure(error);
+        }
+    }
+}
+
+impl Dirty {
+    /// Returns whether the log is new here.
+    fn insert(&mut self, log: Arc<dyn Flushable>) -> bool {
+        let is_new = self.addresses.insert(address_of(&log));
+        self.logs.extend(is_new.then_some(log));
+        is_new
+    }
+}
+
+/// Under load, one thread commits group after group without returning to the runtime.
+async fn commit_groups(shared: Arc<Shared>) {
+    while !shared.has_failed() {
+        shared.has_dirty_logs.notified().await;
+        // From here on a thread that does not start counts as a stall.
+        shared.dirty.lock().busy_since = Some(Instant::now());
+        let shared = Arc::clone(&shared);
+        task::blocking(move || {
+            while let Some(group) = shared.next_group() {
+                shared.commit(group).unwrap_or_else(|error| shared.fail(error));
+            }
+        })
+        .await;
+    }
+}
+
+async fn sync_logs(shared: Arc<Shared>) {
+    while !shared.has_failed() {
+        let request = shared.syncs.lock().start(Instant::now());
+        let Some(request) = request else {
+            shared.has_syncs.notified().await;
+            continue;
+        };
+        let shared = Arc::clone(&shared);
+        task::blocking(move || {
+            let synced = shared.sync(&request);
+            shared.syncs.lock().finish(&request.log);
+            drop(request);
+            synced.unwrap_or_else(|error| shared.fail(error));
+        })
+        .await;
+    }
+}
+
+async fn retry_syncs(shared: Arc<Shared>) {
+    loop {
+        shared.has_retries.notified().await;
+        tokio::time::sleep(ROOM_RETRY_PAUSE).await;
+        let logs = std::mem::take(&mut *shared.retries.lock()).logs;
+        logs.into_iter().for_each(|log| shared.request_sync(log, false));
+    }
+}
+
+async fn maintain_journal(shared: Arc<Shared>) {
+    let Some(journal) = &shared.journal else { return };
+    journal.until_maintenance_is_due().await;
+    while !shared.has_failed() {
+        match journal.maintain().await {
+            Ok(()) => journal.until_maintenance_is_due().await,
+            // Logs sync their own files meanwhile.
+            Err(error) if error.is_full() => tokio::time::sleep(ROOM_RETRY_PAUSE).await,
             Err(error) => {
-                shared.failed.store(true, Ordering::Release);
-                *shared.dirty.lock() = Dirty::default();
-                tracing::error!(%error, "flush failed, the log directory goes offline");
-                on_failure(error);
-                return;
+                let shared = Arc::clone(&shared);
+                return task::blocking(move || shared.fail(error)).await;
             }
         }
     }
+}
+
+/// The simulator checks that it notices when a failed flush counts as a success.
+fn unless_ignored(error: StorageError) -> Result<(), StorageError> {
+    if mutation::is_off("trap-27") { Ok(()) } else { Err(error) }
 }
 
 fn address_of(log: &Arc<dyn Flushable>) -> usize {
     Arc::as_ptr(log).cast::<()>().addr()
-}
-
-/// Flushes the logs on up to `parallelism` threads. Ends early, with the first error, if there is one. Returns those for
-/// whose checkpoints there was no room.
-async fn flush_all(
-    log_dir: &Path,
-    logs: Vec<Arc<dyn Flushable>>,
-    parallelism: usize,
-    on_flushed: &OnFlushed,
-) -> Result<Vec<Arc<dyn Flushable>>, StorageError> {
-    let share = logs.len().div_ceil(parallelism).max(1);
-    let mut logs = logs.into_iter().peekable();
-    let mut workers = Vec::new();
-    while logs.peek().is_some() {
-        let logs: Vec<_> = logs.by_ref().take(share).collect();
-        let (log_dir, on_flushed) = (log_dir.to_owned(), Arc::clone(on_flushed));
-        workers.push(task::spawn(task::blocking(move || {
-            let mut without_room = Vec::new();
-            for log in logs {
-                let Some(flush) = log.begin_flush(&log_dir) else { continue };
-                let began = Instant::now();
-                match flush.run() {
-                    Ok(()) => {
-                        on_flushed(began.elapsed());
-                        log.end_flush(&flush);
-                    }
-                    Err(error) if error.is_full() => without_room.push(log),
-                    Err(_) if mutation::is_off("trap-27") => log.end_flush(&flush),
-                    Err(error) => return Err(error),
-                }
-            }
-            Ok(without_room)
-        })));
-    }
-    let mut outcome = Ok(Vec::new());
-    for worker in workers {
-        let flushed = match worker.await {
-            Ok(flushed) => flushed,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime is shutting down.
-            Err(_) => return Ok(Vec::new()),
-        };
-        outcome = outcome.and_then(|mut all: Vec<_>| {
-            all.extend(flushed?);
-            Ok(all)
-        });
-    }
-    outcome
 }

@@ -88,7 +88,10 @@ impl Inspection {
 /// What the log directory says about a log. Without it, everything counts as not flushed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
+    /// Below it, the segments themselves were on disk.
     recovery_point: Offset,
+    /// The end of the records that the journal holds and the segments lack.
+    journaled_end: Option<Offset>,
     log_start_offset: Offset,
     clean_shutdown: bool,
 }
@@ -126,7 +129,7 @@ pub fn inspect(path: &Path, depth: Depth) -> Result<Inspection, StorageError> {
 fn known_above(partition: &Path) -> Result<Known, StorageError> {
     let name: Option<PartitionName> = partition.file_name().and_then(|name| name.to_str()?.parse().ok());
     let (Some(name), Some(log_dir)) = (name, partition.parent()) else { return Ok(Known::default()) };
-    Ok(directory::Checkpoints::read(log_dir, &mut Inspection::default())?.known(&name))
+    directory::Checkpoints::read(log_dir, &mut Inspection::default())?.known(&name)
 }
 
 /// A directory with segments in it.

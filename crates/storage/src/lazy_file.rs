@@ -31,6 +31,8 @@ pub(crate) struct LazyFile {
     path: PathBuf,
     descriptor: Mutex<Descriptor>,
     was_used: AtomicBool,
+    /// Held over each sync. The system reports a write-back error to one sync only, and later ones succeed without the data.
+    has_failed_a_sync: Mutex<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -41,18 +43,27 @@ struct Descriptor {
 }
 
 impl LazyFile {
+    fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            descriptor: Mutex::default(),
+            was_used: AtomicBool::new(true),
+            has_failed_a_sync: Mutex::default(),
+        }
+    }
+
     /// Creates the file if it is missing. Returns its length too.
     pub fn create_or_open(path: PathBuf) -> Result<(Self, u64), StorageError> {
         let file = open(&path, true).unless_full(&path)?;
         let length = file.metadata().at(&path)?.len();
-        let lazy = Self { path, descriptor: Mutex::default(), was_used: AtomicBool::new(true) };
+        let lazy = Self::new(path);
         hold(&mut lazy.descriptor.lock(), &Arc::new(file), false);
         Ok((lazy, length))
     }
 
     /// An existing file, which is held open.
     pub fn open_and_keep(path: PathBuf) -> Result<Self, StorageError> {
-        let lazy = Self { path, descriptor: Mutex::default(), was_used: AtomicBool::new(true) };
+        let lazy = Self::new(path);
         lazy.keep_open()?;
         Ok(lazy)
     }
@@ -60,7 +71,7 @@ impl LazyFile {
     /// An existing file that is not to be changed. It is held open.
     pub fn for_reading(path: PathBuf) -> Result<Self, StorageError> {
         let file = fs::OpenOptions::new().read(true).open(&path).at(&path)?;
-        let lazy = Self { path, descriptor: Mutex::default(), was_used: AtomicBool::new(true) };
+        let lazy = Self::new(path);
         hold(&mut lazy.descriptor.lock(), &Arc::new(file), true);
         Ok(lazy)
     }
@@ -76,10 +87,18 @@ impl LazyFile {
         self.open_and_hold(false)
     }
 
-    /// Blocks until the contents are on disk.
+    /// Blocks until the contents are on disk. After one failure, all later syncs fail too.
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn sync_data(&self) -> Result<(), StorageError> {
-        self.handle()?.sync_data().at(&self.path)
+        let file = self.handle()?;
+        let mut has_failed = self.has_failed_a_sync.lock();
+        let synced = if *has_failed { Err(earlier_sync_failed()) } else { file.sync_data() };
+        *has_failed = synced.is_err();
+        synced.at(&self.path)
+    }
+
+    pub fn check_no_sync_failed(&self) -> Result<(), StorageError> {
+        if *self.has_failed_a_sync.lock() { Err(earlier_sync_failed()).at(&self.path) } else { Ok(()) }
     }
 
     /// Holds the descriptor, however many there are, so that users go on after the file is renamed or removed.
@@ -138,6 +157,10 @@ fn hold(descriptor: &mut Descriptor, file: &Arc<File>, in_any_case: bool) {
     if descriptor.held.replace(Arc::clone(file)).is_none() {
         HELD.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+fn earlier_sync_failed() -> io::Error {
+    io::Error::other("an earlier sync of the file failed")
 }
 
 fn would_wait() -> io::Error {

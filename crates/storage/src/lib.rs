@@ -3,13 +3,14 @@
 //! [`Log`] is one partition's log: segments, sparse indexes, leader epochs and producer states, with recovery,
 //! truncation and retention. It is synchronous; its owner serialises writers. [`LogReader`] reads without the owner's
 //! lock. [`LogDir`] is one `log.dirs` entry with its checkpoints; [`LogManager`] is all of them. [`Flusher`] makes
-//! dirty logs durable, many with one wait (group commit). [`CleaningPass`] compacts a log. [`inspect`] looks at all of it from outside.
+//! dirty logs durable, many with one wait (group commit), through the directory's [`Journal`].
+//! [`CleaningPass`] compacts a log. [`inspect`] looks at all of it from outside.
 //!
 //! This crate does not know who leads a partition, what the high watermark is (it is told), or what a record
 //! means: batches are stored exactly as they came over the wire, checked and stamped by the caller.
 //!
 //! Invariant, per log: `log_start_offset <= recovery_point <= log_end_offset`, where everything below the recovery
-//! point is on disk.
+//! point is on disk, in a segment or in the journal.
 
 mod checkpoint;
 mod cleaner;
@@ -19,6 +20,7 @@ mod error;
 mod flusher;
 mod index;
 mod inspection;
+mod journal;
 mod lazy_file;
 mod load_progress;
 mod log;
@@ -49,6 +51,7 @@ pub use config::LogConfig;
 pub use error::StorageError;
 pub use flusher::{Flush, Flushable, Flusher};
 pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
+pub use journal::{Commit, Journal};
 pub use load_progress::{LoadProgress, Loading};
 pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
 pub use log_dir::{LoadFailure, LoadedLog, LogDir, Survey, is_log_file};

@@ -3,6 +3,7 @@
 mod append;
 mod epochs;
 mod flush;
+mod journaling;
 mod producers;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use crate::{
 
 pub use append::Appended;
 pub use flush::RecoveryCheckpoint;
+pub(crate) use journaling::JournalTail;
 pub(crate) use producers::replay_producer;
 
 /// What the log directory knows about a log that is opened.
@@ -116,6 +118,7 @@ pub struct Log {
     /// Files renamed to `.deleted`, and when.
     pub(crate) deleted: Vec<(TimestampMs, PathBuf)>,
     pub(crate) recovery_points: Option<RecoveryPoints>,
+    pub(crate) journal_tail: JournalTail,
 }
 
 /// What only the writer needs to know about the last segment.
@@ -185,6 +188,7 @@ impl Log {
             directory_flushed: 0,
             deleted: Vec::new(),
             recovery_points: options.recovery_points,
+            journal_tail: JournalTail::default(),
         })
     }
 
@@ -354,6 +358,7 @@ impl Log {
         let mut segments = Vec::clone(&self.segments);
         segments.push(segment);
         self.segments = Arc::new(segments);
+        self.journal_tail.clear();
         self.active = ActiveSegment::new(&self.config);
         Ok(())
     }

@@ -17,13 +17,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use vltava_host::fs;
 use vltava_host::fs::Directory;
-use vltava_types::{BrokerEpoch, DirectoryId, TimestampMs, TopicId, Uuid};
+use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, TopicId, Uuid};
 
 use crate::error::AtPath;
 use crate::log::{LogOptions, check_is_free};
 use crate::segment::Segment;
 use crate::{
-    LoadProgress, Log, LogConfig, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, meta_properties,
+    Journal, LoadProgress, Log, LogConfig, MetaProperties, OffsetCheckpoint, PartitionName, StorageError,
+    meta_properties,
 };
 
 pub use entries::is_log_file;
@@ -50,6 +51,7 @@ pub struct LogDir {
     /// Open all the time: see [`LogDir::sync`].
     directory: Directory,
     _lock: Lock,
+    journal: Arc<Journal>,
     /// The start of the broker that all of its directories are opened by.
     start: Uuid,
     meta_properties: Mutex<Option<MetaProperties>>,
@@ -97,6 +99,7 @@ impl LogDir {
         let log_dir = Self {
             directory: Directory::open(path).at(path)?,
             _lock: lock,
+            journal: Arc::new(Journal::new(path)),
             start,
             doubtful,
             doubts_all: AtomicBool::new(is_first || has_lost_doubts),
@@ -126,6 +129,11 @@ impl LogDir {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    #[must_use]
+    pub const fn journal(&self) -> &Arc<Journal> {
+        &self.journal
     }
 
     /// What `meta.properties` says; `None` before the first [`LogDir::write_meta_properties`].
@@ -177,8 +185,9 @@ impl LogDir {
     }
 
     /// Marks a clean shutdown. Only after [`Log::close`] has succeeded for every log of the directory and the checkpoints
-    /// are written (trap 12).
+    /// are written (trap 12). Syncs the journaled segments and removes the journal first.
     pub fn write_clean_shutdown_marker(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
+        self.journal.close()?;
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let contents = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
         fs::write_atomically(&path, contents.as_bytes()).at(&path)
@@ -225,12 +234,15 @@ impl LogDir {
         // (trap 31).
         free_name(&directory)?;
         self.forget(partition)?;
-        Log::create(
+        self.release_from_journal(&directory)?;
+        let mut log = Log::create(
             &directory,
             topic_id,
             config,
             LogOptions { recovery_points: Some(self.recovery_points_of(partition)), ..LogOptions::default() },
-        )
+        )?;
+        log.attach_journal(&self.journal, partition);
+        Ok(log)
     }
 
     /// Renames the log's directory to `<topic>-<partition>.<uuid>-delete` and forgets its checkpoints, durably. Its
@@ -259,9 +271,16 @@ impl LogDir {
     fn rename_with_uuid(&self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
         let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let renamed = self.path.join(unique_name(name, suffix));
+        self.release_from_journal(directory)?;
         fs::rename(directory, &renamed).unless_full(directory)?;
         self.sync()?;
         Ok(renamed)
+    }
+
+    /// Call before a log gives up or takes the name of this directory.
+    pub(crate) fn release_from_journal(&self, directory: &Path) -> Result<(), StorageError> {
+        let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        self.journal.release(name, Offset(i64::MAX))
     }
 
     /// Makes durable what was renamed or removed here. That is not to fail because too many files are open: who has renamed
@@ -286,6 +305,12 @@ impl LogDir {
             self.deleted.lock().retain(|(_, deleted)| *deleted != path);
         }
         Ok(())
+    }
+}
+
+impl Drop for LogDir {
+    fn drop(&mut self) {
+        self.journal.abandon();
     }
 }
 

@@ -25,7 +25,7 @@ use vltava_types::Offset;
 use crate::cleaner::finish_interrupted_swaps;
 use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::{AtPath, unless_corrupt};
-use crate::log::{ActiveSegment, UnflushedFile, unless_full};
+use crate::log::{ActiveSegment, JournalTail, UnflushedFile, unless_full};
 use crate::presence::Presence;
 use crate::scan::Scan;
 use crate::segment::{
@@ -172,6 +172,7 @@ impl Log {
             directory_flushed: 0,
             deleted: Vec::new(),
             recovery_points: options.recovery_points,
+            journal_tail: JournalTail::default(),
         };
         // Without a clean shutdown, what was just read may be in the page cache only, and so may be that something was cut off:
         // even a log that ends where it was flushed may be longer on the disk.

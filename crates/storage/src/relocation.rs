@@ -135,6 +135,7 @@ impl LogDir {
             ..LogOptions::default()
         };
         free_name(&to)
+            .and_then(|()| self.release_from_journal(&to))
             .and_then(|()| self.prepare(future, partition, source, source_directory, &options))
             // The caller deletes the source, and is to lack no descriptors for that.
             .and_then(|()| Segment::keep_all_open(&source.segments))
@@ -144,6 +145,7 @@ impl LogDir {
             })?;
         let opened = self.sync().and_then(|()| {
             let (mut log, _) = Log::open(&to, source.config().clone(), options)?;
+            log.attach_journal(self.journal(), partition);
             // Epochs without a record are not in the copy.
             log.replace_epochs(source.epochs().clone())?;
             source.make_way()?;

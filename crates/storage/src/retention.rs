@@ -58,6 +58,10 @@ impl Log {
                 outcome => outcome?,
             }
         }
+        match self.journal_tail.release(self.segments[0].base_offset) {
+            Err(error) if error.is_full() => return Ok(None),
+            released => released?,
+        }
         // The start moves first: readers taken from here on do not look for what goes.
         self.advance_log_start_offset(self.segments[1].base_offset)?;
         // Oldest first, and after what the log goes on with, on disk too: whatever a crash leaves has no hole and ends

@@ -159,6 +159,7 @@ impl Log {
     ) -> Result<Directory, StorageError> {
         let directory = Directory::open(&self.directory).at(&self.directory)?;
         Segment::keep_all_open(&self.segments[index..])?;
+        self.leave_journal()?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.is_complete = false;
         if let Some(checkpoints) = &self.recovery_points {

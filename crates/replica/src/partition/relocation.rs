@@ -84,7 +84,7 @@ impl Partition {
                 _ => RelocationError::Target(error),
             })?;
             new.producers_mut().on_high_watermark(high_watermark);
-            new.set_config(Arc::clone(&state.config.log));
+            state.config.configure(&mut new);
             let old = std::mem::replace(log, new);
             Self::withdraw_voucher_if_cached(&state.config, target);
             *self.disk.write() = Arc::clone(target);

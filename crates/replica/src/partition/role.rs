@@ -123,7 +123,7 @@ impl Partition {
         // finds.
         Self::withdraw_voucher_if_cached(&config, &self.disk());
         if let Some(log) = &mut state.log {
-            log.set_config(Arc::clone(&config.log));
+            config.configure(log);
         }
         let replication = config.replication;
         state.config = config;

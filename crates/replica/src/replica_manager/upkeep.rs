@@ -311,6 +311,7 @@ impl ReplicaManager {
             let written = disk.log_dir.checkpoint_recovery_points(partitions.iter().filter_map(point).collect());
             note(disk, &written);
             self.checkpoint_log_starts(disk);
+            disk.log_dir.journal().request_checkpoint();
         }
         for partition in &partitions {
             partition.close_unused_files();

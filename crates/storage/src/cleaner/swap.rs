@@ -51,8 +51,11 @@ impl Log {
             remove_cleaned(&self.directory, base_offset)?;
             return Ok(false);
         };
-        let indexed =
-            self.index_transactions_of(cleaned).and_then(|()| self.delete_stale_snapshots(cleaned, first, now));
+        let indexed = self
+            .journal_tail
+            .release(cleaned.sources[cleaned.sources.len() - 1].base_offset)
+            .and_then(|()| self.index_transactions_of(cleaned))
+            .and_then(|()| self.delete_stale_snapshots(cleaned, first, now));
         // Readers go on with the sources, of which there may be many. From the renaming on there is no way back.
         let rename = |()| {
             // The sources may have taken the last descriptors, and the new segment needs some.

@@ -7,6 +7,7 @@ use vltava_types::Offset;
 
 use super::{Depth, Inspection, Known, partition};
 use crate::error::AtPath;
+use crate::journal::JournalContents;
 use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, Entry, FAILED_FILE, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
     RECOVERY_POINT_CHECKPOINT, parse_clean_shutdown_marker, read_meta_properties,
@@ -20,6 +21,7 @@ pub(super) struct Checkpoints {
     log_starts: Option<OffsetCheckpoint>,
     cleaned: Option<OffsetCheckpoint>,
     clean_shutdown: bool,
+    journal: JournalContents,
 }
 
 impl Checkpoints {
@@ -59,16 +61,23 @@ impl Checkpoints {
             }
             Err(error) => return Err(error).at(&path),
         };
-        Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown })
+        let journal = JournalContents::read(log_dir)?;
+        for path in &journal.damaged_files {
+            inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
+        }
+        Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown, journal })
     }
 
-    pub fn known(&self, partition: &PartitionName) -> Known {
+    pub fn known(&self, partition: &PartitionName) -> Result<Known, StorageError> {
         let offset = |checkpoint: &Option<OffsetCheckpoint>| checkpoint.as_ref()?.get(partition);
-        Known {
-            recovery_point: offset(&self.recovery_points).unwrap_or_default(),
+        let recovery_point = offset(&self.recovery_points).unwrap_or_default();
+        let journaled = self.journal.missing_from_segments(&partition.to_string())?;
+        Ok(Known {
+            recovery_point: journaled.as_ref().map_or(recovery_point, |offsets| offsets.start.min(recovery_point)),
+            journaled_end: journaled.map(|offsets| offsets.end),
             log_start_offset: offset(&self.log_starts).unwrap_or_default(),
             clean_shutdown: self.clean_shutdown,
-        }
+        })
     }
 }
 
@@ -86,7 +95,14 @@ pub(super) fn inspect(log_dir: &Path, depth: Depth, inspection: &mut Inspection)
     let checkpoints = Checkpoints::read(log_dir, inspection)?;
     let mut found = vec![];
     for (name, path) in partitions(log_dir, inspection)? {
-        let end_offset = partition::inspect(&path, checkpoints.known(&name), depth, inspection)?;
+        let known = checkpoints.known(&name)?;
+        let mut end_offset = partition::inspect(&path, known, depth, inspection)?;
+        if let Some(journaled_end) = known.journaled_end {
+            let what =
+                format!("records below offset {journaled_end} are only in the journal; the next start restores them");
+            inspection.note(&path, what);
+            end_offset = end_offset.max(journaled_end);
+        }
         check_offsets(&checkpoints, &name, end_offset, inspection);
         found.push(name);
     }

@@ -127,6 +127,8 @@ impl Log {
             })
         });
         if let Err(error) = written {
+            // Until the segment is synced, a crash can bring back the bytes that are removed here.
+            self.journal_tail.reset();
             return Err(take_back(&active, &end, error));
         }
         // From here on nothing fails.
@@ -139,6 +141,7 @@ impl Log {
             end_offset = header.next_offset();
         }
         active.set_size(segment_position + run.len() as u64);
+        self.journal_tail.on_written(segment_position, self.log_end_offset..end_offset, run);
         self.log_end_offset = end_offset;
         self.epochs_version += u64::from(std::mem::take(&mut self.has_empty_epoch));
         self.doubted_epoch = None;

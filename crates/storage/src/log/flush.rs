@@ -42,7 +42,7 @@ impl Log {
     /// Lets go of the descriptors of files that were not used since the last call, if everything is on disk. Whoever needs
     /// one opens it again.
     pub fn close_unused_files(&self) {
-        if self.begin_flush().is_none() {
+        if self.begin_flush().is_none() && !self.journal_tail.has_live_entries() {
             self.segments.iter().for_each(|segment| segment.close_if_unused());
         }
     }
@@ -65,7 +65,10 @@ impl Log {
         if has_new_data {
             files.push(Arc::clone(self.active_segment().file()));
         }
+        let covers_active_segment = files.iter().any(|file| Arc::ptr_eq(file, self.active_segment().file()));
         Some(Flush {
+            journaled: if has_new_data { self.journal_append() } else { None },
+            tail_resets: covers_active_segment.then(|| self.journal_tail.resets()),
             up_to: self.log_end_offset,
             truncations: self.truncation_count(),
             presence: self.presence.clone(),
@@ -82,6 +85,9 @@ impl Log {
             self.recovery_point = self.recovery_point.max(flush.up_to);
             self.directory_flushed = self.directory_flushed.max(flush.directory_version);
             self.unflushed.retain(|unflushed| unflushed.version > flush.directory_version);
+            if let Some(resets) = flush.tail_resets {
+                self.journal_tail.on_flushed(flush.up_to, resets);
+            }
             if let Some((_, epochs)) = &flush.epochs {
                 self.epochs_written = self.epochs_written.max(epochs.version);
             }

@@ -11,7 +11,7 @@ use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
 use crate::log::LogOptions;
 use crate::relocation::{self, Rival};
-use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError};
+use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError, journal};
 
 /// A log that was found at start-up.
 pub struct LoadedLog {
@@ -64,7 +64,13 @@ impl LogDir {
         config: impl Fn(&PartitionName) -> Arc<LogConfig> + Send + Sync + 'static,
     ) -> Result<(Vec<LoadedLog>, Vec<LoadFailure>), StorageError> {
         let log_dir = Arc::clone(self);
-        let found = task::blocking(move || Ok((log_dir.take_voucher()?, log_dir.find_partitions()?))).await;
+        let found = task::blocking(move || {
+            let had_voucher = log_dir.take_voucher()?;
+            let is_journal_intact = journal::replay(&log_dir.path)?;
+            // This syncs the directory, and with it the removal of the journal.
+            Ok((had_voucher && is_journal_intact, log_dir.find_partitions()?))
+        })
+        .await;
         let (had_voucher, found) = found?;
         if self.distrusts_cache {
             tracing::warn!(
@@ -227,7 +233,7 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
         let high_watermark = self.high_watermarks.get(partition).unwrap_or_default();
-        let (log, recovery) = Log::open(
+        let (mut log, recovery) = Log::open(
             directory,
             config,
             LogOptions {
@@ -241,6 +247,7 @@ impl LogDir {
                 recovery_points: Some(self.recovery_points_of(partition)),
             },
         )?;
+        log.attach_journal(&self.journal, partition);
         if recovery != RecoveryReport::default() {
             tracing::info!(
                 %partition,

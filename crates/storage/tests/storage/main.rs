@@ -7,6 +7,7 @@ mod doubting;
 mod flushing;
 mod full_disk;
 mod inspecting;
+mod journaling;
 mod log_dirs;
 mod model;
 mod naming;

@@ -28,7 +28,7 @@ pub async fn follow(
         announce(&config, &image);
         let levels = Arc::clone(&image.features);
         drop(image);
-        while !record(&levels, directories.clone()).await {
+        while !record(&levels, directories.clone(), config.storage.disk_reserve_bytes).await {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         if images.wait_for(|image| image.features != levels).await.is_err() {
@@ -53,7 +53,8 @@ fn announce(config: &BrokerConfig, image: &ClusterImage) {
 }
 
 /// Returns false if a directory should be tried again.
-async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>>) -> bool {
+async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>>, reserve_bytes: u64) -> bool {
+    let has_journal = finalized.get(features::STORAGE_VERSION.name).is_some_and(|level| *level >= 1);
     // Recording any level locks the first release out, so its own levels are left out.
     let mut levels = finalized.clone();
     levels.retain(|name, level| SupportedFeatures::first_release().check(name, *level).is_err());
@@ -63,6 +64,9 @@ async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>
             if let Err(error) = directory.require_features(&levels) {
                 tracing::warn!(log_dir = %directory.path().display(), %error, "cannot record the feature levels");
                 is_done &= !error.is_full();
+            } else if has_journal {
+                // Only now does a release that would ignore the journal refuse the directory.
+                directory.journal().enable(reserve_bytes);
             }
         }
         is_done

@@ -451,6 +451,7 @@ impl Broker {
                 };
                 log_dir.write_meta_properties(&properties).expect("the disk works");
             }
+            log_dir.journal().enable(0);
         }
         let log_dirs: Vec<DirectoryId> = logs.online().iter().map(|log_dir| log_dir.directory_id()).collect();
         let controller: Arc<dyn Controller> = link.clone();

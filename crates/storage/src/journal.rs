@@ -1,0 +1,242 @@
+//! The journal of a log directory: small appends of all its logs become durable with one write and one `fdatasync` (ADR 8).
+//!
+//! An entry is a copy of bytes that were written to a segment file, with their position. Recovery writes the entries back
+//! before it opens any log. Two invariants make that correct:
+//!
+//! 1. **Every durable byte of a segment is synced in the segment or is in a live entry.** A log journals only bytes that
+//!    directly follow durable ones. Segments are synced before their entries are cancelled or overwritten.
+//! 2. **Every live entry equals the bytes of its segment.** Before a segment is truncated, replaced or renamed,
+//!    [`Journal::release`] cancels the entries of its log.
+//!
+//! Replay is therefore idempotent, and the two journal files are independent. One takes commits while the other is recycled.
+
+mod file;
+mod format;
+mod replay;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use vltava_host::{fs, task};
+use vltava_types::{Offset, TopicId};
+
+use crate::error::AtPath;
+use crate::lazy_file::LazyFile;
+use crate::{Flush, StorageError};
+
+use file::JournalFile;
+pub(crate) use replay::{JournalContents, replay};
+
+const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
+
+/// The most bytes of one log that wait for a commit. More are flushed in the segment, so that they are written only once.
+pub(crate) const MAX_LOG_BYTES: usize = if cfg!(vltava_sim) { 2 << 10 } else { 256 << 10 };
+
+/// The most bytes of all logs of a directory that wait for a commit in memory.
+const MAX_BUFFERED_BYTES: usize = 32 << 20;
+
+/// Segments that a checkpoint syncs at the same time. More would delay commits.
+const CHECKPOINT_THREADS: usize = 4;
+
+/// The journal of one log directory. It has no files until it is enabled and a commit has asked for them.
+#[derive(Debug)]
+pub struct Journal {
+    log_dir: PathBuf,
+    /// Set when the journal is enabled: the free space that it must leave alone.
+    reserve_bytes: OnceLock<u64>,
+    files: [JournalFile; 2],
+    /// The file that took the last commit.
+    active: AtomicUsize,
+    /// Counts calls of [`Journal::release`]. An append that was taken from its log before one may be out of date.
+    releases: AtomicU64,
+    buffered_bytes: Arc<AtomicUsize>,
+    needs_maintenance: Notify,
+    is_closed: AtomicBool,
+    /// Held while files are created, recycled or removed.
+    maintenance: Mutex<()>,
+}
+
+/// The outcome of [`Journal::commit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Commit {
+    /// The appends are on disk.
+    Durable,
+    /// The journal has no space for them now. Run the flushes instead.
+    NoSpace,
+    /// A log changed after the flushes were taken. Take them again.
+    Stale,
+}
+
+/// Consecutive bytes of one segment that are not durable yet.
+#[derive(Debug)]
+pub(crate) struct JournalAppend {
+    /// The name of the log's directory.
+    pub log: Arc<str>,
+    pub topic_id: TopicId,
+    pub segment_base_offset: Offset,
+    pub segment: Arc<LazyFile>,
+    /// Never empty.
+    pub chunks: Vec<Arc<Chunk>>,
+    pub releases_seen: u64,
+}
+
+/// A copy of one write to a segment. It counts against [`MAX_BUFFERED_BYTES`] until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Chunk {
+    pub position: u64,
+    /// The log end offset before and after the write.
+    pub offsets: std::ops::Range<Offset>,
+    pub bytes: Box<[u8]>,
+    buffered_bytes: Arc<AtomicUsize>,
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.buffered_bytes.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+    }
+}
+
+impl Journal {
+    pub(crate) fn new(log_dir: &Path) -> Self {
+        Self {
+            log_dir: log_dir.to_owned(),
+            reserve_bytes: OnceLock::new(),
+            files: FILE_NAMES.map(|name| JournalFile::new(log_dir.join(name))),
+            active: AtomicUsize::new(0),
+            releases: AtomicU64::new(0),
+            buffered_bytes: Arc::default(),
+            needs_maintenance: Notify::new(),
+            is_closed: AtomicBool::new(false),
+            maintenance: Mutex::default(),
+        }
+    }
+
+    /// Allows the journal to be used. Call it only once releases without a journal refuse the directory: see
+    /// [`crate::LogDir::require_features`]. The journal never grows into the last `reserve_bytes` of the file system.
+    pub fn enable(&self, reserve_bytes: u64) {
+        self.reserve_bytes.get_or_init(|| reserve_bytes);
+    }
+
+    /// Makes the appends of `flushes` durable with one write and one sync. All must be [`Flush::is_journaled`]. After
+    /// [`Commit::Durable`], pass each to [`crate::Log::end_flush`]. An error means that the log directory has failed.
+    pub fn commit(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+        let appends: Vec<_> =
+            flushes.iter().map(|flush| flush.journaled.as_ref().expect("the flush is journaled")).collect();
+        let is_current = || appends.iter().all(|append| append.releases_seen == self.releases());
+        let active = self.active.load(Ordering::Relaxed);
+        for index in [active, 1 - active] {
+            match self.files[index].commit(&appends, is_current)? {
+                Commit::NoSpace => self.needs_maintenance.notify_one(),
+                Commit::Stale => return Ok(Commit::Stale),
+                Commit::Durable => {
+                    self.active.store(index, Ordering::Relaxed);
+                    // The leader epochs are not in the journal. Recovery reads them from the batches until they are written.
+                    flushes.iter_mut().for_each(|flush| flush.epochs = None);
+                    return Ok(Commit::Durable);
+                }
+            }
+        }
+        Ok(Commit::NoSpace)
+    }
+
+    /// Has the next [`Journal::maintain`] sync the journaled segments and empty the journal. Does nothing while the other file
+    /// cannot take over.
+    pub fn request_checkpoint(&self) {
+        let active = self.active.load(Ordering::Relaxed);
+        if self.files[1 - active].takes_commits() && self.files[active].seal_unless_empty() {
+            self.needs_maintenance.notify_one();
+        }
+    }
+
+    /// Creates missing files, and recycles full ones after syncing their segments. If space or file descriptors are lacking
+    /// ([`StorageError::is_full`]), try again later. Any other error means that the log directory has failed.
+    pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
+        let mut outcome = Ok(());
+        for index in 0..self.files.len() {
+            match self.maintain_file(index).await {
+                Err(error) if error.is_full() => outcome = Err(error),
+                other => other?,
+            }
+        }
+        outcome
+    }
+
+    async fn maintain_file(self: &Arc<Self>, index: usize) -> Result<(), StorageError> {
+        let Some(segments) = self.files[index].segments_if_sealed() else { return Ok(()) };
+        let journal = Arc::clone(self);
+        let sync = move |(log, segment): (Arc<str>, Arc<LazyFile>)| match segment.sync_data() {
+            // A release has synced the segment since, and its name may be gone.
+            Err(_) if !journal.files[index].holds(&log) => Ok(()),
+            synced => synced,
+        };
+        let synced = task::blocking_each(CHECKPOINT_THREADS.min(segments.len()), segments, sync).await;
+        synced.into_iter().collect::<Result<(), _>>()?;
+        let journal = Arc::clone(self);
+        task::blocking(move || {
+            let _maintenance = journal.maintenance.lock();
+            match journal.reserve_bytes.get().filter(|_| !journal.is_closed.load(Ordering::Acquire)) {
+                Some(reserve_bytes) => journal.files[index].recycle(&journal.log_dir, *reserve_bytes),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Waits until [`Journal::maintain`] has work.
+    pub(crate) async fn until_maintenance_is_due(&self) {
+        self.needs_maintenance.notified().await;
+    }
+
+    /// A copy of a write to a segment, unless the journal is disabled or too many bytes wait already.
+    pub(crate) fn buffer(&self, position: u64, offsets: std::ops::Range<Offset>, bytes: &[u8]) -> Option<Chunk> {
+        self.reserve_bytes.get()?;
+        let add = |buffered: usize| Some(buffered + bytes.len()).filter(|sum| *sum <= MAX_BUFFERED_BYTES);
+        self.buffered_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(Chunk { position, offsets, bytes: bytes.into(), buffered_bytes: Arc::clone(&self.buffered_bytes) })
+    }
+
+    pub(crate) fn releases(&self) -> u64 {
+        self.releases.load(Ordering::SeqCst)
+    }
+
+    /// Whether the journal has live entries of the log.
+    pub(crate) fn holds(&self, log: &str) -> bool {
+        self.files.iter().any(|file| file.holds(log))
+    }
+
+    /// On return, no replay writes to a segment of the log that begins at `last_base_offset` or earlier, and those segments
+    /// hold all that was journaled. The caller must keep flushes of the log from beginning until it has changed them.
+    pub(crate) fn release(&self, log: &str, last_base_offset: Offset) -> Result<(), StorageError> {
+        self.releases.fetch_add(1, Ordering::SeqCst);
+        self.files.iter().try_for_each(|file| file.release(log, last_base_offset))
+    }
+
+    /// Syncs all journaled segments and removes the journal for good. If a crash undoes the removal, the replay changes nothing.
+    pub(crate) fn close(&self) -> Result<(), StorageError> {
+        let _maintenance = self.maintenance.lock();
+        self.abandon();
+        let segments: Vec<_> = self.files.iter().flat_map(JournalFile::seal).collect();
+        // A sync of the file system does not report an error that an earlier sync has consumed.
+        segments.iter().try_for_each(|segment| segment.check_no_sync_failed())?;
+        if !sync_together(&self.log_dir, segments.len())? {
+            segments.iter().try_for_each(|segment| segment.sync_data())?;
+        }
+        self.files.iter().try_for_each(JournalFile::remove)
+    }
+
+    /// The directory is about to be unlocked: no file may be created in it any more.
+    pub(crate) fn abandon(&self) {
+        self.is_closed.store(true, Ordering::Release);
+    }
+}
+
+/// Syncs the whole file system if that is faster than syncing so many files. Returns whether it did.
+#[cfg_attr(vltava_sim, track_caller)]
+fn sync_together(log_dir: &Path, files: usize) -> Result<bool, StorageError> {
+    /// The simulator's directories are small, and both ways must be tested.
+    const FEW: usize = if cfg!(vltava_sim) { 1 } else { 100 };
+    if files <= FEW { Ok(false) } else { fs::sync_file_system(log_dir).at(log_dir) }
+}

@@ -1,0 +1,149 @@
+//! The bytes of a journal file. Numbers are big-endian.
+//!
+//! ```text
+//! file:   "VLTAVAJ1" salt:u64 crc:u32, zeros up to byte 512, entries, then zeros or entries with an earlier salt
+//! entry:  salt:u64 crc:u32 length:u32 body, zeros up to a multiple of 8 bytes
+//! body:   0:u8 name_length:u16 name topic_id:16 segment_base_offset:i64 position:u64 base_offset:i64 end_offset:i64 bytes
+//!         1:u8 name_length:u16 name
+//! ```
+//!
+//! The first body is an append. The second cancels the earlier appends of that log in the same file. Checksums are CRC-32C.
+//! The salt is random and changes whenever the file is recycled, so that neither an old entry nor a record's value is taken for
+//! an entry.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use vltava_types::{Offset, TopicId, Uuid};
+
+use super::JournalAppend;
+
+/// The header has a sector of its own.
+pub(super) const FIRST_ENTRY_POSITION: usize = 512;
+
+const MAGIC: &[u8; 8] = b"VLTAVAJ1";
+const ALIGNMENT: usize = 8;
+const FRAME_BYTES: usize = 16;
+const APPEND: u8 = 0;
+const CANCEL: u8 = 1;
+
+/// A live append, as read from a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub topic_id: TopicId,
+    pub segment_base_offset: Offset,
+    pub position: u64,
+    pub offsets: Range<Offset>,
+    pub bytes: Bytes,
+}
+
+/// What a file holds.
+#[derive(Debug, Default)]
+pub(super) struct Decoded {
+    /// By the name of the log's directory.
+    pub entries: BTreeMap<String, Vec<Entry>>,
+    /// Something was unreadable. A torn commit cannot be told from corruption.
+    pub is_damaged: bool,
+}
+
+pub(super) fn header(salt: u64) -> Vec<u8> {
+    let mut header = MAGIC.to_vec();
+    header.put_u64(salt);
+    header.put_u32(crc32c::crc32c(&header));
+    header
+}
+
+pub(super) fn put_append(buffer: &mut Vec<u8>, salt: u64, append: &JournalAppend) {
+    let (first, last) = (&append.chunks[0], &append.chunks[append.chunks.len() - 1]);
+    put_entry(buffer, salt, APPEND, &append.log, |body| {
+        body.put_slice(&append.topic_id.0.0);
+        body.put_i64(append.segment_base_offset.value());
+        body.put_u64(first.position);
+        body.put_i64(first.offsets.start.value());
+        body.put_i64(last.offsets.end.value());
+        append.chunks.iter().for_each(|chunk| body.put_slice(&chunk.bytes));
+    });
+}
+
+pub(super) fn put_cancel(buffer: &mut Vec<u8>, salt: u64, log: &str) {
+    put_entry(buffer, salt, CANCEL, log, |_| {});
+}
+
+pub(super) const fn cancel_bytes(log: &str) -> u64 {
+    (FRAME_BYTES + size_of::<u8>() + size_of::<u16>() + log.len()).next_multiple_of(ALIGNMENT) as u64
+}
+
+fn put_entry(buffer: &mut Vec<u8>, salt: u64, kind: u8, log: &str, put_rest: impl FnOnce(&mut Vec<u8>)) {
+    let start = buffer.len();
+    buffer.put_u64(salt);
+    buffer.put_u64(0);
+    buffer.put_u8(kind);
+    buffer.put_u16(u16::try_from(log.len()).expect("a file name is short"));
+    buffer.put_slice(log.as_bytes());
+    put_rest(buffer);
+    let entry = &mut buffer[start..];
+    let length = u32::try_from(entry.len() - FRAME_BYTES).expect("only small appends are journaled");
+    entry[12..FRAME_BYTES].copy_from_slice(&length.to_be_bytes());
+    let crc = crc32c::crc32c(&entry[12..]);
+    entry[8..12].copy_from_slice(&crc.to_be_bytes());
+    buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
+}
+
+/// Reads on after damage: a later entry may cancel an earlier one.
+pub(super) fn decode(file: &Bytes) -> Decoded {
+    let mut decoded = Decoded::default();
+    let salt = file.get(MAGIC.len()..).and_then(|rest| rest.first_chunk::<8>());
+    let Some(salt) = salt.filter(|salt| file.starts_with(&header(u64::from_be_bytes(**salt)))) else {
+        // A crash while the file is created leaves only zeros.
+        decoded.is_damaged = file.iter().any(|byte| *byte != 0);
+        return decoded;
+    };
+    let mut position = FIRST_ENTRY_POSITION;
+    let find_salt = |from: usize| file.get(from..)?.chunks_exact(ALIGNMENT).position(|word| word == salt);
+    while let Some(skipped) = find_salt(position) {
+        position += skipped * ALIGNMENT;
+        let length = decode_entry(file, position, &mut decoded.entries);
+        decoded.is_damaged |= skipped > 0 || length.is_none();
+        position += length.unwrap_or(ALIGNMENT);
+    }
+    decoded
+}
+
+/// Applies the entry at `position` and returns its length; `None` if it is invalid.
+fn decode_entry(file: &Bytes, position: usize, entries: &mut BTreeMap<String, Vec<Entry>>) -> Option<usize> {
+    let mut rest = file.get(position + size_of::<u64>()..)?;
+    let crc = u32::from_be_bytes(take(&mut rest)?);
+    let checked = rest;
+    let length = usize::try_from(u32::from_be_bytes(take(&mut rest)?)).ok()?;
+    let mut body = rest.get(..length)?;
+    if crc32c::crc32c(&checked[..size_of::<u32>() + length]) != crc {
+        return None;
+    }
+    let [kind] = take(&mut body)?;
+    let name_length = usize::from(u16::from_be_bytes(take(&mut body)?));
+    let (log, mut body) = body.split_at_checked(name_length)?;
+    let log = std::str::from_utf8(log).ok().filter(|log| !log.contains('/'))?;
+    match kind {
+        APPEND => {
+            let offset = |body: &mut &[u8]| take(body).map(i64::from_be_bytes).map(Offset);
+            let entry = Entry {
+                topic_id: TopicId(Uuid(take(&mut body)?)),
+                segment_base_offset: offset(&mut body)?,
+                position: u64::from_be_bytes(take(&mut body)?),
+                offsets: offset(&mut body)?..offset(&mut body)?,
+                bytes: file.slice_ref(body),
+            };
+            entries.entry(log.to_owned()).or_default().push(entry);
+        }
+        CANCEL => drop(entries.remove(log)),
+        _ => return None,
+    }
+    Some((FRAME_BYTES + length).next_multiple_of(ALIGNMENT))
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    let (first, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(*first)
+}

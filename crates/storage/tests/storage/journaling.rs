@@ -1,0 +1,197 @@
+//! The journal on a real file system. A power loss is imitated by cutting the segment; the simulator tests real ones.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use vltava_host::fs;
+use vltava_storage::{Commit, Depth, Flush, LoadedLog, Log, LogConfig, LogDir, PartitionName, inspect};
+use vltava_types::{BrokerEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+
+use crate::batch::{append, list, show};
+
+fn name() -> PartitionName {
+    PartitionName::new("orders", PartitionIndex(0))
+}
+
+fn segment(root: &Path) -> PathBuf {
+    root.join("orders-0/00000000000000000000.log")
+}
+
+fn journal_files(root: &Path) -> Vec<String> {
+    list(root).into_iter().filter(|name| name.starts_with("vltava-journal")).collect()
+}
+
+fn create(log_dir: &LogDir) -> Log {
+    let mut log = log_dir.create(&name(), TopicId::from_random([1; 16]), Arc::default()).expect("created");
+    log.set_journaled(true);
+    log
+}
+
+/// A directory whose journal takes commits, with an empty log.
+async fn start(root: &Path) -> (Arc<LogDir>, Log) {
+    let log_dir = Arc::new(LogDir::open(root).expect("opened"));
+    log_dir.load(1, false, |_| Arc::default()).await.expect("loaded");
+    log_dir.journal().enable(0);
+    log_dir.journal().maintain().await.expect("there is space");
+    let log = create(&log_dir);
+    (log_dir, log)
+}
+
+fn commit(log_dir: &LogDir, log: &mut Log) -> Commit {
+    let mut flushes = [log.begin_flush().expect("something was appended")];
+    let commit = log_dir.journal().commit(&mut flushes).expect("the disk works");
+    if commit == Commit::Durable {
+        assert_eq!(log.end_flush(&flushes[0]), log.log_end_offset());
+    }
+    commit
+}
+
+fn append_and_commit(log_dir: &LogDir, log: &mut Log, count: i64, epoch: i32) {
+    append(log, count, epoch);
+    assert_eq!(commit(log_dir, log), Commit::Durable);
+}
+
+fn is_journaled(log: &Log) -> bool {
+    log.begin_flush().as_ref().is_some_and(Flush::is_journaled)
+}
+
+async fn recover(root: &Path) -> LoadedLog {
+    let log_dir = Arc::new(LogDir::open(root).expect("opened"));
+    let (mut loaded, failures) = log_dir.load(1, false, |_| Arc::<LogConfig>::default()).await.expect("loaded");
+    assert!(failures.is_empty(), "{failures:?}");
+    assert_eq!(journal_files(root), [""; 0]);
+    loaded.remove(0)
+}
+
+#[tokio::test]
+async fn committed_appends_are_restored_and_verify_reports_no_damage() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    log.flush().expect("the epochs are written");
+    append_and_commit(&log_dir, &mut log, 3, 0);
+    let recovery_point = log.recovery_checkpoint().expect("it has moved");
+    log_dir.checkpoint_recovery_points(BTreeMap::from([(name(), recovery_point)])).expect("written");
+    drop((log, log_dir));
+    fs::write(segment(root.path()), b"torn").expect("written");
+
+    let inspection = inspect(root.path(), Depth::Everything).expect("inspected");
+    assert!(inspection.is_sound(), "{:?}", inspection.findings);
+    assert!(inspection.findings.iter().any(|finding| finding.what.contains("below offset 5 are only in the journal")));
+    let loaded = recover(root.path()).await;
+    assert_eq!(show(&loaded.log), "0..=1@0 2..=4@0");
+    assert!(!loaded.log_dir.is_doubtful(&name()));
+}
+
+#[tokio::test]
+async fn truncated_appends_are_not_replayed_over_their_successors() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    append_and_commit(&log_dir, &mut log, 3, 0);
+    append(&mut log, 1, 0);
+    let mut overtaken = [log.begin_flush().expect("something was appended")];
+    log.truncate_to(Offset(2)).expect("truncated");
+    assert_eq!(log_dir.journal().commit(&mut overtaken).expect("the disk works"), Commit::Stale);
+    append(&mut log, 1, 1);
+    log.flush().expect("flushed");
+    drop((log, log_dir));
+    assert_eq!(show(&recover(root.path()).await.log), "0..=1@0 2..=2@1");
+}
+
+#[tokio::test]
+async fn a_deleted_log_is_not_replayed_into_a_new_one_with_the_same_topic_id() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    log_dir.delete(log, TimestampMs(0)).expect("deleted");
+    drop((create(&log_dir), log_dir));
+    assert_eq!(show(&recover(root.path()).await.log), "");
+}
+
+#[tokio::test]
+async fn only_small_appends_that_follow_durable_bytes_are_journaled() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (_log_dir, mut log) = start(root.path()).await;
+    let mut check = |change: &dyn Fn(&mut Log), expected: bool| {
+        change(&mut log);
+        append(&mut log, 1, 0);
+        assert_eq!(is_journaled(&log), expected);
+        log.flush().expect("flushed");
+    };
+    let append_unjournaled = |log: &mut Log| {
+        log.set_journaled(false);
+        append(log, 1, 0);
+        log.set_journaled(true);
+    };
+    check(&|_| {}, true);
+    check(&|log| append(log, 20_000, 0), false);
+    check(&|_| {}, true);
+    check(&append_unjournaled, false);
+    // Deleted records count as flushed, but recovery would stop at the hole that they leave.
+    let delete_unflushed = |log: &mut Log| {
+        append_unjournaled(log);
+        log.advance_log_start_offset(log.log_end_offset()).expect("within the log");
+    };
+    check(&delete_unflushed, false);
+    check(&|_| {}, true);
+}
+
+#[tokio::test]
+async fn a_full_journal_refuses_commits_until_it_is_recycled_and_then_is_larger() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    let size = || fs::metadata(root.path().join("vltava-journal-0")).expect("it exists").len();
+    let overflows = (0..100).any(|_| {
+        append(&mut log, 10_000, 0);
+        commit(&log_dir, &mut log) == Commit::NoSpace
+    });
+    assert!(overflows);
+    assert_eq!(size(), 1 << 20);
+    log_dir.journal().maintain().await.expect("there is space");
+    assert_eq!(size(), 8 << 20);
+    assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
+    let expected = show(&log);
+    drop((log, log_dir));
+    assert_eq!(show(&recover(root.path()).await.log), expected);
+}
+
+#[tokio::test]
+async fn there_is_no_journal_until_it_is_enabled_or_without_space_or_after_a_clean_shutdown() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let log_dir = LogDir::open(root.path()).expect("opened");
+    let mut log = create(&log_dir);
+    append(&mut log, 1, 0);
+    assert!(!is_journaled(&log));
+    log_dir.journal().maintain().await.expect("there is nothing to do");
+    log_dir.journal().enable(u64::MAX);
+    assert!(log_dir.journal().maintain().await.is_err_and(|error| error.is_full()));
+    assert_eq!(journal_files(root.path()), [""; 0]);
+
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 1, 0);
+    assert_eq!(journal_files(root.path()).len(), 2);
+    log.close().expect("closed");
+    log_dir.write_clean_shutdown_marker(BrokerEpoch(1)).expect("written");
+    assert_eq!(journal_files(root.path()), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_corrupt_entry_hides_no_cancellation_and_the_logs_are_no_longer_intact() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    let path = root.path().join("vltava-journal-0");
+    let first_end = fs::read(&path).expect("it exists").iter().rposition(|byte| *byte != 0).expect("an entry");
+    append_and_commit(&log_dir, &mut log, 3, 0);
+    log.truncate_to(Offset(0)).expect("truncated");
+    drop((log, log_dir));
+    let mut journal = fs::read(&path).expect("it exists");
+    journal[first_end + 80] ^= 1;
+    fs::write(&path, journal).expect("written");
+    let loaded = recover(root.path()).await;
+    assert_eq!(show(&loaded.log), "");
+    assert!(loaded.log_dir.is_doubtful(&name()));
+}
