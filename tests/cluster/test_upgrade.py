@@ -33,6 +33,10 @@ def recorded(node):
     return (node.data / "meta.properties").read_text().splitlines()
 
 
+def journal_files(node):
+    return list(node.data.glob("vltava-journal-*"))
+
+
 def assert_whole(cluster):
     broker = cluster.leader("events")
     last = fixture.EVENTS - 1
@@ -57,6 +61,7 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
     quota = ("quotas", "set", "--user", "alice", "producer_byte_rate=1024")
     assert "`vltava features upgrade`" in command(broker, *quota, code=1)
     assert "version=1" in recorded(broker), "the first release must still accept the directory"
+    assert not journal_files(broker), "the first release would not replay a journal"
 
     command(broker, "features", "upgrade")
     command(broker, *quota)
@@ -66,6 +71,7 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
     assert levels(broker) == (1, 2)
     assert "alice" in command(broker, "quotas", "list")
     assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
+    wait_for("the journal", lambda: len(journal_files(broker)) == 2)
 
 
 def test_levels_change_only_while_every_node_reports_support(make_cluster):

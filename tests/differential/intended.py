@@ -85,6 +85,10 @@ REQUESTS: list[Intended] = [
         reason="Kafka's metadata.version covers the records of ACLs, SCRAM credentials and quotas.",
     ),
     Intended(
+        subject="ApiVersions", path=r"\w+Features\[storage\.version\]", kafka="absent",
+        reason="Kafka has no journal in its log directories.",
+    ),
+    Intended(
         subject="CreateTopics|DescribeConfigs", path=r".*Configs\[vltava\.[a-z.]+\]", kafka="absent",
         reason="Vltava has topic configs of its own.",
     ),

@@ -35,6 +35,15 @@ fn flip_bit(path: &PathBuf, position: usize) {
     fs::write(path, bytes).expect("the file");
 }
 
+/// In a segment of a broker that was killed. The journal is removed, because its replay would repair the batch.
+fn corrupt_last_batch(segment: &PathBuf) {
+    flip_bit(segment, fs::read(segment).expect("the segment").len() - 1);
+    let log_dir = segment.ancestors().nth(2).expect("the segment is in a log directory");
+    for name in ["vltava-journal-0", "vltava-journal-1"] {
+        fs::remove_if_present(&log_dir.join(name)).expect("the disk works");
+    }
+}
+
 /// A log whose flush ends when the other end of the channel is dropped, and with it the round of its disk.
 struct HangingLog {
     is_being_flushed: AtomicBool,
@@ -876,7 +885,7 @@ async fn trap_11_of_logs_after_unclean_shutdowns_the_furthest_leads() {
     drop(leader);
     cluster.kill_and_fence(2).await;
     cluster.kill_and_fence(1).await;
-    flip_bit(&path, fs::read(&path).expect("the segment").len() - 1);
+    corrupt_last_batch(&path);
     cluster.start_broker(1).await;
     until("1 tells its end", || !cluster.broker(1).manager.log_ends().is_empty()).await;
     cluster.report_offline(1);
@@ -997,7 +1006,7 @@ async fn trap_12_a_broker_knows_whether_its_log_is_whole() {
     until_in_sync(&cluster, 2).await;
     cluster.kill_and_fence(1).await;
     cluster.kill_and_fence(2).await;
-    flip_bit(&path, fs::read(&path).expect("the segment").len() - 1);
+    corrupt_last_batch(&path);
     for _ in 0..2 {
         cluster.start_broker(2).await;
         let mut told = BTreeMap::new();
