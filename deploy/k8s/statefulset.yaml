@@ -53,6 +53,8 @@ spec:
       containers:
         - name: broker
           image: vltava
+          # The default for the tag latest is Always, which ignores an image that was loaded onto the node.
+          imagePullPolicy: IfNotPresent
           ports:
             - name: kafka
               containerPort: 9092
@@ -119,7 +121,7 @@ spec:
             failureThreshold: 2
           resources:
             requests:
-              cpu: 500m
+              cpu: 250m
               memory: 512Mi
             limits:
               memory: 2Gi

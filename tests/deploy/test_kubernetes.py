@@ -99,6 +99,10 @@ def test_a_recovering_broker_is_not_restarted_and_one_broker_goes_at_a_time(reso
     assert {"cpu", "memory"} <= set(container["resources"]["requests"])
 
 
+def test_an_image_on_the_node_is_used(container):
+    assert container["imagePullPolicy"] == "IfNotPresent"
+
+
 def test_what_is_written_lies_in_the_claimed_volume(stateful_set, container):
     environment = {variable["name"]: variable.get("value") for variable in container["env"]}
     mount = container["volumeMounts"][0]
