@@ -1,0 +1,72 @@
+{{/* The settings that the chart derives from its values, as YAML. `config` cannot replace them. */}}
+{{- define "vltava.managedSettings" -}}
+{{- $name := include "vltava.name" . }}
+{{- $tls := .Values.tls }}
+{{- $protocol := include "vltava.protocol" . }}
+{{- $voters := list }}
+{{- range until (int .Values.voters) }}
+{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" . $name . (include "vltava.podDomain" $)) }}
+{{- end }}
+controller.quorum.voters: {{ join "," $voters }}
+controller.listener.names: CONTROLLER
+inter.broker.listener.name: INTERNAL
+listeners: INTERNAL://:9092,CONTROLLER://:9093{{ if .Values.external.enabled }},EXTERNAL://:9094{{ end }}
+listener.security.protocol.map: INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ if $tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+log.dirs: /var/lib/vltava/data
+config.providers: directory
+config.providers.directory.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
+vltava.http.listener: 0.0.0.0:9644
+vltava.console.enable: {{ .Values.console.enabled }}
+{{- if .Values.console.enabled }}
+{{- $service := printf "%s-console.%s" $name .Release.Namespace }}
+{{- $hosts := list (print $name "-console") $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
+vltava.console.hosts: {{ concat $hosts .Values.console.hosts | join "," }}
+vltava.console.listener.name: INTERNAL
+{{- end }}
+{{- if $tls.secretName }}
+listener.name.controller.ssl.client.auth: required
+ssl.truststore.type: PEM
+ssl.truststore.location: /etc/vltava/tls/ca.crt
+ssl.keystore.type: PEM
+{{- if $tls.combinedKey }}
+ssl.keystore.location: /etc/vltava/tls/{{ $tls.combinedKey }}
+{{- else }}
+ssl.keystore.key: ${directory:/etc/vltava/tls:tls.key}
+ssl.keystore.certificate.chain: ${directory:/etc/vltava/tls:tls.crt}
+{{- end }}
+{{- end }}
+{{- if .Values.sasl.secretName }}
+{{- $user := `[name="${directory:/etc/vltava/sasl:username}",password="${directory:/etc/vltava/sasl:password}"]` }}
+authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
+vltava.scram.initial.users: SCRAM-SHA-512={{ $user }},SCRAM-SHA-256={{ $user }}
+{{- end }}
+{{- end }}
+
+{{/* The settings that `config` may replace. None depends on `replicas`, so that scaling restarts no broker. */}}
+{{- define "vltava.defaultSettings" -}}
+default.replication.factor: {{ min 3 .Values.voters }}
+min.insync.replicas: {{ min 2 .Values.voters }}
+{{- if .Values.sasl.secretName }}
+sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256
+super.users: User:${directory:/etc/vltava/sasl:username}
+{{- end }}
+{{- end }}
+
+{{/* The security protocol of the listeners for clients. */}}
+{{- define "vltava.protocol" -}}
+{{ if .Values.sasl.secretName }}SASL_SSL{{ else if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{/* server.properties. toJson keeps a large number out of exponent notation. */}}
+{{- define "vltava.properties" -}}
+{{- $settings := include "vltava.defaultSettings" . | fromYaml }}
+{{- range $source := list .Values.config (include "vltava.managedSettings" . | fromYaml) }}
+{{- range $key, $value := $source }}
+{{- $_ := set $settings $key $value }}
+{{- end }}
+{{- end }}
+{{- range $key, $value := $settings }}
+{{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
+{{- $key }}={{ $text | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
+{{ end }}
+{{- end }}

@@ -1,0 +1,15 @@
+{{- $name := include "vltava.name" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "vltava.labels" . | nindent 4 }}
+data:
+  server.properties: {{ include "vltava.properties" . | quote }}
+  {{- if and .Values.external.enabled (eq .Values.external.type "NodePort") }}
+  # Each pod reads its own port, because the image has no shell to calculate it.
+  {{- range until (int .Values.replicas) }}
+  {{ $name }}-{{ . }}.port: {{ add $.Values.external.nodePort 1 . | quote }}
+  {{- end }}
+  {{- end }}

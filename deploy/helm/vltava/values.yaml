@@ -1,0 +1,67 @@
+# docs/kubernetes.md explains how to install, scale and upgrade.
+
+image:
+  repository: vltava
+  tag: latest
+  pullPolicy: IfNotPresent
+  # Names of Secrets with registry credentials.
+  pullSecrets: []
+
+# The number of brokers. Drain the highest ordinals before you lower it.
+replicas: 3
+# How many of the first pods vote in the metadata quorum: 1, 3 or 5. An upgrade cannot change it.
+voters: 3
+
+# The volume of each broker. An upgrade cannot change these.
+storage:
+  size: 20Gi
+  # Empty selects the cluster's default class.
+  className: ""
+
+# Broker settings by their Kafka names, such as `log.retention.hours: 48`.
+config: {}
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. It turns on TLS for clients and mutual TLS between nodes.
+  secretName: ""
+  # An entry of that Secret with both key and certificate, such as cert-manager's tls-combined.pem. Brokers reload it
+  # when it changes. Without one, a renewed certificate needs `kubectl rollout restart`.
+  combinedKey: ""
+
+sasl:
+  # A Secret with the username and password of the first user, who is the super user. It turns on SCRAM logins and
+  # ACLs, and needs TLS. Neither value may contain a double quote, nor the username a semicolon.
+  secretName: ""
+
+# Access from outside the cluster, with one Service for bootstrapping and one for each broker.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # NodePort: clients bootstrap at this port. Broker N has the port nodePort + 1 + N.
+  nodePort: 30092
+  # NodePort: the name or IPv4 address that brokers advertise. Empty means the address of each pod's node.
+  host: ""
+  # LoadBalancer: a broker advertises <pod>.<domain>:9094. Point each name at that broker's load balancer.
+  domain: ""
+  annotations: {}
+
+console:
+  # Without SASL, everyone who reaches the console can read, write and delete everything.
+  enabled: false
+  # Further names under which browsers open it, such as that of an Ingress.
+  hosts: []
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+  limits:
+    memory: 2Gi
+
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Replaces the default, which prefers a different node for each broker.
+affinity: {}
+clusterDomain: cluster.local
