@@ -92,6 +92,10 @@ containers-here:
 kubectl:
     cargo xtask kubectl
 
+# Run the manifests and the Helm chart on a Kubernetes cluster of its own, under load. Needs root.
+kubernetes *arguments:
+    tests/kubernetes/run {{arguments}}
+
 # Measure start, memory and size beside Apache Kafka's, on this machine in the same run.
 beside-kafka *arguments:
     cargo xtask beside-kafka {{arguments}}

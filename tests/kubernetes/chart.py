@@ -1,0 +1,22 @@
+"""Helm commands on the chart in deploy/helm."""
+
+import json
+from typing import Any
+
+import yaml
+from commands import TIMEOUT, run
+from images import DEPLOY
+
+CHART = DEPLOY / "helm/vltava"
+
+
+def render(values: dict[str, Any], release: str = "vltava") -> dict[str, Any]:
+    """The resources by kind and name."""
+    text = run("helm", "template", release, CHART, "--values", "-", stdin=json.dumps(values))
+    return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(text) if one}
+
+
+def install(release: str, namespace: str, values: dict[str, Any]) -> str:
+    """Installs or upgrades a release, and returns Helm's output without waiting for pods."""
+    return run("helm", "upgrade", "--install", release, CHART, "--namespace", namespace, f"--timeout={TIMEOUT}s",
+               "--values", "-", stdin=json.dumps(values))

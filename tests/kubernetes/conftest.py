@@ -1,0 +1,20 @@
+import os
+import subprocess
+from pathlib import Path
+
+import node
+import pytest
+
+
+@pytest.fixture(scope="session")
+def cluster() -> None:
+    node.start(Path(os.environ["VLTAVA_BINARY"]))
+
+
+def pytest_exception_interact(report: pytest.TestReport) -> None:
+    if not node.KUBECONFIG.exists():
+        return
+    for arguments in (["pods", "--output=wide"], ["events", "--field-selector=type=Warning"]):
+        listed = subprocess.run(["kubectl", "get", "--all-namespaces", *arguments], capture_output=True, text=True)
+        print(f"\n{listed.stdout}{listed.stderr}")
+    print(f"logs: {os.environ['KUBERNETES_SANDBOX']}/log")

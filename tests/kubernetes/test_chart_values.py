@@ -1,0 +1,86 @@
+"""What the chart makes of its values. These tests start no cluster."""
+
+import pytest
+import yaml
+from chart import CHART, render
+from commands import CommandFailed, run
+from images import DEPLOY
+
+TEXT = 'a: "b" \\ {{ .Release.Name }} $(POD_NAME) # č\n---\nnode.id=7'
+
+
+def pod(resources):
+    return resources["StatefulSet/vltava"]["spec"]["template"]
+
+
+def test_lint():
+    assert "0 chart(s) failed" in run("helm", "lint", "--strict", CHART)
+
+
+@pytest.mark.parametrize(("values", "message"), [
+    ({"replica": 3}, "'replica' not allowed"),
+    ({"replicas": 0}, "/replicas"),
+    ({"replicas": "three"}, "/replicas"),
+    ({"replicas": 2}, "must be at least voters"),
+    ({"voters": 2}, "/voters"),
+    ({"storage": {"size": "20 GB"}}, "/storage/size"),
+    ({"image": {"tag": "a\nb: c"}}, "/image/tag"),
+    ({"tls": {"secretName": "a: b"}}, "/tls/secretName"),
+    ({"tls": {"combinedKey": "both.pem"}}, "needs tls.secretName"),
+    ({"sasl": {"secretName": "admin"}}, "needs tls.secretName"),
+    ({"external": {"type": "Ingress"}}, "/external/type"),
+    ({"external": {"host": "$(POD_NAME),X://a"}}, "/external/host"),
+    ({"external": {"enabled": True, "type": "LoadBalancer"}}, "needs external.domain"),
+    ({"console": {"enabled": "false"}}, "/console/enabled"),
+    ({"console": {"hosts": ["https://console.example"]}}, "/console/hosts/0"),
+    ({"config": {"listeners": "PLAINTEXT://:1"}}, "listeners is set by the chart"),
+    ({"config": {"a=b\nnode.id": "1"}}, "is not the name of a broker setting"),
+    ({"config": {"log": {"retention": 1}}}, "/config/log"),
+    # Helm would round this number.
+    ({"config": {"log.retention.ms": 2**63 - 1}}, "/config/log.retention.ms"),
+])
+def test_a_bad_value_is_named(values, message):
+    with pytest.raises(CommandFailed, match=message):
+        render(values)
+
+
+@pytest.mark.parametrize("release", ["1st", "a.b", "a" * 44])
+def test_a_release_name_that_cannot_name_a_service_is_refused(release):
+    with pytest.raises(CommandFailed, match="must start with a letter"):
+        render({}, release)
+
+
+def test_text_stays_text():
+    resources = render({
+        "podAnnotations": {"note": TEXT}, "nodeSelector": {"disk": "true"}, "tls": {"secretName": "123"},
+        "external": {"enabled": True, "annotations": {"note": TEXT}},
+    })
+    assert pod(resources)["metadata"]["annotations"]["note"] == TEXT
+    assert pod(resources)["spec"]["nodeSelector"] == {"disk": "true"}
+    assert pod(resources)["spec"]["volumes"][1]["secret"]["secretName"] == "123"
+    assert resources["Service/vltava-2-external"]["metadata"]["annotations"] == {"note": TEXT}
+
+
+def test_settings_keep_their_values():
+    config = {"broker.rack": "a\\b\nnode.id=7", "log.retention.bytes": 10**12, "auto.create.topics.enable": False,
+              "min.insync.replicas": 1}
+    lines = render({"config": config})["ConfigMap/vltava"]["data"]["server.properties"].splitlines()
+    assert {r"broker.rack=a\\b\nnode.id=7", "log.retention.bytes=1000000000000", "auto.create.topics.enable=false",
+            "min.insync.replicas=1"} <= set(lines)
+
+
+def test_only_a_change_that_brokers_read_at_start_restarts_them():
+    external = {"enabled": True}
+    before = pod(render({"external": external}))
+    assert pod(render({"external": external, "replicas": 5})) == before
+    assert pod(render({"external": {**external, "nodePort": 31000}})) != before
+    assert pod(render({"external": external, "config": {"num.partitions": 2}})) != before
+
+
+def test_the_chart_and_the_manifests_run_a_broker_alike():
+    ours = pod(render({}))["spec"]
+    theirs = yaml.safe_load((DEPLOY / "k8s/statefulset.yaml").read_text())["spec"]["template"]["spec"]
+    for key in ("terminationGracePeriodSeconds", "securityContext", "enableServiceLinks"):
+        assert ours[key] == theirs[key]
+    for key in ("startupProbe", "livenessProbe", "readinessProbe", "resources", "securityContext", "imagePullPolicy"):
+        assert ours["containers"][0][key] == theirs["containers"][0][key]
