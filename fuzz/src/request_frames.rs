@@ -78,6 +78,8 @@ fn request(header: &Header, body: Bytes) {
         ConsumerGroupDescribe => ConsumerGroupDescribeRequest,
         ListConfigResources => ListConfigResourcesRequest,
         DescribeTopicPartitions => DescribeTopicPartitionsRequest,
+        AddRaftVoter => AddRaftVoterRequest,
+        RemoveRaftVoter => RemoveRaftVoterRequest,
         SaslHandshake => SaslHandshakeRequest,
         SaslAuthenticate => SaslAuthenticateRequest,
         DescribeAcls => DescribeAclsRequest,

@@ -1,5 +1,6 @@
 """Disks without room: records are refused and everything else goes on, until there is room again (issue 3)."""
 
+import subprocess
 import time
 
 import pytest
@@ -11,7 +12,7 @@ from confluent_kafka.admin import (
 from conftest import create_topic
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
 
 TOPIC = "stored"
@@ -20,12 +21,12 @@ MIB = 1 << 20
 
 
 @pytest.fixture
-def small_disks(tmp_path):
+def small_disks(tmp_path, request):
     """Three brokers, each with a disk of 24 MiB of its own: 4 MiB in reserve, 2 MiB for the metadata."""
     cluster = Cluster(
         tmp_path / "cluster", 3,
         vltava_disk_reserve_bytes=str(4 * MIB), vltava_metadata_reserve_bytes=str(2 * MIB),
-        replica_lag_time_max_ms="3000", log_segment_bytes=str(MIB),
+        replica_lag_time_max_ms=str(getattr(request, "param", 3000)), log_segment_bytes=str(MIB),
         offsets_topic_num_partitions="3",
         log_retention_check_interval_ms="500", log_segment_delete_delay_ms="200",
     )
@@ -203,6 +204,50 @@ def test_retention_goes_on_while_disks_are_full_and_makes_the_room_that_records_
     cluster.start()
     cluster.wait_in_sync(TOPIC, *old)
     assert [first_offset(topic) for topic in old] == starts
+
+
+def elect_preferred(cluster) -> subprocess.CompletedProcess:
+    command = [binary(), "elect", "preferred", f"{TOPIC}:0", "--bootstrap-server", cluster.bootstrap]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60)
+
+
+# Followers may lag for an hour, so only the controller can take the full broker out of the ISRs.
+@pytest.mark.parametrize("small_disks", [3_600_000], indirect=True)
+def test_a_full_broker_gives_up_its_leaderships_until_it_has_room(small_disks, report):
+    cluster, disks = small_disks
+    create_topic(cluster, TOPIC, partitions=3)
+    producer = RunningProducer(cluster.bootstrap, TOPIC, per_second=200).start()
+    produced(producer, 0)
+    victim = cluster.leader(TOPIC, 0)
+    disks[victim.node_id].fill()
+    filled = time.monotonic()
+    wait_for("other leaders", lambda: all(
+        victim.node_id not in [partition["leader"], *partition["isr"]] for partition in cluster.topic(TOPIC).values()
+    ))
+    produced(producer, 0)
+    report(f"all partitions take records {time.monotonic() - filled:.1f} s after one disk was full")
+
+    disks[victim.node_id].empty()
+    cluster.wait_in_sync(TOPIC)
+    wait_for("its election", lambda: elect_preferred(cluster).returncode == 0)
+    wait_for("it to lead again", lambda: cluster.leader(TOPIC, 0) is victim)
+    produced(producer, 0)
+    producer.stop()
+    assert not producer.failures
+    report(check(producer, read_all(cluster.bootstrap, TOPIC, 3), []))
+
+
+def test_a_full_broker_that_is_in_sync_is_elected_only_as_the_last_one(small_disks):
+    cluster, disks = small_disks
+    create_topic(cluster, TOPIC, partitions=1, replicas=2, min_insync_replicas="1")
+    victim = cluster.leader(TOPIC)
+    disks[victim.node_id].fill()
+    wait_for("another leader", lambda: cluster.leader(TOPIC) is not victim)
+    cluster.wait_in_sync(TOPIC)
+    refused = elect_preferred(cluster)
+    assert refused.returncode == 1 and "preferred leader was not available" in refused.stdout, refused
+    cluster.leader(TOPIC).stop()
+    wait_for("the full broker to lead", lambda: cluster.leader(TOPIC) is victim)
 
 
 def test_a_follower_without_room_leaves_the_isr_and_comes_back_by_itself(small_disks, report):

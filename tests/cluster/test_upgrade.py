@@ -60,7 +60,7 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
     assert levels(broker) == (0, 0)
     quota = ("quotas", "set", "--user", "alice", "producer_byte_rate=1024")
     assert "`vltava features upgrade`" in command(broker, *quota, code=1)
-    assert "version=1" in recorded(broker), "the first release must still accept the directory"
+    assert recorded(broker)[0] == "version=1", "the first release must still accept the directory"
     assert not journal_files(broker), "the first release would not replay a journal"
 
     command(broker, "features", "upgrade")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from batches import RECORD_TIME_MS, batch
 from endpoint import BROKER, GROUP
-from resources import TIMEOUT_MS, TOPIC_CONFIGS
+from resources import TIMEOUT_MS, TOPIC_CONFIGS, UNKNOWN_UUID
 from schemas import Message
 from scope import Scope
 
@@ -160,6 +160,11 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "DescribeCluster": lambda _: {},
     "DescribeQuorum": lambda _: {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{}]}]},
     "UnregisterBroker": lambda _: {"BrokerId": 7},
+    "AddRaftVoter": lambda _: {
+        "ClusterId": None, "TimeoutMs": TIMEOUT_MS, "VoterId": 7, "VoterDirectoryId": UNKNOWN_UUID,
+        "Listeners": [{"Name": "CONTROLLER", "Host": "127.0.0.1", "Port": 0}],
+    },
+    "RemoveRaftVoter": lambda _: {"ClusterId": None, "VoterId": 7, "VoterDirectoryId": UNKNOWN_UUID},
     "UpdateFeatures": lambda _: {"FeatureUpdates": [{"Feature": "transaction.version", "MaxVersionLevel": 2}]},
     # Security.
     "SaslHandshake": lambda _: {"Mechanism": "PLAIN"},

@@ -73,8 +73,8 @@ REQUESTS: list[Intended] = [
     # What Vltava does not have, or has in addition.
     Intended(
         subject="ApiVersions", vltava="absent",
-        path=r"ApiKeys\[(3[89]|4[01]|7[6-9]|8[013-9]|9[0-2])\]",
-        reason="Delegation tokens, share and streams groups and KIP-853 are not implemented.",
+        path=r"ApiKeys\[(3[89]|4[01]|7[6-9]|8[3-9]|9[0-2])\]",
+        reason="Delegation tokens, share groups and streams groups are not implemented.",
     ),
     Intended(
         subject="ApiVersions", path=r"\w+Features\[(metadata|kraft|share|streams)\.version\]", vltava="absent",
@@ -87,6 +87,19 @@ REQUESTS: list[Intended] = [
     Intended(
         subject="ApiVersions", path=r"\w+Features\[storage\.version\]", kafka="absent",
         reason="Kafka has no journal in its log directories.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"\w+Features\[controller\.version\]", kafka="absent",
+        reason="It enables changes of voters, like Kafka's kraft.version, and reports of full disks.",
+    ),
+    Intended(
+        subject="AddRaftVoter|RemoveRaftVoter", kafka="UNSUPPORTED_VERSION",
+        vltava="REQUEST_TIMED_OUT|VOTER_NOT_FOUND|DUPLICATE_VOTER",
+        reason="Vltava can change a quorum that was formed from controller.quorum.voters. Kafka cannot.",
+    ),
+    Intended(
+        subject="AddRaftVoter", case=r".* Listeners\.Name=.*", kafka="INVALID_REQUEST", vltava="REQUEST_TIMED_OUT",
+        reason="Vltava identifies the new voter's listener by its port, not by its name.",
     ),
     Intended(
         subject="CreateTopics|DescribeConfigs", path=r".*Configs\[vltava\.[a-z.]+\]", kafka="absent",

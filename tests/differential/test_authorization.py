@@ -45,6 +45,8 @@ NEEDS = {
     "DescribeCluster": "",
     "DescribeQuorum": "Describe.Cluster",
     "UnregisterBroker": "Alter.Cluster",
+    "AddRaftVoter": "Alter.Cluster",
+    "RemoveRaftVoter": "Alter.Cluster",
     "UpdateFeatures": "Alter.Cluster",
     "FindCoordinator": "Describe.Group",
     "JoinGroup": "Read.Group",

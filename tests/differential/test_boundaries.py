@@ -13,6 +13,8 @@ from intended import assert_all_intended
 OMITTED = re.compile("|".join([
     # Removes the only broker.
     r"UnregisterBroker BrokerId=1",
+    # Ends Kafka's process.
+    r"AddRaftVoter Listeners.Name=(empty|blank)",
     # A second member joins, so the response waits for the first. test_groups.py covers that.
     r"JoinGroup/again MemberId=empty|JoinGroup GroupId=blank",
     # The group would outlive the case and its topic.

@@ -7,6 +7,7 @@
 //! controller does not know it any more, it registers again.
 
 pub(crate) mod fenced_lately;
+mod full_disks;
 #[cfg(test)]
 mod tests;
 
@@ -55,7 +56,7 @@ pub struct Lifecycle {
     settings: LifecycleSettings,
     wants_shutdown: watch::Sender<bool>,
     state: watch::Receiver<BrokerState>,
-    task: JoinHandle<()>,
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl Lifecycle {
@@ -78,7 +79,11 @@ impl Lifecycle {
             is_broker: true,
             previous_broker_epoch: replicas.previous_broker_epoch(),
         };
-        Self::start_with(config.lifecycle.clone(), Arc::clone(controller), Arc::clone(replicas), registration)
+        let mut lifecycle =
+            Self::start_with(config.lifecycle.clone(), Arc::clone(controller), Arc::clone(replicas), registration);
+        let reports = full_disks::report(config.node_id, Arc::clone(controller), Arc::clone(replicas));
+        lifecycle.tasks.push(task::spawn(task::vital("full disk reports", reports)));
+        lifecycle
     }
 
     fn start_with<R: Replicas>(
@@ -101,7 +106,7 @@ impl Lifecycle {
             heard_at: Instant::now(),
             unproven: None,
         };
-        Self { settings, wants_shutdown, state, task: task::spawn(task::vital("lifecycle", session.run())) }
+        Self { settings, wants_shutdown, state, tasks: vec![task::spawn(task::vital("lifecycle", session.run()))] }
     }
 
     /// Where this broker stands, and every change of it.
@@ -132,7 +137,9 @@ impl Lifecycle {
 
 impl Drop for Lifecycle {
     fn drop(&mut self) {
-        self.task.abort();
+        for task in &self.tasks {
+            task.abort();
+        }
     }
 }
 

@@ -750,11 +750,13 @@ async fn api_versions_in_every_version() {
         DescribeClientQuotas 0-1, AlterClientQuotas 0-1, DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0
         DescribeQuorum 0-2, UpdateFeatures 0-2, DescribeCluster 0-2, DescribeProducers 0-0
         UnregisterBroker 0-0, DescribeTransactions 0-0, ListTransactions 0-2, ConsumerGroupHeartbeat 0-1
-        ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, "#]]
+        ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, AddRaftVoter 0-1
+        RemoveRaftVoter 0-0, "#]]
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
-    let features = "\neligible.leader.replicas.version is 1\ngroup.version is 1\nsecurity.version is 1\nstorage.version is 1\ntransaction.version is 2";
+    let features = "\ncontroller.version is 1\neligible.leader.replicas.version is 1\ngroup.version is 1\n\
+         security.version is 1\nstorage.version is 1\ntransaction.version is 2";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
 

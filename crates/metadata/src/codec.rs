@@ -17,8 +17,8 @@ use vltava_types::{ErrorCode, MetadataOffset, TopicPartition};
 use crate::controller::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, ConfigOperation, ControllerError,
     ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic,
-    CreatedTopicDetail, ElectionType, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock, Reassignment, RegisterBroker,
-    TopicSelector,
+    CreatedTopicDetail, ElectionType, FullReplica, FullReplicas, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock,
+    Reassignment, RegisterBroker, TopicSelector, VoterChange,
 };
 use crate::features::SupportedFeatures;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
@@ -123,6 +123,7 @@ wire_frames! {
         17 => ScramCredential { user, mechanism, credential },
         18 => InitialUsersStored {},
         19 => ClientQuotas { entity, values },
+        20 => Voters { voters },
     }
 }
 
@@ -144,6 +145,8 @@ wire_frames! {
         14 => AlterScramCredentials { 0: alterations },
         15 => StoreInitialUsers { 0: credentials },
         16 => AlterClientQuotas { alterations, validate_only },
+        17 => ChangeVoter { 0: change },
+        18 => ReportFullReplicas { 0: report },
     }
 }
 
@@ -165,6 +168,8 @@ wire_frames! {
         14 => AlterScramCredentials { 0: result },
         15 => StoreInitialUsers { 0: result },
         16 => AlterClientQuotas { 0: result },
+        17 => ChangeVoter { 0: result },
+        18 => ReportFullReplicas { 0: result },
     }
 }
 
@@ -244,6 +249,9 @@ wire_enum! {
 wire_enum! { ElectionType { 0 => Preferred {}, 1 => Unclean {} } }
 wire_struct! { Reassignment { partition, replicas } }
 wire_struct! { ProducerIdBlock { first, length } }
+wire_enum! { VoterChange { 0 => Add { node_id, directory_id, ports }, 1 => Remove { node_id, directory_id } } }
+wire_struct! { FullReplicas { broker_id, broker_epoch, replicas } }
+wire_struct! { FullReplica { partition, is_stalled } }
 
 impl Wire for ErrorCode {
     fn write(&self, out: &mut Vec<u8>) {

@@ -11,6 +11,7 @@ mod configs;
 mod draft;
 mod election;
 mod features;
+mod full_disks;
 mod growth;
 mod heartbeats;
 mod isr;
@@ -22,6 +23,9 @@ mod requests;
 pub mod security;
 mod sessions;
 mod topics;
+mod voters;
+
+use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, IncarnationId};
 
@@ -30,6 +34,7 @@ use crate::record::MetadataRecord;
 use sessions::Sessions;
 
 pub use configs::check_topic_operations;
+pub use full_disks::{FullReplica, FullReplicas};
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ConfigOperation,
     ControllerError, ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics,
@@ -37,6 +42,7 @@ pub use requests::{
     ProducerIdBlock, Reassignment, RegisterBroker, TopicSelector, UserResults,
 };
 pub use topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
+pub use voters::{QuorumMember, VoterChange};
 
 /// What the controller wants. Nothing has happened until `records` commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +99,7 @@ impl Default for ControllerConfig {
 pub struct Controller {
     config: ControllerConfig,
     sessions: Sessions,
+    quorum: BTreeMap<BrokerId, QuorumMember>,
     last_awake_ms: Option<i64>,
     next_balancing_ms: Option<i64>,
     next_growth_ms: Option<i64>,
@@ -105,6 +112,7 @@ impl Controller {
         Self {
             config,
             sessions: Sessions::default(),
+            quorum: BTreeMap::new(),
             last_awake_ms: None,
             next_balancing_ms: None,
             next_growth_ms: None,
@@ -169,6 +177,10 @@ impl Controller {
             }
             Request::UnregisterBroker { broker_id } => {
                 self.unregister_broker(image, *broker_id).map(Response::UnregisterBroker)
+            }
+            Request::ChangeVoter(change) => self.change_voter(image, change).map(Response::ChangeVoter),
+            Request::ReportFullReplicas(report) => {
+                self.report_full_replicas(image, report, now_ms).map(Response::ReportFullReplicas)
             }
             Request::CreateAcls(acls) => decided(image, Self::create_acls(image, acls)).map(Response::CreateAcls),
             Request::DeleteAcls(filters) => decided(image, Self::delete_acls(image, filters)).map(Response::DeleteAcls),
@@ -339,7 +351,7 @@ mod tests {
             let mut controller = Controller::new(ControllerConfig::default());
             let mut image = small_cluster(&mut controller);
             for entropy in requests.iter().chain([&noise]) {
-                for kind in 0..16 {
+                for kind in 0..18 {
                     let entropy = [&[kind], entropy.as_slice()].concat();
                     let decision = controller.handle(&image, &sample_request(&entropy), 0);
                     image.replay_all(&decision.records);

@@ -22,6 +22,9 @@ pub struct Feature {
     pub max_level: i16,
 }
 
+/// Level 1 enables changes of the quorum's voters (KIP-853), and brokers' reports of full log directories.
+pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 1 };
+
 /// Eligible leader replicas (KIP-966). Every cluster has them.
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =
     Feature { name: "eligible.leader.replicas.version", min_level: 1, max_level: 1 };
@@ -39,8 +42,14 @@ pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_leve
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min_level: 0, max_level: 2 };
 
 /// Every feature of this release, ordered by name.
-pub const ALL: &[Feature] =
-    &[ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, SECURITY_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
+pub const ALL: &[Feature] = &[
+    CONTROLLER_VERSION,
+    ELIGIBLE_LEADER_REPLICAS_VERSION,
+    GROUP_VERSION,
+    SECURITY_VERSION,
+    STORAGE_VERSION,
+    TRANSACTION_VERSION,
+];
 
 impl Feature {
     /// The finalized level, or 0 if there is none.

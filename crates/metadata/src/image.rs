@@ -1,6 +1,6 @@
 //! The cluster as of one metadata offset. Immutable once published; holders keep theirs while newer ones appear.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_acl::AclSet;
@@ -33,6 +33,8 @@ pub struct ClusterImage {
     pub acls: Arc<AclSet>,
     pub scram_credentials: Arc<ScramCredentials>,
     pub client_quotas: Arc<ClientQuotas>,
+    /// The nodes that should vote. Empty until the first change of voters: `controller.quorum.voters` names them then.
+    pub voters: Arc<BTreeSet<BrokerId>>,
 }
 
 /// A registered node.
@@ -107,6 +109,7 @@ impl ClusterImage {
                 Arc::make_mut(&mut self.features).insert(name.clone(), *level);
             }
             MetadataRecord::NoOp => {}
+            MetadataRecord::Voters { voters } => self.voters = Arc::new(voters.iter().copied().collect()),
             MetadataRecord::Acl(acl) => {
                 Arc::make_mut(&mut self.acls).insert(acl.clone());
             }
@@ -164,6 +167,9 @@ impl ClusterImage {
                 broker_epoch: BrokerEpoch::NONE,
                 next: self.next_producer_id,
             });
+        }
+        if !self.voters.is_empty() {
+            records.push(MetadataRecord::Voters { voters: self.voters.iter().copied().collect() });
         }
         records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
         if self.scram_credentials.has_initial_users() {

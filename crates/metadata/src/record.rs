@@ -45,6 +45,8 @@ pub enum MetadataRecord {
     FeatureLevel { name: String, level: i16 },
     /// Written by a controller as the first entry of its term; carries nothing.
     NoOp,
+    /// The nodes that should vote, in place of `controller.quorum.voters`. Needs `controller.version` 1.
+    Voters { voters: Vec<BrokerId> },
     /// An ACL was created. This record and those below it need `security.version` 1.
     Acl(AclBinding),
     /// An ACL was deleted.

@@ -39,8 +39,6 @@ refusals! {
     76 ShareGroupHeartbeatResponse UnsupportedVersion;
     78 ShareFetchResponse UnsupportedVersion;
     79 ShareAcknowledgeResponse UnsupportedVersion;
-    80 AddRaftVoterResponse UnsupportedVersion;
-    81 RemoveRaftVoterResponse UnsupportedVersion;
     88 StreamsGroupHeartbeatResponse UnsupportedVersion;
 }
 
@@ -73,7 +71,7 @@ mod tests {
                 refused += usize::from(frame.is_some());
             }
         }
-        assert_eq!(refused, 22, "each of them has a version that can be told");
+        assert_eq!(refused, 19, "each of them has a version that can be told");
     }
 
     #[test]

@@ -113,6 +113,8 @@ apis! {
     ConsumerGroupDescribe = 69, 0..=1, flexible from 0;
     ListConfigResources = 74, 0..=1, flexible from 0;
     DescribeTopicPartitions = 75, 0..=0, flexible from 0;
+    AddRaftVoter = 80, 0..=1, flexible from 0;
+    RemoveRaftVoter = 81, 0..=0, flexible from 0;
 }
 
 impl ApiKey {

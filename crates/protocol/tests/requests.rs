@@ -37,6 +37,7 @@ macro_rules! with_request_type {
             DescribeClientQuotas DescribeClientQuotasRequest, AlterClientQuotas AlterClientQuotasRequest,
             DescribeUserScramCredentials DescribeUserScramCredentialsRequest,
             AlterUserScramCredentials AlterUserScramCredentialsRequest,
+            AddRaftVoter AddRaftVoterRequest, RemoveRaftVoter RemoveRaftVoterRequest,
             ListConfigResources ListConfigResourcesRequest, DescribeTopicPartitions DescribeTopicPartitionsRequest)
     };
     (@arms $api:expr, $Request:ident => $body:expr; $($key:ident $ty:ident),*) => {
@@ -154,6 +155,8 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         69 ConsumerGroupDescribe 0-1
         74 ListConfigResources 0-1
         75 DescribeTopicPartitions 0-0
+        80 AddRaftVoter 0-1
+        81 RemoveRaftVoter 0-0
     "#]]
     .assert_eq(&told);
 }

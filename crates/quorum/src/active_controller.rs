@@ -24,6 +24,7 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
 use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
+use crate::membership;
 use crate::probe::is_gone;
 use crate::standing::Standing;
 use crate::types::{Applied, Raft, RecordSet, term_of};
@@ -272,6 +273,9 @@ impl ActiveController {
                 continue;
             }
             draw_topic_ids(&mut request);
+            if matches!(request, ControllerRequest::ChangeVoter(_)) {
+                self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
+            }
             let decision = self.controller.handle(&scratch, &request, now_ms);
             scratch.replay_all(&decision.records);
             if let Some(broker_id) = duplicate(&request, &decision.response) {

@@ -105,7 +105,10 @@ async fn collect_ranges(identity: &Identity) -> NodeFeatures {
     if let Some(membership) = identity.membership() {
         endpoints.extend(membership.nodes().map(|(id, member)| (*id, member.endpoint.clone())));
     }
-    endpoints.extend(identity.voters.clone());
+    let intended = identity.intended_voters();
+    let is_needed = |id: &u64| intended.contains(id) || endpoints.contains_key(id);
+    let configured: Vec<_> = identity.voters.clone().into_iter().filter(|(id, _)| is_needed(id)).collect();
+    endpoints.extend(configured);
     endpoints.remove(&identity.node_id);
     let ask = |(id, endpoint): (u64, Endpoint)| async move {
         (broker_id(id), features::supported(&endpoint, id, REPORT_TIMEOUT).await.ok())

@@ -55,7 +55,7 @@ pub(crate) async fn run(
     leader_contact: Arc<LeaderContact>,
     configured_cluster_id: Option<String>,
 ) {
-    let others = clients(&identity);
+    let configured = clients(&identity);
     let mut attempts = 0u32;
     loop {
         if is_recorded(&identity, &raft.metrics().borrow_watched()) {
@@ -64,7 +64,7 @@ pub(crate) async fn run(
                 continue;
             }
         }
-        let descriptions = describe(&others).await;
+        let descriptions = describe(&[configured.clone(), added_voters(&identity)].concat()).await;
         let own = (identity.node_id, identity.directory_id, log_store.is_pristine());
         match decide(own, &identity.voters, &descriptions) {
             Step::Form(directories) => {
@@ -186,7 +186,11 @@ async fn join(identity: &Identity, leader: Endpoint) {
 fn is_recorded(identity: &Identity, metrics: &RaftMetrics) -> bool {
     let own = identity.member();
     metrics.committed_membership_config.get_node(&identity.node_id).is_some_and(|member| {
-        let is_addressed_by_config = identity.voters.contains_key(&identity.node_id);
+        // After a change of voters, other nodes may not have this node in their settings.
+        let is_addressed_by_config = identity.voters.get(&identity.node_id).is_some_and(|configured| {
+            identity.recorded_voters().is_none()
+                || (configured.host == member.endpoint.host && configured.port == member.endpoint.port)
+        });
         member.directory_id == own.directory_id && (is_addressed_by_config || member.endpoint == own.endpoint)
     })
 }
@@ -202,6 +206,13 @@ fn clients(identity: &Identity) -> Vec<RaftClient> {
     let voters = identity.voters.iter().filter(|(voter, _)| **voter != identity.node_id);
     let voters = voters.map(|(voter, endpoint)| identity.peers.client(*voter, endpoint));
     voters.chain(identity.bootstrap_servers.iter().map(RaftClient::new)).collect()
+}
+
+/// The voters in this node's log that its settings do not name. All the configured ones may have been replaced.
+fn added_voters(identity: &Identity) -> Vec<RaftClient> {
+    let Some(membership) = identity.membership() else { return vec![] };
+    let added = membership.voter_ids().filter(|id| *id != identity.node_id && !identity.voters.contains_key(id));
+    added.filter_map(|id| Some(identity.peers.client(id, &membership.get_node(&id)?.endpoint))).collect()
 }
 
 pub(crate) async fn describe(others: &[RaftClient]) -> Vec<DescribeResponse> {

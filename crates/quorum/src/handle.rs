@@ -251,7 +251,7 @@ impl Handle {
 
     /// Waits until this node's log is known to belong to the configured quorum. The node must not serve before that.
     pub async fn confirm_voters(&self) -> Result<(), SeparateCluster> {
-        standalone::confirm_voters(&self.inner.identity, &self.inner.raft).await
+        standalone::confirm_voters(&self.inner.identity, &self.inner.raft, &self.inner.images).await
     }
 
     /// What this node knows of the quorum.
@@ -469,6 +469,7 @@ async fn start(
         LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await?.with_partition_data(has_data);
     let identity = Arc::new(identity(&config, node_id, &log_store)?);
     let (image_sender, images) = watch::channel(Arc::new(ClusterImage::default()));
+    identity.set_images(images.clone());
     let state_machine =
         StateMachine::open(&config.metadata_log_dir, image_sender, Arc::clone(log_store.reserve())).await?;
     let raft_config = Arc::new(raft_config(&config)?);
@@ -600,7 +601,7 @@ async fn hold_elections(identity: Arc<Identity>, raft: Raft, mut standing: watch
 }
 
 /// The voter that is furthest along, of those that have answered lately.
-fn successor(metrics: &RaftMetrics) -> Option<u64> {
+pub(crate) fn successor(metrics: &RaftMetrics) -> Option<u64> {
     let replication = metrics.replication.as_ref()?;
     metrics
         .membership_config

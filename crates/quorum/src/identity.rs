@@ -10,15 +10,16 @@
 //!
 //! The second rule matters while a wiped node catches up: it then replays memberships that list its old directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::timeout;
-use vltava_metadata::Endpoint;
+use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::CallError;
 use vltava_peer::raft::Envelope;
 use vltava_types::{DirectoryId, IncarnationId, Uuid};
@@ -41,6 +42,7 @@ pub(crate) struct Identity {
     pub peers: Peers,
     cluster_id: Mutex<String>,
     raft: OnceLock<Raft>,
+    images: OnceLock<watch::Receiver<Arc<ClusterImage>>>,
 }
 
 impl Identity {
@@ -54,12 +56,38 @@ impl Identity {
         cluster_id: String,
     ) -> Self {
         let (cluster_id, raft, peers) = (Mutex::new(cluster_id), OnceLock::new(), Peers::default());
-        Self { node_id, directory_id, incarnation_id, endpoint, voters, bootstrap_servers, peers, cluster_id, raft }
+        Self {
+            node_id,
+            directory_id,
+            incarnation_id,
+            endpoint,
+            voters,
+            bootstrap_servers,
+            peers,
+            cluster_id,
+            raft,
+            images: OnceLock::new(),
+        }
     }
 
     /// Raft needs the network, which needs this, so it is known a moment later.
     pub fn set_raft(&self, raft: Raft) {
         assert!(self.raft.set(raft).is_ok(), "raft is started once");
+    }
+
+    pub fn set_images(&self, images: watch::Receiver<Arc<ClusterImage>>) {
+        assert!(self.images.set(images).is_ok(), "the state machine is opened once");
+    }
+
+    /// The voters that AddRaftVoter or RemoveRaftVoter has recorded, as far as this node has applied the log.
+    pub fn recorded_voters(&self) -> Option<BTreeSet<u64>> {
+        let voters = Arc::clone(&self.images.get()?.borrow().voters);
+        (!voters.is_empty()).then(|| voters.iter().filter_map(|id| u64::try_from(id.value()).ok()).collect())
+    }
+
+    /// The nodes that should vote: the recorded voters, or else the configured ones.
+    pub fn intended_voters(&self) -> BTreeSet<u64> {
+        self.recorded_voters().unwrap_or_else(|| self.voters.keys().copied().collect())
     }
 
     /// Empty as long as this node belongs to no cluster.

@@ -1,6 +1,9 @@
 //! Who belongs to the quorum. The leader changes the membership when nodes ask to join, and promotes those that
 //! should vote once they have caught up.
 //!
+//! Who should vote is `controller.quorum.voters`, until AddRaftVoter or RemoveRaftVoter records the voters in the metadata
+//! log. From then on the leader also demotes the voters that the record omits, and no node's settings can bring one back.
+//!
 //! A node that comes back with another directory has lost what it had acknowledged. It is removed as what it was, added
 //! as a learner under its new directory, and made a voter again when it holds the log (trap 13).
 //!
@@ -15,10 +18,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use vltava_metadata::controller::QuorumMember;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::raft::{JoinResponse, RaftClient};
+use vltava_types::BrokerId;
 
-use crate::handle::broker_id;
+use crate::handle::{broker_id, successor};
 use crate::identity::{Identity, directory_from_wire};
 use crate::types::{Member, Raft, RaftMetrics};
 
@@ -33,6 +38,9 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A learner this close to the end of the log has caught up.
 const MAX_PROMOTION_LAG: u64 = 100;
+
+/// A member that has answered the leader this recently counts towards the majority that a change of voters needs.
+const LIVENESS_WINDOW: Duration = Duration::from_secs(1);
 
 /// How long the process under a recorded directory may take to prove that it is alive.
 const ALIVE_DEADLINE: Duration = Duration::from_millis(500);
@@ -63,6 +71,15 @@ enum VoterChange {
     Complete,
     /// A learner that should vote has caught up.
     Promote(u64),
+    /// A voter was removed, and a majority of the others is running. It stays as a learner.
+    Demote(u64),
+}
+
+/// The nodes that should vote.
+enum Intended {
+    /// From this node's settings, which only ever add voters: another node's may differ.
+    Configured(BTreeSet<u64>),
+    Recorded(BTreeSet<u64>),
 }
 
 pub(crate) async fn run(
@@ -92,7 +109,8 @@ pub(crate) async fn run(
                 let _ = reply.send(response);
             }
             _ = ticks.tick() => {
-                change_voters(&identity, &raft).await;
+                let image = images.borrow().clone();
+                change_voters(&identity, &raft, &image).await;
                 record_security_protocols(&identity, &raft).await;
             }
             _ = removals.tick() => {
@@ -169,7 +187,7 @@ async fn remove_unregistered(
     asked_at: &BTreeMap<u64, Instant>,
 ) {
     let metrics = current(raft);
-    for (node_id, member) in unregistered(&identity.voters, &metrics, image, asked_at) {
+    for (node_id, member) in unregistered(&identity.intended_voters(), &metrics, image, asked_at) {
         if is_alive(&member).await {
             continue;
         }
@@ -183,19 +201,50 @@ async fn remove_unregistered(
 /// Silent learners that are not to vote, not registered as brokers, and have not asked to join lately. A new leader cannot tell
 /// before it has applied an entry of its own term.
 fn unregistered(
-    voters: &BTreeMap<u64, Endpoint>,
+    voters: &BTreeSet<u64>,
     metrics: &RaftMetrics,
     image: &ClusterImage,
     asked_at: &BTreeMap<u64, Instant>,
 ) -> Vec<(u64, Member)> {
-    if metrics.state != ServerState::Leader || u64::try_from(image.term) != Ok(metrics.current_term) {
+    if !leads_with_current_image(metrics, image) {
         return vec![];
     }
     let membership = metrics.membership_config.membership();
-    let is_unregistered = |id: &u64| !voters.contains_key(id) && image.broker(broker_id(*id)).is_none();
+    let is_unregistered = |id: &u64| !voters.contains(id) && image.broker(broker_id(*id)).is_none();
     let is_silent = |id: &u64| !asked_at.contains_key(id) && !has_answered(metrics, *id, REMOVAL_INTERVAL);
     let silent = membership.learner_ids().filter(is_silent);
     silent.filter(is_unregistered).filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect()
+}
+
+/// Whether this node leads and has applied an entry of its own term, and so everything that was committed before.
+pub(crate) fn leads_with_current_image(metrics: &RaftMetrics, image: &ClusterImage) -> bool {
+    metrics.state == ServerState::Leader && u64::try_from(image.term) == Ok(metrics.current_term)
+}
+
+/// The members, for the controller's decision on a change of voters.
+pub(crate) fn observe(identity: &Identity, raft: &Raft) -> BTreeMap<BrokerId, QuorumMember> {
+    let (metrics, intended) = (current(raft), identity.intended_voters());
+    let membership = &metrics.membership_config;
+    let members = membership.nodes().map(|(&id, member)| {
+        let observed = QuorumMember {
+            directory_id: member.directory_id,
+            port: member.endpoint.port,
+            is_voter: intended.contains(&id) || membership.voter_ids().any(|voter| voter == id),
+            is_live: is_live(&metrics, id),
+            is_caught_up: has_caught_up(&metrics, id),
+        };
+        (broker_id(id), observed)
+    });
+    members.collect()
+}
+
+fn is_live(metrics: &RaftMetrics, node_id: u64) -> bool {
+    node_id == metrics.id || has_answered(metrics, node_id, LIVENESS_WINDOW)
+}
+
+fn has_caught_up(metrics: &RaftMetrics, node_id: u64) -> bool {
+    let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&node_id)?.as_ref());
+    matched.zip(metrics.last_log_index).is_some_and(|(matched, last)| matched.index + MAX_PROMOTION_LAG >= last)
 }
 
 /// Whether a member has answered this leader not longer ago than that.
@@ -205,16 +254,33 @@ pub(crate) fn has_answered(metrics: &RaftMetrics, node_id: u64, ago: Duration) -
 }
 
 /// Makes the change of the voters that is due, if any.
-async fn change_voters(identity: &Identity, raft: &Raft) {
-    let Some(change) = due_change(&identity.voters, &current(raft)) else {
+async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
+    let metrics = current(raft);
+    let intended = match identity.recorded_voters() {
+        // An image that is behind may lack the latest change of voters.
+        _ if !leads_with_current_image(&metrics, image) => Intended::Configured(BTreeSet::new()),
+        Some(recorded) => Intended::Recorded(recorded),
+        None => Intended::Configured(identity.voters.keys().copied().collect()),
+    };
+    let Some(change) = due_change(&intended, &metrics, |id| is_live(&metrics, id)) else {
         return;
     };
-    let added = match change {
-        VoterChange::Complete => BTreeSet::new(),
-        VoterChange::Promote(node_id) => BTreeSet::from([node_id]),
+    let changed = match change {
+        // Voters that the change to be completed removes do not stay as learners.
+        VoterChange::Complete => raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await,
+        VoterChange::Promote(id) => raft.change_membership(ChangeMembers::AddVoterIds([id].into()), false).await,
+        VoterChange::Demote(id) if id == identity.node_id => {
+            // OpenRaft would let a learner go on leading. The next leader demotes this node.
+            if let Some(successor) = successor(&metrics)
+                && raft.trigger().transfer_leader(successor).await.is_ok()
+            {
+                tracing::info!(successor, "this node was removed from the voters, and hands over its leadership");
+            }
+            return;
+        }
+        VoterChange::Demote(id) => raft.change_membership(ChangeMembers::RemoveVoters([id].into()), true).await,
     };
-    // Voters that the change to be completed removes do not stay as learners.
-    match raft.change_membership(ChangeMembers::AddVoterIds(added), false).await {
+    match changed {
         Ok(_) => tracing::info!(?change, "the voters have changed"),
         Err(error) => tracing::info!(?change, %error, "the voters cannot be changed yet"),
     }
@@ -242,19 +308,25 @@ async fn record_security_protocols(identity: &Identity, raft: &Raft) {
 }
 
 /// Only the leader's metrics tell how far others are.
-fn due_change(voters: &BTreeMap<u64, Endpoint>, metrics: &RaftMetrics) -> Option<VoterChange> {
-    let replication = metrics.replication.as_ref()?;
-    let last_index = metrics.last_log_index?;
+fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) -> bool) -> Option<VoterChange> {
+    metrics.replication.as_ref()?;
     let membership = metrics.membership_config.membership();
     if membership.get_joint_config().len() > 1 {
         return Some(VoterChange::Complete);
     }
-    let has_caught_up = |learner: &u64| {
-        let matched = replication.get(learner).and_then(|matched| matched.as_ref());
-        matched.is_some_and(|matched| matched.index + MAX_PROMOTION_LAG >= last_index)
+    let (Intended::Configured(voters) | Intended::Recorded(voters)) = intended;
+    let is_ready = |id: &u64| voters.contains(id) && has_caught_up(metrics, *id) && is_live(*id);
+    if let Some(learner) = membership.learner_ids().find(is_ready) {
+        return Some(VoterChange::Promote(learner));
+    }
+    let Intended::Recorded(voters) = intended else { return None };
+    let leaves_a_majority = |removed: &u64| {
+        let others: Vec<u64> = membership.voter_ids().filter(|id| id != removed).collect();
+        others.iter().filter(|id| is_live(**id)).count() * 2 > others.len()
     };
-    let mut learners = membership.learner_ids();
-    learners.find(|learner| voters.contains_key(learner) && has_caught_up(learner)).map(VoterChange::Promote)
+    // The leader goes last, so that two removed voters do not hand the leadership back and forth.
+    let removed = membership.voter_ids().filter(|id| !voters.contains(id)).filter(leaves_a_majority);
+    removed.min_by_key(|id| *id == metrics.id).map(VoterChange::Demote)
 }
 
 fn current(raft: &Raft) -> RaftMetrics {
@@ -284,14 +356,34 @@ mod tests {
 
     /// Nodes 1 to 4 exist, and 1 to 3 should vote.
     fn due(configs: &[&[u64]], matched: &[(u64, u64)]) -> Option<VoterChange> {
+        due_change(&Intended::Configured([1, 2, 3].into()), &leader(configs, matched), |_| true)
+    }
+
+    /// The metrics of node 1 as the leader of nodes 1 to 4.
+    fn leader(configs: &[&[u64]], matched: &[(u64, u64)]) -> RaftMetrics {
         let members: BTreeMap<u64, Member> = (1..=4).map(|id| (id, member(1, 1))).collect();
         let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
-        let membership = Membership::new(configs, members.clone()).expect("all are known");
+        let membership = Membership::new(configs, members).expect("all are known");
         let mut metrics = RaftMetrics::new_initial(1);
         metrics.last_log_index = Some(1000);
         metrics.membership_config = Arc::new(StoredMembership::new(Some(log_id(1, 1)), membership));
         metrics.replication = Some(matched.iter().map(|(id, index)| (*id, Some(log_id(1, *index)))).collect());
-        due_change(&(1..=3).map(|id| (id, members[&id].endpoint.clone())).collect(), &metrics)
+        metrics
+    }
+
+    #[test]
+    fn recorded_voters_are_promoted_and_demoted_while_a_majority_runs() {
+        let check = |voters: &[u64], recorded: &[u64], dead: u64| {
+            let metrics = leader(&[voters], &[(2, 1000), (3, 1000), (4, 1000)]);
+            due_change(&Intended::Recorded(recorded.iter().copied().collect()), &metrics, |id| id != dead)
+        };
+        assert_eq!(check(&[1, 2, 3], &[1, 2, 4], 3), Some(VoterChange::Promote(4)));
+        assert_eq!(check(&[1, 2, 3, 4], &[1, 2, 4], 3), Some(VoterChange::Demote(3)));
+        assert_eq!(check(&[1, 2, 4], &[1, 2, 4], 0), None, "the removed node has caught up, and stays a learner");
+        assert_eq!(check(&[1, 2, 3], &[1, 2, 3, 4], 4), None, "the new voter has died");
+        assert_eq!(check(&[1, 2, 3], &[1, 2], 2), None, "a remaining voter has died");
+        assert_eq!(check(&[1, 2, 3], &[3], 0), Some(VoterChange::Demote(2)), "the leader goes last");
+        assert_eq!(due(&[&[1, 2, 3, 4]], &[]), None, "settings remove no voter");
     }
 
     #[test]
@@ -304,7 +396,7 @@ mod tests {
     #[test]
     fn a_node_that_goes_on_asking_to_join_keeps_none_but_itself() {
         let members = (1..=3).map(|id| (id, member(1, 1))).collect::<BTreeMap<u64, Member>>();
-        let voters = BTreeMap::from([(1, members[&1].endpoint.clone())]);
+        let voters = BTreeSet::from([1]);
         let membership = Membership::new(vec![BTreeSet::from([1])], members).expect("all are known");
         let mut metrics = RaftMetrics::new_initial(1);
         metrics.state = ServerState::Leader;

@@ -6,16 +6,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
 use tokio::time::sleep;
+use vltava_metadata::ClusterImage;
 use vltava_peer::raft::RaftClient;
 use vltava_types::BrokerId;
 
 use crate::formation::describe;
 use crate::handle::broker_id;
 use crate::identity::{Identity, is_recorded_voter};
+use crate::membership::leads_with_current_image;
 use crate::types::Raft;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often a sole voter checks whether it has applied its log.
+const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A waiting node logs once in this many polls.
 const POLLS_PER_WARNING: u32 = 50;
@@ -42,9 +49,27 @@ pub enum SeparateCluster {
 }
 
 /// If this node is the only voter in its log, waits until a majority of the configured voters follows it.
-pub(crate) async fn confirm_voters(identity: &Identity, raft: &Raft) -> Result<(), SeparateCluster> {
-    if !is_only_voter(identity, raft).await {
+pub(crate) async fn confirm_voters(
+    identity: &Identity,
+    raft: &Raft,
+    images: &watch::Receiver<Arc<ClusterImage>>,
+) -> Result<(), SeparateCluster> {
+    if identity.voters.keys().eq([&identity.node_id]) {
         return Ok(());
+    }
+    // The other voters may have been removed on purpose. A sole voter elects itself, and has then applied that record.
+    loop {
+        if !is_only_voter(identity, raft).await {
+            return Ok(());
+        }
+        let image = images.borrow().clone();
+        if !image.voters.is_empty() {
+            return Ok(());
+        }
+        if leads_with_current_image(&raft.metrics().borrow_watched(), &image) {
+            break;
+        }
+        sleep(REPLAY_POLL_INTERVAL).await;
     }
     if !identity.voters.contains_key(&identity.node_id) {
         return Err(SeparateCluster::NotAVoter);

@@ -12,15 +12,14 @@ use crate::types::RaftMetrics;
 /// The voters and where they answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
-    /// Sets of voters of which each may be the one whose majority is a quorum: those configured, those of the latest
+    /// Sets of voters of which each may be the one whose majority is a quorum: those intended, those of the latest
     /// membership in this node's log, and those of the committed one. A change of voters has two sets in each.
     pub sets: Vec<BTreeSet<BrokerId>>,
     pub endpoints: BTreeMap<BrokerId, Endpoint>,
 }
 
 pub(crate) fn current(identity: &Identity, metrics: &RaftMetrics) -> Voters {
-    let configured: BTreeSet<u64> = identity.voters.keys().copied().collect();
-    let mut sets = vec![configured];
+    let mut sets = vec![identity.intended_voters()];
     sets.extend_from_slice(metrics.membership_config.membership().get_joint_config());
     sets.extend_from_slice(metrics.committed_membership_config.membership().get_joint_config());
     sets.retain(|set| !set.is_empty());

@@ -3,14 +3,16 @@
 //! Room and failure are different things. A disk that failed is given up for good. One that is full refuses what would
 //! grow it, goes on with everything else (reads, deletions, metadata), and takes records again when there is space.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vltava_protocol::batch::Origin;
 use vltava_storage::{Flusher, LogDir, StorageError};
+use vltava_types::TopicPartition;
 
 use crate::cold_reads::ColdReads;
 
@@ -61,7 +63,7 @@ impl Disk {
         // A file system that does not tell is not full.
         let space = vltava_host::fs::space(self.log_dir.path()).ok();
         self.room.look(space.map(|space| space.available_bytes));
-        self.log_if_changed(!self.room.admits(Writer::Client, 0));
+        self.log_if_changed(self.room.refuses_clients());
     }
 
     fn log_if_changed(&self, is_full: bool) {
@@ -101,6 +103,13 @@ pub struct Room {
     reserve_bytes: i64,
     /// As last logged.
     is_full: AtomicBool,
+    /// The largest append that a client was refused since there was last room for it. Free space stops short of the reserve
+    /// by up to that much.
+    refused_bytes: AtomicUsize,
+    /// As of the last look.
+    refuses_clients: AtomicBool,
+    /// Followers that had no room for their leader's records.
+    stalled: Mutex<BTreeSet<TopicPartition>>,
 }
 
 impl Room {
@@ -111,6 +120,9 @@ impl Room {
             free_bytes: AtomicI64::new(i64::MAX),
             reserve_bytes: i64::try_from(reserve_bytes).unwrap_or(i64::MAX),
             is_full: AtomicBool::new(false),
+            refused_bytes: AtomicUsize::new(0),
+            refuses_clients: AtomicBool::new(false),
+            stalled: Mutex::default(),
         }
     }
 
@@ -118,6 +130,29 @@ impl Room {
     #[must_use]
     pub fn admits(&self, writer: Writer, bytes: usize) -> bool {
         admits(self.free_bytes.load(Ordering::Acquire), self.reserve_bytes, writer, bytes)
+    }
+
+    /// Like [`Room::admits`], and remembers the refusal of a client.
+    pub(crate) fn admits_on_leader(&self, writer: Writer, bytes: usize) -> bool {
+        let is_admitted = self.admits(writer, bytes);
+        if !is_admitted && writer == Writer::Client {
+            self.refused_bytes.fetch_max(bytes, Ordering::AcqRel);
+        }
+        is_admitted
+    }
+
+    /// Whether other brokers should lead the partitions here.
+    pub(crate) fn refuses_clients(&self) -> bool {
+        self.refuses_clients.load(Ordering::Acquire)
+    }
+
+    /// A follower has stopped fetching until there is room.
+    pub(crate) fn on_stalled(&self, partition: TopicPartition) {
+        self.stalled.lock().insert(partition);
+    }
+
+    pub(crate) fn is_stalled(&self, partition: TopicPartition) -> bool {
+        self.stalled.lock().contains(&partition)
     }
 
     /// So many bytes were appended.
@@ -128,6 +163,14 @@ impl Room {
     fn look(&self, available_bytes: Option<u64>) {
         let free_bytes = available_bytes.map_or(i64::MAX, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         self.free_bytes.store(free_bytes, Ordering::Release);
+        let has_room = self.admits(Writer::Client, self.refused_bytes.load(Ordering::Acquire));
+        self.refuses_clients.store(!has_room, Ordering::Release);
+        if has_room {
+            self.refused_bytes.store(0, Ordering::Release);
+        }
+        if self.admits(Writer::Follower, 0) {
+            self.stalled.lock().clear();
+        }
     }
 
     /// The file system said that there is nothing left, whatever the last look saw.
@@ -162,6 +205,18 @@ mod tests {
         }
         assert!(admits(i64::MAX, i64::MAX, Writer::Client, 0));
         assert!(!admits(i64::MIN, i64::MAX, Writer::Client, 0));
+    }
+
+    #[test]
+    fn a_directory_is_full_until_a_refused_batch_fits() {
+        let room = Room::new(100);
+        let refuses_at = |available_bytes| {
+            room.look(Some(available_bytes));
+            room.refuses_clients()
+        };
+        assert_eq!([99, 130].map(refuses_at), [true, false]);
+        assert!(!room.admits_on_leader(Writer::Client, 50));
+        assert_eq!([130, 149, 150, 130].map(refuses_at), [true, true, false, false]);
     }
 
     #[test]

@@ -427,6 +427,7 @@ impl<'a> Stream<'a> {
         if matches!(outcome, Err(LeaderNewsError::Full)) {
             tracing::debug!(partition = %partition.name(), leader = %self.leader, "no room for the leader's records");
             self.refused_for_room.insert(partition.id());
+            partition.disk().room.on_stalled(partition.id());
             pause = DISK_PAUSE;
             self.outgoing.unsubscribe.push(update.id);
         } else if let Err(error) = outcome {

@@ -7,6 +7,7 @@ mod absent;
 mod apply;
 mod cleaner;
 mod cut_off;
+mod full_disks;
 mod log_ends;
 mod relocation;
 mod scrub;

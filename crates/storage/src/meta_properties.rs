@@ -2,6 +2,9 @@
 //!
 //! Version 2 adds a line `feature.<name>=<level>` for each feature level that the data may depend on. The first
 //! release refuses that version, and later releases refuse levels that they do not support.
+//!
+//! Kafka's `add-controller` reads the file too, and knows only version 1. Java takes the last line with a key and every
+//! release of Vltava takes the first, so version 2 ends with a second `version` line.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +32,9 @@ impl MetaProperties {
         let mut text =
             format!("version={version}\nnode.id={node_id}\ncluster.id={cluster_id}\ndirectory.id={directory_id}\n");
         text.extend(features.iter().map(|(name, level)| format!("feature.{name}={level}\n")));
+        if version == 2 {
+            text.push_str("# For Apache Kafka's tools:\nversion=1\n");
+        }
         text
     }
 

@@ -268,7 +268,7 @@ async fn claim_directories(
         .clone();
     quorum.confirm_voters().await?;
     tracing::info!(cluster_id, "this node is part of a cluster");
-    directories.claim(Arc::clone(config), cluster_id).await
+    directories.claim(Arc::clone(config), cluster_id, quorum.directory_id()).await
 }
 
 fn quorum_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> QuorumConfig {

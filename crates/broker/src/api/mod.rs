@@ -8,6 +8,7 @@
 pub(crate) mod access;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -59,6 +60,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod refused;
+mod remove_raft_voter;
 pub(crate) mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -68,6 +70,7 @@ mod throttle_time;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod voter_changes;
 mod write_txn_markers;
 
 use std::net::SocketAddr;
@@ -195,6 +198,7 @@ macro_rules! handlers {
 handlers! {
     AddOffsetsToTxnRequest => add_offsets_to_txn,
     AddPartitionsToTxnRequest => add_partitions_to_txn,
+    AddRaftVoterRequest => add_raft_voter,
     AlterClientQuotasRequest => alter_client_quotas,
     AlterConfigsRequest => alter_configs,
     AlterPartitionReassignmentsRequest => alter_partition_reassignments,
@@ -239,6 +243,7 @@ handlers! {
     OffsetDeleteRequest => offset_delete,
     OffsetFetchRequest => offset_fetch,
     OffsetForLeaderEpochRequest => offset_for_leader_epoch,
+    RemoveRaftVoterRequest => remove_raft_voter,
     SaslAuthenticateRequest => sasl_authenticate,
     SaslHandshakeRequest => sasl_handshake,
     SyncGroupRequest => sync_group,

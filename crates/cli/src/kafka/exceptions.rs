@@ -47,6 +47,8 @@ exceptions! {
     MessageTooLarge => "RecordTooLargeException", "The request included a message larger than the max message size the server will accept.";
     StaleControllerEpoch => "ControllerMovedException", "The controller moved to another broker.";
     OffsetMetadataTooLarge => "OffsetMetadataTooLarge", "The metadata field of the offset request was too large.";
+    DuplicateVoter => "DuplicateVoterException", "The voter is already part of the set of voters.";
+    VoterNotFound => "VoterNotFoundException", "The voter is not part of the set of voters.";
     NetworkException => "NetworkException", "The server disconnected before a response was received.";
     CoordinatorLoadInProgress => "CoordinatorLoadInProgressException", "The coordinator is loading and hence can't process requests.";
     CoordinatorNotAvailable => "CoordinatorNotAvailableException", "The coordinator is not available.";

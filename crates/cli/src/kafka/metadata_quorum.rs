@@ -1,5 +1,7 @@
 //! kafka-metadata-quorum: the leader of the metadata quorum, its voters and its observers.
 
+mod controllers;
+
 use std::fmt::Write as _;
 
 use vltava_host::clock;
@@ -32,17 +34,17 @@ const GRAMMAR: Grammar = Grammar {
         },
         Command {
             name: "add-controller",
-            help: "Add a controller. (Not built yet: voters are named by controller.quorum.voters.)",
+            help: "Make the running node that --command-config configures a voter.",
             arguments: &[switch("--dry-run", "Only say what would be done.")],
         },
         Command {
             name: "remove-controller",
-            help: "Remove a controller. (Not built yet: voters are named by controller.quorum.voters.)",
+            help: "Remove a voter from the quorum.",
             arguments: &[
                 option("--controller-id", "-i", "The controller."),
                 option("--controller-directory-id", "-d", "Its directory."),
                 switch("--dry-run", "Only say what would be done."),
-                switch("--unregister", "Unregister it too."),
+                switch("--unregister", "Not supported: use kafka-cluster unregister."),
             ],
         },
     ],
@@ -61,10 +63,12 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     if parsed.has("--bootstrap-controller") {
         return refuse("--bootstrap-controller is not supported: any broker answers for its controller");
     }
-    if parsed.command != "describe" {
-        return refuse(
-            "voters are named by controller.quorum.voters; changing them in a running cluster is not built yet",
-        );
+    let bootstrap = parsed.value("--bootstrap-server").unwrap_or_default();
+    let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
+    match parsed.command {
+        "add-controller" => return controllers::add(&parsed, &connection, console).await,
+        "remove-controller" => return controllers::remove(&parsed, &connection, console).await,
+        _ => {}
     }
     let (is_status, is_replication) = (parsed.has("--status"), parsed.has("--replication"));
     match (is_status, is_replication) {
@@ -79,8 +83,6 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         }
         _ => {}
     }
-    let bootstrap = parsed.value("--bootstrap-server").unwrap_or_default();
-    let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
     let mut admin = super::reach(&connection, console).await?;
     let failed = |error| Failure::Message(last_words(&error));
     let answer = admin.describe_quorum().await.map_err(failed)?;

@@ -12,6 +12,7 @@ mod quotas;
 mod topics;
 mod transactions;
 mod users;
+mod voters;
 
 pub use cluster::{ConfigChange, ConfigResourceType, ElectionType};
 pub use features::{FeatureLevels, Features, UpgradeType};

@@ -60,6 +60,11 @@ impl<'a> Draft<'a> {
         self.image.is_active(broker_id) && !self.sessions.is_offline(broker_id, partition)
     }
 
+    /// Whether the broker has reported that the partition's log directory is full.
+    pub(super) fn is_full(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.sessions.is_full(broker_id, partition)
+    }
+
     /// Whether the broker has told this controller which of its logs do not work. The controller before it may have known of some
     /// of which the image says nothing.
     pub(super) fn has_told_of_logs(&self, broker_id: BrokerId) -> bool {

@@ -106,7 +106,7 @@ impl PartitionUpdate {
         let candidates = self.candidates(draft);
         let may_be_unclean = self.election == Election::Unclean
             || (draft.allows_unclean_election(partition.topic_id) && candidates.have_all_told);
-        self.elect(may_lead, candidates, min_isr, may_be_unclean);
+        self.elect(may_lead, |broker_id| draft.is_full(broker_id, partition), candidates, min_isr, may_be_unclean);
         self.remember_last_leader();
         self.difference()
     }
@@ -217,6 +217,7 @@ impl PartitionUpdate {
     fn elect(
         &mut self,
         may_lead: impl Fn(BrokerId) -> bool,
+        is_full: impl Fn(BrokerId) -> bool,
         candidates: Candidates,
         min_isr: impl Fn(&PartitionImage) -> usize,
         may_be_unclean: bool,
@@ -229,8 +230,11 @@ impl PartitionUpdate {
             is_staying && holds_all.contains(candidate) && may_lead(*candidate)
         };
         let preferred = target.preferred_leader().filter(|_| self.election == Election::Preferred);
-        let kept = preferred.filter(is_clean).or_else(|| target.leader.filter(is_clean));
-        target.leader = kept.or_else(|| target.replicas.iter().copied().find(is_clean));
+        let mut clean =
+            preferred.into_iter().chain(target.leader).chain(target.replicas.iter().copied()).filter(is_clean);
+        // A replica with a full disk leads only if all others are full too, and then the leader stays.
+        let with_space = clean.clone().find(|candidate| !is_full(*candidate));
+        target.leader = with_space.or_else(|| target.leader.filter(is_clean)).or_else(|| clean.next());
         if target.isr.is_empty() {
             target.leader = target.leader.or(candidates.beyond_doubt);
         }

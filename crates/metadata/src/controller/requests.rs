@@ -9,6 +9,7 @@ use vltava_types::{
 };
 
 use super::security::{QuotaAlteration, ScramAlteration};
+use super::{FullReplicas, VoterChange};
 use crate::record::{ConfigResource, Endpoint};
 use crate::scram::{ScramCredential, ScramMechanism};
 
@@ -38,6 +39,8 @@ pub enum ControllerRequest {
     AlterScramCredentials(Vec<ScramAlteration>),
     StoreInitialUsers(Vec<(String, ScramMechanism, ScramCredential)>),
     AlterClientQuotas { alterations: Vec<QuotaAlteration>, validate_only: bool },
+    ChangeVoter(VoterChange),
+    ReportFullReplicas(FullReplicas),
 }
 
 /// Answers to [`ControllerRequest`]. The outer error of a call means that nothing of it was decided.
@@ -64,6 +67,9 @@ pub enum ControllerResponse {
     StoreInitialUsers(Decided<bool>),
     /// One result for each alteration.
     AlterClientQuotas(Decided<Vec<Result<(), ControllerError>>>),
+    /// The change is recorded. The quorum carries it out afterwards.
+    ChangeVoter(Result<(), ControllerError>),
+    ReportFullReplicas(Result<(), ControllerError>),
 }
 
 /// An answer with the offset of the image that it was decided on, or the error that failed the whole request. An older

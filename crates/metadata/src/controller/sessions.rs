@@ -6,6 +6,9 @@ use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset, TopicPartition};
 
 use super::{Heartbeat, LogEnd};
 
+/// How long a report of full replicas holds unless it is repeated.
+const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
+
 /// What is known of one registration since this controller took over. Times are monotonic milliseconds.
 #[derive(Debug)]
 pub(super) struct Session {
@@ -23,6 +26,9 @@ pub(super) struct Session {
     pub(super) offline: Option<BTreeSet<TopicPartition>>,
     /// How far logs here reach, of partitions that await it.
     pub(super) log_ends: BTreeMap<TopicPartition, LogEnd>,
+    /// Partitions whose log directory here was full at `full_reported_ms`.
+    pub(super) full: BTreeSet<TopicPartition>,
+    pub(super) full_reported_ms: i64,
     /// Of the last heartbeat.
     pub(super) sequence: i64,
 }
@@ -77,6 +83,8 @@ impl Sessions {
             left_at: None,
             offline: None,
             log_ends: BTreeMap::new(),
+            full: BTreeSet::new(),
+            full_reported_ms: now_ms,
             sequence: 0,
         };
         self.sessions.entry(broker_id).insert_entry(session).into_mut()
@@ -125,6 +133,13 @@ impl Sessions {
 
     pub(super) fn is_offline(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
         self.offline(broker_id).is_some_and(|offline| offline.contains(&partition))
+    }
+
+    pub(super) fn is_full(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.sessions.get(&broker_id).is_some_and(|session| {
+            session.full.contains(&partition)
+                && self.now_ms.saturating_sub(session.full_reported_ms) < FULL_REPORT_EXPIRY_MS
+        })
     }
 
     /// Partitions whose log has failed on this broker, if it has told this controller.

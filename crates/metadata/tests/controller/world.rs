@@ -11,8 +11,8 @@ use vltava_metadata::codec::{
 };
 use vltava_metadata::controller::{
     AlterConfigs, AlterPartition, AlterPartitions, ConfigOperation, Controller, ControllerConfig, ControllerError,
-    ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, Heartbeat,
-    LogEnd, Reassignment, RegisterBroker, TopicSelector,
+    ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, FullReplica,
+    FullReplicas, Heartbeat, LogEnd, Reassignment, RegisterBroker, TopicSelector,
 };
 use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, PartitionImage};
 use vltava_types::{
@@ -296,6 +296,18 @@ impl World {
                 ControllerResponse::UnregisterBroker(answer) => outcome(&answer),
                 other => unreachable!("{other:?}"),
             },
+            "full" => {
+                let broker_id = broker(words[0]);
+                let replicas = words[1..].iter().map(|word| FullReplica {
+                    partition: self.find(word.trim_end_matches(":stalled")),
+                    is_stalled: word.ends_with(":stalled"),
+                });
+                let broker_epoch = self.image.broker(broker_id).expect("it is registered").broker_epoch;
+                let report = FullReplicas { broker_id, broker_epoch, replicas: replicas.collect() };
+                let response = self.call(&ControllerRequest::ReportFullReplicas(report));
+                assert_eq!(response, ControllerResponse::ReportFullReplicas(Ok(())));
+                String::new()
+            }
             "show" => describe(&self.image, self.find(words[0])),
             other => panic!("unknown command {other}"),
         }

@@ -393,7 +393,7 @@ impl Partition {
         if options.acks == Acks::All {
             leader.check_min_in_sync_replicas()?;
         }
-        if !self.disk.read().room.admits(options.origin.into(), bytes) {
+        if !self.disk.read().room.admits_on_leader(options.origin.into(), bytes) {
             return Err(AppendError::DiskFull);
         }
         Ok(leader)

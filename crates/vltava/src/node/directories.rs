@@ -48,16 +48,27 @@ impl Directories {
         self.logs.online().into_iter().chain(self.metadata.clone()).collect()
     }
 
-    /// Marks new log directories with node and cluster, and refuses those of others.
-    pub async fn claim(self, config: Arc<BrokerConfig>, cluster_id: String) -> anyhow::Result<Self> {
+    /// Marks new log directories with node and cluster, and refuses those of others. A new directory that holds only the
+    /// metadata log gets `quorum_directory_id`, which `kafka-metadata-quorum add-controller` reads from it.
+    pub async fn claim(
+        self,
+        config: Arc<BrokerConfig>,
+        cluster_id: String,
+        quorum_directory_id: DirectoryId,
+    ) -> anyhow::Result<Self> {
         task::blocking(move || {
             for log_dir in self.all() {
                 let path = log_dir.path().display();
                 let Some(found) = log_dir.meta_properties() else {
+                    let is_metadata_only = self.metadata.as_ref().is_some_and(|dir| Arc::ptr_eq(dir, &log_dir));
                     log_dir.write_meta_properties(&MetaProperties {
                         node_id: config.node_id,
                         cluster_id: cluster_id.clone(),
-                        directory_id: DirectoryId::from_random(random::bytes()),
+                        directory_id: if is_metadata_only {
+                            quorum_directory_id
+                        } else {
+                            DirectoryId::from_random(random::bytes())
+                        },
                     })?;
                     continue;
                 };

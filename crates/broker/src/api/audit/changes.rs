@@ -132,6 +132,14 @@ pub fn unregister_broker(request: &UnregisterBrokerRequest, response: &Unregiste
     vec![change(format!("unregister broker {}", request.broker_id), response.error_code)]
 }
 
+pub fn add_raft_voter(request: &AddRaftVoterRequest, response: &AddRaftVoterResponse) -> Vec<Change> {
+    vec![change(format!("add voter {}", request.voter_id), response.error_code)]
+}
+
+pub fn remove_raft_voter(request: &RemoveRaftVoterRequest, response: &RemoveRaftVoterResponse) -> Vec<Change> {
+    vec![change(format!("remove voter {}", request.voter_id), response.error_code)]
+}
+
 pub fn update_features(request: &UpdateFeaturesRequest, response: &UpdateFeaturesResponse) -> Vec<Change> {
     let updates = request.feature_updates.iter().filter(|_| !request.validate_only).map(|update| {
         change(format!("set feature {} to level {}", update.feature, update.max_version_level), response.error_code)

@@ -1,0 +1,228 @@
+//! AddRaftVoter and RemoveRaftVoter (KIP-853).
+//!
+//! The controller only records which nodes should vote. From then on that record replaces `controller.quorum.voters`, and
+//! the quorum's leader changes Raft's membership to match it. A change therefore survives a change of leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_types::{BrokerId, DirectoryId, ErrorCode};
+
+use super::draft::error;
+use super::{Controller, ControllerError, Decision};
+use crate::features::CONTROLLER_VERSION;
+use crate::image::ClusterImage;
+use crate::record::MetadataRecord;
+
+/// A request to add or remove one voter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VoterChange {
+    /// `ports` are those of the controller listeners that the request names.
+    Add {
+        node_id: BrokerId,
+        directory_id: DirectoryId,
+        ports: Vec<u16>,
+    },
+    Remove {
+        node_id: BrokerId,
+        directory_id: DirectoryId,
+    },
+}
+
+/// A voter or learner, as the quorum's leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuorumMember {
+    pub directory_id: DirectoryId,
+    /// Where it answers other nodes.
+    pub port: u16,
+    /// It votes, or will once it has caught up.
+    pub is_voter: bool,
+    /// It is the leader, or has just answered the leader.
+    pub is_live: bool,
+    pub is_caught_up: bool,
+}
+
+impl VoterChange {
+    /// Fails until the cluster has finalized the feature level that changes of voters need.
+    pub fn check_enabled(image: &ClusterImage) -> Result<(), ControllerError> {
+        if CONTROLLER_VERSION.level(image) >= 1 {
+            return Ok(());
+        }
+        let message = "Changing the voters needs controller.version 1. Run `vltava features upgrade`.";
+        Err(error(ErrorCode::UnsupportedVersion, message))
+    }
+
+    /// The voters after this change.
+    fn apply(
+        &self,
+        image: &ClusterImage,
+        members: &BTreeMap<BrokerId, QuorumMember>,
+    ) -> Result<BTreeSet<BrokerId>, ControllerError> {
+        Self::check_enabled(image)?;
+        let mut voters: BTreeSet<BrokerId> = if image.voters.is_empty() {
+            members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect()
+        } else {
+            BTreeSet::clone(&image.voters)
+        };
+        match *self {
+            Self::Add { node_id, directory_id, ref ports } => {
+                if !voters.insert(node_id) {
+                    return Err(error(ErrorCode::DuplicateVoter, format!("Node {node_id} is already a voter.")));
+                }
+                check_learner(image, node_id, members.get(&node_id), directory_id, ports)?;
+            }
+            Self::Remove { node_id, directory_id } => {
+                // A voter that came back with an empty disk is no member for a moment, and has no directory then.
+                let is_same = members.get(&node_id).is_none_or(|member| member.directory_id == directory_id);
+                if !is_same || !voters.remove(&node_id) {
+                    let message = format!("Node {node_id} with directory {directory_id} is not a voter.");
+                    return Err(error(ErrorCode::VoterNotFound, message));
+                }
+                if voters.is_empty() {
+                    return Err(error(
+                        ErrorCode::VoterNotFound,
+                        format!("Cannot remove node {node_id}, the last voter."),
+                    ));
+                }
+            }
+        }
+        let live = voters.iter().filter(|id| members.get(id).is_some_and(|member| member.is_live)).count();
+        if live * 2 <= voters.len() {
+            let message = format!(
+                "The quorum would lose its majority: only {live} of the {} voters after this change are running. \
+                 Remove the voters that are gone first.",
+                voters.len()
+            );
+            return Err(error(ErrorCode::InvalidRequest, message));
+        }
+        Ok(voters)
+    }
+}
+
+impl Controller {
+    /// Sets the members on which the next [`VoterChange`] is decided.
+    pub fn observe_quorum(&mut self, members: BTreeMap<BrokerId, QuorumMember>) {
+        self.quorum = members;
+    }
+
+    pub(super) fn change_voter(
+        &self,
+        image: &ClusterImage,
+        change: &VoterChange,
+    ) -> Decision<Result<(), ControllerError>> {
+        match change.apply(image, &self.quorum) {
+            Ok(voters) => Decision {
+                records: vec![MetadataRecord::Voters { voters: voters.into_iter().collect() }],
+                response: Ok(()),
+            },
+            Err(refused) => Decision { records: vec![], response: Err(refused) },
+        }
+    }
+}
+
+/// As in Kafka, a node that cannot be reached or has not caught up is a timeout.
+fn check_learner(
+    image: &ClusterImage,
+    node_id: BrokerId,
+    member: Option<&QuorumMember>,
+    directory_id: DirectoryId,
+    ports: &[u16],
+) -> Result<(), ControllerError> {
+    let Some(member) = member.filter(|member| member.is_live && member.is_caught_up) else {
+        let message = format!("Node {node_id} is not an observer that has caught up. Start it, and try again.");
+        return Err(error(ErrorCode::RequestTimedOut, message));
+    };
+    // Kafka's tool takes the id from meta.properties, which in a log directory differs from that of the metadata log.
+    let is_log_dir = image.broker(node_id).is_some_and(|broker| broker.log_dirs.contains(&directory_id));
+    if member.directory_id != directory_id && !is_log_dir {
+        let message = format!("Node {node_id} runs with directory {}, not {directory_id}.", member.directory_id);
+        return Err(error(ErrorCode::RequestTimedOut, message));
+    }
+    if !ports.contains(&member.port) {
+        let message =
+            format!("Node {node_id} listens for other nodes on port {}, which the request omits.", member.port);
+        return Err(error(ErrorCode::InvalidRequest, message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_types::Uuid;
+
+    use super::*;
+    use crate::controller::ControllerConfig;
+
+    const DIRECTORY: DirectoryId = DirectoryId(Uuid([1; 16]));
+    const OTHER_DIRECTORY: DirectoryId = DirectoryId(Uuid([2; 16]));
+
+    fn add(id: i32) -> VoterChange {
+        VoterChange::Add { node_id: BrokerId(id), directory_id: DIRECTORY, ports: vec![9093] }
+    }
+
+    fn remove(id: i32) -> VoterChange {
+        VoterChange::Remove { node_id: BrokerId(id), directory_id: DIRECTORY }
+    }
+
+    /// One letter for each node from 1: a `V`oter, a dead `v`oter, a `L`earner, a dead `l`earner, a learner that is `B`ehind.
+    /// Returns the voters after all changes, or the first error.
+    fn decide(nodes: &str, changes: &[VoterChange]) -> Result<Vec<i32>, ErrorCode> {
+        let member = |letter: char| QuorumMember {
+            directory_id: DIRECTORY,
+            port: 9093,
+            is_voter: letter.eq_ignore_ascii_case(&'v'),
+            is_live: letter.is_uppercase(),
+            is_caught_up: letter != 'B',
+        };
+        let mut controller = Controller::new(ControllerConfig::default());
+        controller.observe_quorum((1..).map(BrokerId).zip(nodes.chars().map(member)).collect());
+        let mut image = ClusterImage::default();
+        image.replay_all(&controller.form_cluster(&image, "cluster"));
+        for change in changes {
+            let decision = controller.change_voter(&image, change);
+            decision.response.map_err(|refused| refused.code)?;
+            image.replay_all(&decision.records);
+        }
+        let mut restored = ClusterImage::default();
+        restored.replay_all(&image.to_records());
+        Ok(restored.voters.iter().map(|id| id.value()).collect())
+    }
+
+    #[test]
+    fn a_dead_voter_is_replaced_in_either_order() {
+        assert_eq!(decide("VVvL", &[add(4), remove(3)]), Ok(vec![1, 2, 4]));
+        assert_eq!(decide("VVvL", &[remove(3), add(4)]), Ok(vec![1, 2, 4]));
+    }
+
+    #[test]
+    fn a_change_that_would_lose_the_majority_is_refused() {
+        assert_eq!(decide("VVv", &[remove(2)]), Err(ErrorCode::InvalidRequest));
+        assert_eq!(decide("VVVvv", &[remove(1)]), Err(ErrorCode::InvalidRequest));
+        assert_eq!(decide("VVV", &[remove(1), remove(2)]), Ok(vec![3]));
+        assert_eq!(decide("VL", &[remove(1)]), Err(ErrorCode::VoterNotFound));
+    }
+
+    #[test]
+    fn only_a_running_learner_that_has_caught_up_is_added() {
+        assert_eq!(decide("VL", &[add(1)]), Err(ErrorCode::DuplicateVoter));
+        assert_eq!(decide("VL", &[add(2), add(2)]), Err(ErrorCode::DuplicateVoter));
+        for nodes in ["V", "Vl", "VB"] {
+            assert_eq!(decide(nodes, &[add(2)]), Err(ErrorCode::RequestTimedOut), "{nodes}");
+        }
+        let described = |directory_id, port| VoterChange::Add { node_id: BrokerId(2), directory_id, ports: vec![port] };
+        assert_eq!(decide("VL", &[described(OTHER_DIRECTORY, 9093)]), Err(ErrorCode::RequestTimedOut));
+        assert_eq!(decide("VL", &[described(DIRECTORY, 9092)]), Err(ErrorCode::InvalidRequest));
+    }
+
+    #[test]
+    fn only_a_voter_with_the_named_directory_is_removed() {
+        assert_eq!(decide("VVL", &[remove(3)]), Err(ErrorCode::VoterNotFound));
+        let other = VoterChange::Remove { node_id: BrokerId(2), directory_id: OTHER_DIRECTORY };
+        assert_eq!(decide("VVL", &[other]), Err(ErrorCode::VoterNotFound));
+    }
+
+    #[test]
+    fn nothing_changes_before_the_feature_is_finalized() {
+        let refused = remove(1).apply(&ClusterImage::default(), &BTreeMap::new()).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::UnsupportedVersion);
+    }
+}
