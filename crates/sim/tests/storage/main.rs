@@ -21,13 +21,19 @@ fn seeds() -> std::ops::Range<u64> {
     number(from)..number(to)
 }
 
+/// Each seed, and whether its history uses the journal.
+fn histories() -> impl Iterator<Item = (u64, bool)> {
+    seeds().flat_map(|seed| [(seed, false), (seed, true)])
+}
+
 /// Runs all seeds, and tells of all that fail.
 fn check(trouble: Trouble) {
     let mut recoveries = 0;
-    let failed: Vec<u64> = seeds()
-        .filter(|seed| {
+    let failed: Vec<(u64, bool)> = histories()
+        .filter(|(seed, is_journaled)| {
             let outcome = std::panic::catch_unwind(|| {
                 let mut run = Run::new(*seed, trouble);
+                run.is_journaled = *is_journaled;
                 run.run(STEPS);
                 run.recoveries
             });

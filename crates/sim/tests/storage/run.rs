@@ -2,6 +2,7 @@
 
 mod cleaning;
 mod decay;
+mod journaling;
 mod late;
 mod moving;
 mod operations;
@@ -67,6 +68,8 @@ struct Driven {
 pub struct Run {
     random: Generator,
     trouble: Trouble,
+    /// Whether appends are committed to the journals too.
+    pub is_journaled: bool,
     pub disk: SimDisk,
     log_dirs: [Arc<LogDir>; 2],
     logs: Vec<Driven>,
@@ -131,7 +134,20 @@ impl Run {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
         let story = Story { seed, lines: vec![format!("{trouble:?} with {config:?}")] };
         let config = Arc::new(config);
-        Self { random, trouble, disk, log_dirs, logs, config, runtime, now: DAY_MS, story, recoveries: 0, starts: 0 }
+        Self {
+            random,
+            trouble,
+            is_journaled: false,
+            disk,
+            log_dirs,
+            logs,
+            config,
+            runtime,
+            now: DAY_MS,
+            story,
+            recoveries: 0,
+            starts: 0,
+        }
     }
 
     /// Runs `steps` operations, and ends with a loss of power.
@@ -141,7 +157,7 @@ impl Run {
                 self.arm();
             }
             let index = self.random.below(self.logs.len() as u64) as usize;
-            let outcome = self.step(index);
+            let outcome = if self.is_journaled { self.step_with_journal(index) } else { self.step(index) };
             self.finish(outcome);
         }
         self.tell("the power fails");

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use vltava_host::disk::SyncSite;
 
 use crate::run::{Run, Trouble};
-use crate::{STEPS, scripts, seeds};
+use crate::{STEPS, histories, scripts};
 
 /// What the histories go through in turn.
 const TROUBLES: [Trouble; 4] = [Trouble::Crashes, Trouble::DecayingDisk, Trouble::FullDisk, Trouble::FailingDisk];
@@ -15,6 +15,8 @@ const TROUBLES: [Trouble; 4] = [Trouble::Crashes, Trouble::DecayingDisk, Trouble
 const OLDER_IS_AS_GOOD: &str = "what an older one says is true, and costs time at most";
 
 const ANOTHER_FOLLOWS: &str = "another sync of the same directory follows before anything relies on it";
+
+const ZEROS_ONLY: &str = "the next commit would sync the zeros, only more slowly";
 
 /// Syncs that nothing misses, by what is synced, the function and the line of code, and why they are there or do no harm.
 const NOT_MISSED: &[(&str, &str, &str)] = &[
@@ -64,11 +66,15 @@ const NOT_MISSED: &[(&str, &str, &str)] = &[
     ("vltava-stays.tmp", "stay: ", "it is empty"),
     ("directory", "stay: ", "it takes a disk that fails, keeps a copy that it was to remove, and works again"),
     ("directory", "make_way: ", "it takes a loss of power between a move and the end of the old directory"),
+    ("vltava-journal-0", "grow_to: ", ZEROS_ONLY),
+    ("vltava-journal-1", "grow_to: ", ZEROS_ONLY),
     ("directory", "find_partitions: fs::sync_dir(", "it takes a process that ends between a rename and its sync"),
 ];
 
-fn run(seed: u64) -> Run {
-    Run::new(seed, TROUBLES[seed as usize % TROUBLES.len()])
+fn run((seed, is_journaled): (u64, bool)) -> Run {
+    let mut run = Run::new(seed, TROUBLES[seed as usize % TROUBLES.len()]);
+    run.is_journaled = is_journaled;
+    run
 }
 
 fn sites() -> BTreeSet<SyncSite> {
@@ -78,12 +84,12 @@ fn sites() -> BTreeSet<SyncSite> {
         run.run(STEPS);
         run.disk.sync_sites()
     };
-    (0..300).flat_map(of_seed).collect()
+    (0..300).flat_map(|seed| [(seed, false), (seed, true)]).flat_map(of_seed).collect()
 }
 
 /// The seed that misses the sync.
-fn missed_by(site: &SyncSite) -> Option<u64> {
-    seeds().find(|seed| {
+fn missed_by(site: &SyncSite) -> Option<(u64, bool)> {
+    histories().find(|seed| {
         let outcome = std::panic::catch_unwind(|| {
             let mut run = run(*seed);
             run.disk.leave_out_syncs_of(site.clone());
@@ -119,7 +125,7 @@ fn verdict(site: &SyncSite, scripts: &[Script]) -> Result<String, String> {
     } else if let Some(why) = excuse(site) {
         Ok(why.to_owned())
     } else if let Some(seed) = missed_by(site) {
-        Ok(format!("seed {seed}"))
+        Ok(format!("seed {seed:?}"))
     } else {
         Err(format!("{site}: {}", line_of(site)))
     }

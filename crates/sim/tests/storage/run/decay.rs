@@ -15,6 +15,10 @@ impl Run {
     /// A bit decays, which is found in one way or another, before anybody is served what it is part of. The replica then begins
     /// anew, as the broker has it do.
     pub(super) fn decay(&mut self, index: usize) -> Outcome {
+        if self.is_journaled {
+            // A replay would repair the bit.
+            self.checkpoint_journal(self.logs[index].home)?;
+        }
         let Some((path, length)) = self.decay_bit(index)? else { return Ok(()) };
         match self.random.below(5) {
             0 => {
