@@ -11,6 +11,7 @@ mod follower;
 #[cfg(vltava_sim)]
 mod inspection;
 mod leader;
+mod lock;
 mod read;
 mod relocation;
 mod role;
@@ -43,6 +44,7 @@ pub use follower::LeaderNewsError;
 pub use inspection::{Glance, Inspection, Leads};
 pub use leader::{FollowerRead, NotLeading};
 pub(crate) use leader::{Reach, ThrottledSides};
+use lock::PartitionLock;
 pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
@@ -78,7 +80,7 @@ pub struct Partition {
     /// Locked only within [`Partition::status`] and [`Partition::transition`], never over I/O.
     status: Mutex<Status>,
     myself: Weak<Partition>,
-    state: Mutex<State>,
+    state: PartitionLock<State>,
     /// Rung, for everybody, whenever an acknowledgement may have become possible or impossible.
     acknowledged: Notify,
     traffic: Traffic,
@@ -201,7 +203,7 @@ impl Partition {
             surroundings,
             status: Mutex::new(Status::OPENED),
             myself: Weak::clone(myself),
-            state: Mutex::new(state),
+            state: PartitionLock::new(state),
             acknowledged: Notify::new(),
             traffic: Traffic::default(),
         });

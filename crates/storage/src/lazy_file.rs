@@ -135,7 +135,7 @@ impl LazyFile {
         }
         let file = match descriptor.used.upgrade() {
             Some(file) => file,
-            None if fs::may_wait() => Arc::new(open(&self.path, false).at(&self.path)?),
+            None if fs::may_wait() => Arc::new(crate::block_in_place(|| open(&self.path, false)).at(&self.path)?),
             None => return Err(would_wait()).at(&self.path),
         };
         hold(&mut descriptor, &file, in_any_case);

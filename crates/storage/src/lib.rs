@@ -12,6 +12,7 @@
 //! Invariant, per log: `log_start_offset <= recovery_point <= log_end_offset`, where everything below the recovery
 //! point is on disk, in a segment or in the journal.
 
+mod blocking;
 mod checkpoint;
 mod cleaner;
 mod config;
@@ -42,6 +43,7 @@ mod segment;
 mod transaction_index;
 mod truncation;
 
+pub use blocking::block_in_place;
 pub use checkpoint::OffsetCheckpoint;
 pub use cleaner::{
     CleanableRange, CleanedSegment, CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, CleaningStats,
@@ -63,7 +65,7 @@ pub use reader::{LogReader, ReadLimits, TimestampedOffset};
 pub use recovery::RecoveryReport;
 pub use region::{FileRegion, WarmRead};
 pub use relocation::{Copied, FutureLog, Rival, is_newer};
-pub use retention::DeletedSegments;
+pub use retention::{DeletedFile, DeletedSegments};
 pub use scrub::SegmentScrub;
 pub use segment::SegmentInfo;
 pub use transaction_index::AbortedTransaction;

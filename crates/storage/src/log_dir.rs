@@ -196,7 +196,7 @@ impl LogDir {
     /// A write or flush has failed: the next process must not believe what it finds in the page cache (trap 27).
     pub fn mark_failed(&self) {
         // The disk may refuse this too. Then it does not take a start's writes either.
-        let _ = fs::write(self.path.join(FAILED_FILE), b"");
+        let _ = crate::block_in_place(|| fs::write(self.path.join(FAILED_FILE), b""));
     }
 
     /// Partitions that were being moved to this directory when the last run ended, once. What was copied is gone.

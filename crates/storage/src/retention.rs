@@ -23,6 +23,17 @@ pub struct DeletedSegments {
     pub log_start_offset: Offset,
 }
 
+/// A `.deleted` file whose delay has passed. If it is not removed, the next start removes it.
+#[derive(Debug)]
+pub struct DeletedFile(PathBuf);
+
+impl DeletedFile {
+    /// Succeeds if the file is gone already: an operator may have removed it, or the log was deleted.
+    pub fn remove(self) -> Result<(), StorageError> {
+        remove_if_present(&self.0)
+    }
+}
+
 impl Log {
     /// Deletes whole segments that retention (`retention.ms`, `retention.bytes`) or the log start offset no longer
     /// protects, oldest first, and never one that reaches beyond `high_watermark`. Their files are renamed to `.deleted`
@@ -89,14 +100,16 @@ impl Log {
 
     /// Removes one of them: a large file takes its time. Returns whether there was one.
     pub fn remove_deleted_file(&mut self, now: TimestampMs) -> Result<bool, StorageError> {
+        self.take_deleted_file(now).map_or(Ok(false), |file| file.remove().map(|()| true))
+    }
+
+    /// One of them, to be removed without the log's lock.
+    pub fn take_deleted_file(&mut self, now: TimestampMs) -> Option<DeletedFile> {
         let delay_ms = self.config.file_delete_delay_ms;
         let is_due =
             |(deleted_at, _): &(TimestampMs, PathBuf)| now.value().saturating_sub(deleted_at.value()) >= delay_ms;
-        let Some(index) = self.deleted.iter().position(is_due) else { return Ok(false) };
-        let (_, path) = self.deleted.remove(index);
-        // Somebody may have made room by hand.
-        remove_if_present(&path)?;
-        Ok(true)
+        let index = self.deleted.iter().position(is_due)?;
+        Some(DeletedFile(self.deleted.remove(index).1))
     }
 
     /// The active segment may go too, if all of its records are too old, or if nothing is to be kept at all

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
-use vltava_storage::StorageError;
+use vltava_storage::{StorageError, block_in_place};
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, Offset};
 
 use super::status::{Event, Integrity};
@@ -137,7 +137,7 @@ impl Partition {
         }
         // Not at the start of the log that was here, which may be where the disk has lost the first records. The leader tells
         // where its own log starts.
-        if let Err(error) = log.begin_anew() {
+        if let Err(error) = block_in_place(|| log.begin_anew()) {
             self.disk.read().on_error(&error);
             return false;
         }
@@ -166,7 +166,7 @@ impl Partition {
     /// The log is about to lose what it holds: until it is in sync again, it is not to be taken for whole.
     pub(super) fn doubt(&self) -> Result<(), StorageError> {
         let disk = self.disk.read();
-        disk.log_dir.doubt(&self.name).inspect_err(|error| disk.on_error(error))
+        block_in_place(|| disk.log_dir.doubt(&self.name)).inspect_err(|error| disk.on_error(error))
     }
 
     pub(super) fn is_unusable(&self) -> bool {

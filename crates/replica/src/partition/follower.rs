@@ -8,7 +8,7 @@ use vltava_protocol::batch::{BatchError, BatchHeader, batches};
 use vltava_replication::{
     Durability, EpochEndOffset, FollowerAction, FollowerState, FollowerSubscription, LeaderMessageError, LogOffsets,
 };
-use vltava_storage::{Log, StorageError};
+use vltava_storage::{Log, StorageError, block_in_place};
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use super::leader::must_flush;
@@ -266,7 +266,7 @@ impl Partition {
         let Role::Follower(follower) = &mut state.role else { return Err(LeaderNewsError::NotFollowing) };
         let outcome = match action {
             FollowerAction::TruncateTo(offset) => {
-                let truncated = log.truncate_to(offset);
+                let truncated = block_in_place(|| log.truncate_to(offset));
                 // If something is damaged, that is told when the log is the shorter one already.
                 let log_end_offset = log.log_end_offset();
                 if follower.on_truncated(log_end_offset) {
@@ -281,7 +281,7 @@ impl Partition {
             }
             FollowerAction::RestartAt(offset) => {
                 self.doubt()?;
-                log.truncate_fully_and_start_at(offset).map(|()| follower.on_restarted(offset))
+                block_in_place(|| log.truncate_fully_and_start_at(offset)).map(|()| follower.on_restarted(offset))
             }
             FollowerAction::Append => Ok(()),
             FollowerAction::AdvanceHighWatermark(high_watermark) => {

@@ -24,6 +24,8 @@ impl Partition {
         while let Some(deleted_bytes) = self.delete_oldest_segment(now, end)? {
             segments += 1;
             bytes += deleted_bytes;
+            // The next deletion would otherwise sync the directory under the lock.
+            self.flush_without_lock()?;
         }
         if segments > 0 {
             let log_start_offset = self.log_start_offset();
@@ -48,14 +50,29 @@ impl Partition {
         Ok(deleted)
     }
 
-    /// Removes the files of segments that were deleted or replaced long enough ago, one at a time as well.
+    /// Flushes the log on this thread. What there is no room for is left to the flusher.
+    fn flush_without_lock(&self) -> Result<(), StorageError> {
+        let disk = self.disk();
+        let Some(flush) = self.begin_flush(disk.log_dir.path()) else { return Ok(()) };
+        match flush.run() {
+            Ok(()) => self.end_flush(&flush),
+            Err(error) if error.is_full() => {}
+            Err(error) => {
+                disk.on_error(&error);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the files of segments that were deleted or replaced long enough ago, without the lock.
     pub(crate) fn remove_deleted_files(&self, now: TimestampMs) -> Result<(), StorageError> {
         loop {
             let mut state = self.state.lock();
-            let Some(log) = &mut state.log else { return Ok(()) };
-            if !log.remove_deleted_file(now).inspect_err(|error| self.disk.read().on_error(error))? {
-                return Ok(());
-            }
+            let Some(file) = state.log.as_mut().and_then(|log| log.take_deleted_file(now)) else { return Ok(()) };
+            let disk = self.disk();
+            drop(state);
+            file.remove().inspect_err(|error| disk.on_error(error))?;
         }
     }
 

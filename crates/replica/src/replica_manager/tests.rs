@@ -5,6 +5,7 @@ mod cluster;
 mod compaction;
 mod disks;
 mod flushing;
+mod stalls;
 mod transactions;
 
 use std::sync::Arc;

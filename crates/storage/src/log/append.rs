@@ -60,7 +60,7 @@ impl Log {
         for (i, (header, _)) in headers.iter().enumerate() {
             if self.must_roll(header, run_bytes, run_start < i) {
                 self.append_run(bytes, &headers[run_start..i])?;
-                self.roll(self.base_offset_for(header))?;
+                crate::block_in_place(|| self.roll(self.base_offset_for(header)))?;
                 rolled = true;
                 run_start = i;
                 run_bytes = 0;

@@ -83,7 +83,7 @@ impl LogDir {
     pub fn withdraw_voucher(&self) -> Result<(), StorageError> {
         let mut has_voucher = self.has_voucher.lock();
         if *has_voucher {
-            remove_durably(self)?;
+            crate::block_in_place(|| remove_durably(self))?;
             *has_voucher = false;
         }
         Ok(())

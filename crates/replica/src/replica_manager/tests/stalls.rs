@@ -1,0 +1,63 @@
+//! A log directory that stalls does not stall the others.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use vltava_host::task;
+use vltava_types::Offset;
+
+use super::cluster::{Cluster, partition_of, produce, read_all, until};
+use super::disks::hang_disk_of;
+
+/// More than the runtime has workers.
+const WAITING_PRODUCERS: usize = 8;
+
+/// Ends the stall if the test cannot, because no worker is left.
+const LONGEST_STALL: Duration = Duration::from_secs(20);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn produce_and_fetch_go_on_while_another_directory_stalls() {
+    let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
+    let stalled = cluster.leader(partition_of(cluster.create_topic("stalled", &[&[1]], &[]))).await;
+    let healthy = cluster.leader(partition_of(cluster.create_topic("healthy", &[&[1]], &[]))).await;
+    assert!(!Arc::ptr_eq(&stalled.disk(), &healthy.disk()));
+
+    // No flush ends, and a thread keeps the partition's lock, as a truncation does that waits for the disk.
+    let flushes_hang = hang_disk_of(&stalled).await;
+    let (lock_is_kept, end) = mpsc::channel::<()>();
+    let is_locked = Arc::new(AtomicBool::new(false));
+    let (partition, locked) = (Arc::clone(&stalled), Arc::clone(&is_locked));
+    let holder = task::spawn(task::blocking(move || {
+        partition.with_log(|_, _| {
+            locked.store(true, Ordering::Release);
+            end.recv_timeout(LONGEST_STALL)
+        })
+    }));
+    until("the lock is taken", || is_locked.load(Ordering::Acquire)).await;
+    let started = Arc::new(AtomicUsize::new(0));
+    let start_producer = |_| {
+        let (partition, started) = (Arc::clone(&stalled), Arc::clone(&started));
+        task::spawn(async move {
+            started.fetch_add(1, Ordering::AcqRel);
+            produce(&partition, &["late"]).await
+        })
+    };
+    let producers: Vec<_> = (0..WAITING_PRODUCERS).map(start_producer).collect();
+    until("all producers wait", || started.load(Ordering::Acquire) == WAITING_PRODUCERS).await;
+
+    let client = task::spawn(async move {
+        for offset in 0..20 {
+            assert_eq!(produce(&healthy, &["a"]).await, Ok(Offset(offset)));
+        }
+        read_all(&healthy)
+    });
+    assert_eq!(client.await.expect("it is served"), ["a"; 20]);
+
+    drop((lock_is_kept, flushes_hang));
+    let stall = holder.await.expect("it ends");
+    assert_eq!(stall, Some(Err(mpsc::RecvTimeoutError::Disconnected)), "the stall outlasted the client");
+    for producer in producers {
+        assert!(producer.await.expect("it ends").is_ok());
+    }
+}
