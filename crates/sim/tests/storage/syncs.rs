@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use vltava_host::disk::SyncSite;
 
 use crate::run::{Run, Trouble};
-use crate::{STEPS, histories, scripts};
+use crate::{STEPS, scripts, seeds};
 
 /// What the histories go through in turn.
 const TROUBLES: [Trouble; 4] = [Trouble::Crashes, Trouble::DecayingDisk, Trouble::FullDisk, Trouble::FailingDisk];
@@ -89,7 +89,10 @@ fn sites() -> BTreeSet<SyncSite> {
 
 /// The seed that misses the sync.
 fn missed_by(site: &SyncSite) -> Option<(u64, bool)> {
-    histories().find(|seed| {
+    // The histories of the other kind come last: they seldom miss it, and take as long.
+    let is_of_journal = site.path().contains("journal");
+    let of_kind = |is_journaled: bool| seeds().map(move |seed| (seed, is_journaled));
+    of_kind(is_of_journal).chain(of_kind(!is_of_journal)).find(|seed| {
         let outcome = std::panic::catch_unwind(|| {
             let mut run = run(*seed);
             run.disk.leave_out_syncs_of(site.clone());
