@@ -1,6 +1,7 @@
 //! Histories that random ones have found, each on many disks.
 
 mod doubting;
+mod journaling;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,10 @@ pub const ALL: &[fn()] = &[
     a_move_leaves_one_log_whenever_the_power_fails,
     doubting::what_was_acknowledged_in_memory_is_doubted_when_power_was_lost,
     doubting::a_log_that_was_cut_is_doubted_by_the_next_start_too,
+    journaling::a_commit_survives_a_loss_of_power_during_its_replay,
+    journaling::a_commit_survives_a_checkpoint_and_a_clean_shutdown,
+    journaling::a_truncated_commit_is_not_replayed,
+    journaling::a_log_whose_deletion_is_interrupted_is_complete_or_gone,
 ];
 
 thread_local! {

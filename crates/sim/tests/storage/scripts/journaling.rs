@@ -1,0 +1,113 @@
+//! Each sync of the journal, with the loss of power that needs it.
+
+use vltava_storage::Commit;
+
+use super::*;
+
+/// With one log, segments are synced one by one; with two, the file system is. Either journal file may be the active one.
+const SETUPS: u64 = 32;
+
+/// A directory whose last commit is only in the journal, its logs, and where they end.
+fn committed(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
+    let disk = mount(seed);
+    let log_dir = open();
+    let create = |index: u64| {
+        let name = PartitionName::new("orders", PartitionIndex(index as i32));
+        let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), config()).expect("created");
+        log.set_journaled(true);
+        log
+    };
+    let mut logs: Vec<Log> = (0..=seed % 2).map(create).collect();
+    log_dir.journal().enable(0);
+    maintain(&log_dir);
+    commit(&log_dir, &mut logs);
+    if seed % 4 >= 2 {
+        log_dir.journal().request_checkpoint();
+        commit(&log_dir, &mut logs);
+        maintain(&log_dir);
+    }
+    let end = logs[0].log_end_offset();
+    (disk, log_dir, logs, end)
+}
+
+fn commit(log_dir: &LogDir, logs: &mut [Log]) {
+    let append = |log: &mut Log| {
+        log.append_as_leader(&batch(log.log_end_offset().value())).expect("appended");
+        log.begin_flush().expect("something was appended")
+    };
+    let mut flushes: Vec<_> = logs.iter_mut().map(append).collect();
+    assert_eq!(log_dir.journal().commit(&mut flushes).expect("the disk works"), Commit::Durable);
+    for (log, flush) in logs.iter_mut().zip(&flushes) {
+        log.end_flush(flush);
+    }
+}
+
+fn maintain(log_dir: &LogDir) {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
+    runtime.block_on(log_dir.journal().maintain()).expect("there is space");
+}
+
+fn checkpoint_journal(log_dir: &LogDir) {
+    log_dir.journal().request_checkpoint();
+    maintain(log_dir);
+}
+
+fn end_after_power_loss(disk: &SimDisk) -> Offset {
+    disk.lose_power();
+    load(disk).1.log.log_end_offset()
+}
+
+#[test]
+pub fn a_commit_survives_a_loss_of_power_during_its_replay() {
+    for (seed, change) in (0..SETUPS).flat_map(|seed| (1..16).map(move |change| (seed, change))) {
+        let (disk, log_dir, logs, end) = committed(seed);
+        drop((logs, log_dir));
+        disk.lose_power();
+        disk.restore_power();
+        disk.set_faults(Faults { power_fails_at: Some(change), ..Faults::default() });
+        drop(try_load());
+        assert_eq!(end_after_power_loss(&disk), end, "disk {seed}, change {change}");
+    }
+}
+
+#[test]
+pub fn a_commit_survives_a_checkpoint_and_a_clean_shutdown() {
+    for (seed, shuts_down) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (disk, log_dir, mut logs, end) = committed(seed);
+        if shuts_down {
+            logs.iter_mut().for_each(|log| log.close().expect("closed"));
+            log_dir.write_clean_shutdown_marker(BrokerEpoch(1)).expect("written");
+        } else {
+            checkpoint_journal(&log_dir);
+        }
+        drop((logs, log_dir));
+        assert_eq!(end_after_power_loss(&disk), end, "disk {seed}");
+    }
+}
+
+#[test]
+pub fn a_truncated_commit_is_not_replayed() {
+    for (seed, is_checkpointed) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (disk, log_dir, mut logs, end) = committed(seed);
+        if is_checkpointed {
+            checkpoint_journal(&log_dir);
+        }
+        logs[0].truncate_to(end.plus(-1)).expect("truncated");
+        drop((logs, log_dir));
+        assert_eq!(end_after_power_loss(&disk), end.plus(-1), "disk {seed}");
+    }
+}
+
+#[test]
+pub fn a_log_whose_deletion_is_interrupted_is_complete_or_gone() {
+    for (seed, change) in (0..SETUPS).flat_map(|seed| (1..6).map(move |change| (seed, change))) {
+        let (disk, log_dir, mut logs, end) = committed(seed);
+        disk.set_faults(Faults { power_fails_at: Some(change), ..Faults::default() });
+        assert!(log_dir.delete(logs.remove(0), TimestampMs(0)).is_err(), "the power fails first");
+        drop((logs, log_dir));
+        disk.restore_power();
+        if fs::metadata(Path::new(DIRECTORY).join(name().to_string())).is_ok() {
+            assert_eq!(end_after_power_loss(&disk), end, "disk {seed}, change {change}");
+        }
+    }
+}
