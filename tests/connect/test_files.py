@@ -4,9 +4,11 @@ import os
 import shutil
 import signal
 import subprocess
+import threading
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer
 from records import append, consume, expect_text, file_sink, file_source, produce
 
 from harness.connect import TIMEOUT, write_properties
@@ -107,6 +109,25 @@ def test_an_undecodable_record_stops_the_task_at_its_offset(make_worker, cluster
     assert worker.call("GET", f"{path}/offsets") == (200, skip)
     worker.call("PUT", f"{path}/resume")
     expect_text(tmp_path / "out", "good\nafter\n")
+
+
+def test_altering_offsets_waits_until_the_sinks_group_is_empty(make_worker, cluster, tmp_path, name):
+    produce(cluster, name, [(None, envelope("a")), (None, envelope("b"))])
+    sink = file_sink(name, tmp_path / "out")
+    worker = make_worker().start(sink)
+    expect_text(tmp_path / "out", "a\nb\n")
+    path = f"/connectors/{sink['name']}"
+    worker.call("PUT", f"{path}/stop")
+    group = {"group.id": f"connect-{sink['name']}", "enable.auto.commit": False}
+    member = Consumer({"bootstrap.servers": cluster.bootstrap, **group})
+    member.subscribe([name])
+    wait_for("the assignment", lambda: member.poll(0.1) is None and member.assignment(), TIMEOUT)
+    leaving = threading.Timer(1, member.close)
+    leaving.start()
+    back = {"offsets": [{"partition": {"kafka_topic": name, "kafka_partition": 0}, "offset": {"kafka_offset": 1}}]}
+    status, _ = worker.call("PATCH", f"{path}/offsets", back)
+    leaving.join()
+    assert (status, worker.call("GET", f"{path}/offsets")) == (200, (200, back))
 
 
 def test_undecodable_records_go_to_the_dead_letter_topic(make_worker, cluster, tmp_path, name):

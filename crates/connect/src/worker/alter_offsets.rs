@@ -1,15 +1,23 @@
 //! Reads and alters a connector's offsets (KIP-875).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use vltava_client::{Admin, AdminError};
+use vltava_types::ErrorCode;
 
 use super::clients::Clients;
 use super::pipeline::End;
 use super::source_output::{Output, committed_offsets};
 use super::{TargetState, Worker, WorkerError};
 use crate::Offsets;
+
+/// If a task stops during a rebalance, its group takes no offsets from outside until that rebalance ends.
+const EMPTY_GROUP_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 impl Worker {
     /// The committed offsets. Those of a sink have the keys `kafka_topic`, `kafka_partition` and `kafka_offset`.
@@ -86,12 +94,38 @@ async fn alter_group_offsets(clients: &Clients, changes: Option<Offsets>) -> Res
         }
     }
     let (mut admin, group) = (clients.admin().await?, group(clients)?);
+    let deadline = Instant::now() + EMPTY_GROUP_TIMEOUT;
+    loop {
+        match write_offsets(&mut admin, group, &commits, &deletions).await {
+            Err(AdminError::Api(error)) if is_group_in_use(error.code) && Instant::now() < deadline => {
+                sleep(RETRY_BACKOFF).await;
+            }
+            Err(AdminError::Api(error)) if is_group_in_use(error.code) => {
+                return Err(
+                    anyhow!("cannot alter offsets: group {group} still has members. Stop them and try again").into()
+                );
+            }
+            outcome => return Ok(outcome.context("cannot alter offsets")?),
+        }
+    }
+}
+
+async fn write_offsets(
+    admin: &mut Admin,
+    group: &str,
+    commits: &BTreeMap<(String, i32), i64>,
+    deletions: &[(String, i32)],
+) -> Result<(), AdminError> {
     if !commits.is_empty() {
-        admin.commit_offsets(group, &commits).await.context("cannot commit offsets")?;
+        admin.commit_offsets(group, commits).await?;
     }
     if !deletions.is_empty() {
-        let outcomes = admin.delete_offsets(group, &deletions).await.context("cannot delete offsets")?;
-        outcomes.into_values().collect::<Result<(), _>>().context("cannot delete offsets")?;
+        admin.delete_offsets(group, deletions).await?.into_values().collect::<Result<(), _>>()?;
     }
     Ok(())
+}
+
+const fn is_group_in_use(code: ErrorCode) -> bool {
+    use ErrorCode::{GroupSubscribedToTopic, NonEmptyGroup, RebalanceInProgress, UnknownMemberId};
+    matches!(code, UnknownMemberId | RebalanceInProgress | GroupSubscribedToTopic | NonEmptyGroup)
 }
