@@ -30,12 +30,21 @@ pub fn build_dist() -> anyhow::Result<PathBuf> {
     build("dist")
 }
 
+/// Where [`build_release`] leaves the program.
+pub fn release_binary() -> anyhow::Result<PathBuf> {
+    binary("release")
+}
+
 fn build(profile: &str) -> anyhow::Result<PathBuf> {
-    if let Some(binary) = std::env::var_os("VLTAVA_BINARY") {
-        return Ok(std::path::absolute(binary)?);
+    if std::env::var_os("VLTAVA_BINARY").is_none() {
+        run(cargo().args(["build", "--locked", "--profile", profile, "--package", "vltava"]))?;
     }
-    run(cargo().args(["build", "--locked", "--profile", profile, "--package", "vltava"]))?;
-    Ok(target().join(profile).join("vltava"))
+    binary(profile)
+}
+
+fn binary(profile: &str) -> anyhow::Result<PathBuf> {
+    let built = || target().join(profile).join("vltava");
+    Ok(std::path::absolute(std::env::var_os("VLTAVA_BINARY").map_or_else(built, PathBuf::from))?)
 }
 
 impl LocalCluster {

@@ -9,12 +9,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use crate::cluster::build_release;
+use crate::cluster::{build_release, release_binary};
 use crate::suites::Suite;
 use crate::{headline, run, target};
 
 /// How many suites with real brokers run at once.
 const BROKER_LANES: u16 = 2;
+
+/// How many suites run at the lowest priority. They take the processor time that everything else leaves.
+const BACKGROUND_LANES: u16 = 2;
 
 /// Each lane has its own ports, so that no suite takes the port of another suite's restarting broker.
 const FIRST_PORT: u16 = 10_000;
@@ -33,12 +36,12 @@ pub fn in_series(suites: &[Suite]) -> anyhow::Result<()> {
     summarize(&stages, started)
 }
 
-/// Builds the broker, then runs the suites in lanes. A suite's output is printed when it ends.
+/// Runs the suites in lanes. Those with real brokers begin when the broker is built. A suite's output is printed when it
+/// ends.
 pub fn side_by_side(suites: &[Suite]) -> anyhow::Result<()> {
     let started = Instant::now();
     let xtask = std::env::current_exe()?;
-    let binary = build_release()?;
-    let mut stages = vec![Stage { title: "Release build".to_owned(), passed: true, elapsed: started.elapsed() }];
+    let binary = release_binary()?;
     let (background, with_brokers): (Vec<_>, Vec<_>) = suites.iter().partition(|suite| suite.is_processor_bound());
     let (background, with_brokers) = (Mutex::new(background.into_iter()), Mutex::new(with_brokers.into_iter()));
     let run_lane = |lane: u16| {
@@ -46,9 +49,15 @@ pub fn side_by_side(suites: &[Suite]) -> anyhow::Result<()> {
         let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         std::iter::from_fn(next).map(|suite| captured(suite, lane, &xtask, &binary)).collect::<Vec<_>>()
     };
-    thread::scope(|scope| {
-        let lanes: Vec<_> = (0..=BROKER_LANES).map(|lane| scope.spawn(move || run_lane(lane))).collect();
+    let stages = thread::scope(|scope| {
+        let spawn = |lane| scope.spawn(move || run_lane(lane));
+        let mut lanes: Vec<_> = (BROKER_LANES..BROKER_LANES + BACKGROUND_LANES).map(spawn).collect();
+        let mut stages = vec![timed("Release build".to_owned(), || build_release().map(drop))];
+        if stages[0].passed {
+            lanes.extend((0..BROKER_LANES).map(spawn));
+        }
         stages.extend(lanes.into_iter().flat_map(|lane| lane.join().expect("a lane does not panic")));
+        stages
     });
     summarize(&stages, started)
 }

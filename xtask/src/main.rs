@@ -270,6 +270,9 @@ fn sim_cargo() -> Command {
     // The simulator's own configuration counts only if these do not override it.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command.env("CARGO_TARGET_DIR", target().join("sim"));
+    if let Some(directory) = std::env::var_os("CARGO_BUILD_BUILD_DIR") {
+        command.env("CARGO_BUILD_BUILD_DIR", Path::new(&directory).join("sim"));
+    }
     command.current_dir(root().join("crates/sim"));
     command
 }
@@ -369,16 +372,21 @@ fn target() -> PathBuf {
     }
 }
 
-/// The same cargo that runs this task, without what it set for this task.
+/// The same cargo that runs this task.
 fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(root());
+    forget_own_package(command.current_dir(root()));
+    command
+}
+
+/// Removes the variables that cargo set for this task. Build scripts watch them, so a cargo that any child starts would
+/// compile their crates, and all that depend on them, again.
+fn forget_own_package(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR" {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }
-    command
 }
 
 /// Shows a command and runs it; an exit code other than 0 is an error.
@@ -386,6 +394,7 @@ fn run(command: &mut Command) -> anyhow::Result<()> {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let arguments: Vec<_> = command.get_args().map(|argument| argument.to_string_lossy().into_owned()).collect();
     println!("$ {program} {}", arguments.join(" "));
+    forget_own_package(command);
     let status = command.status().with_context(|| format!("cannot run {program}: is it installed?"))?;
     if !status.success() {
         bail!("{program} failed ({status})");

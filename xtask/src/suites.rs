@@ -70,8 +70,8 @@ impl Suite {
     /// What CI runs, in the order in which lanes take the suites: the longest first.
     pub const EACH_CHANGE: &[Self] = &[
         Self::WorkspaceBuild,
-        Self::Lints,
         Self::Sim,
+        Self::Lints,
         Self::Cluster,
         Self::Security,
         Self::Cli,
