@@ -13,6 +13,7 @@ mod inspection;
 mod leader;
 mod lock;
 mod read;
+mod recent;
 mod relocation;
 mod role;
 mod status;
@@ -122,11 +123,19 @@ struct State {
     upstream: Option<Listener>,
     /// The records last read for a follower, which the other followers are about to need.
     last_chunk: Option<leader::Chunk>,
+    /// As a leader: what was appended last in this epoch.
+    recent: recent::RecentBatches,
     /// Since when there have been records that are not on disk, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
 }
 
 impl State {
+    /// What [`recent::RecentBatches::read`] finds in the active segment. Compaction may have changed the others.
+    fn read_recent(&self, offset: Offset, end_offset: Offset, max_bytes: usize) -> Option<recent::Run> {
+        let is_active = self.log.as_ref()?.active_base_offset() <= offset;
+        is_active.then(|| self.recent.read(offset, end_offset, max_bytes))?
+    }
+
     /// What lies below is gone, even after a crash.
     fn durable_log_start(&self) -> Offset {
         self.checkpointed_log_start.min(self.role.offsets().log_start_offset)
@@ -194,6 +203,7 @@ impl Partition {
             end_of_data: None,
             upstream: None,
             last_chunk: None,
+            recent: recent::RecentBatches::default(),
             unflushed_since_ms: None,
         };
         let partition = Arc::new_cyclic(|myself| Self {

@@ -7,6 +7,8 @@
 //! What a follower missed may be on the disk only. It is read on threads that may wait, while all else of the stream goes on;
 //! what was written lately is in the page cache, and read at once.
 //!
+//! A new high watermark alone is not worth a frame. It waits a moment for records of any partition to travel with.
+//!
 //! What an operator throttles (KIP-73) waits beside the backlog, and holds up nothing else of the stream.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +19,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use vltava_host::task;
 use vltava_peer::replica::{
     Acknowledge, FollowerFrame, FollowerFrames, Hello, LeaderFrame, News, Subscribe, SubscriptionId, Update,
@@ -47,6 +49,9 @@ const DISK_READS: usize = 4;
 
 /// What is throttled is looked at again this often at least: its limit may be another by then, or the replica in sync.
 const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a new high watermark may wait for a frame, unless consumers are sent to followers.
+pub(crate) const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(50);
 
 /// Bytes per second.
 pub(crate) struct Rates {
@@ -91,6 +96,7 @@ pub(crate) async fn serve(
     updates: mpsc::Sender<LeaderFrame>,
     partition: impl Fn(TopicPartition) -> Option<Arc<Partition>>,
     throttle: Throttle<'_>,
+    high_watermark_delay: Duration,
 ) {
     let stream = FollowerStream::new(hello.follower, hello.credit_bytes);
     let receive = async {
@@ -122,7 +128,7 @@ pub(crate) async fn serve(
             }
         });
     let send = async {
-        let mut sender = Sender::new(&stream, throttle, to_disk, from_disk);
+        let mut sender = Sender::new(&stream, throttle, high_watermark_delay, to_disk, from_disk);
         loop {
             while let Some(frame) = sender.next_frame() {
                 if updates.send(frame).await.is_err() {
@@ -297,12 +303,17 @@ struct Sender<'a> {
     reading: BTreeSet<SubscriptionId>,
     to_disk: mpsc::UnboundedSender<DiskRead>,
     from_disk: mpsc::Receiver<ReadFromDisk>,
+    /// Updates that bring only a high watermark, and when they are sent at the latest.
+    held: BTreeMap<SubscriptionId, Update>,
+    held_until: Option<Instant>,
+    high_watermark_delay: Duration,
 }
 
 impl<'a> Sender<'a> {
     const fn new(
         stream: &'a FollowerStream,
         throttle: Throttle<'a>,
+        high_watermark_delay: Duration,
         to_disk: mpsc::UnboundedSender<DiskRead>,
         from_disk: mpsc::Receiver<ReadFromDisk>,
     ) -> Self {
@@ -317,12 +328,16 @@ impl<'a> Sender<'a> {
             reading: BTreeSet::new(),
             to_disk,
             from_disk,
+            held: BTreeMap::new(),
+            held_until: None,
+            high_watermark_delay,
         }
     }
 
-    /// How long there is nothing to do unless the stream has news; `None` if nothing is throttled.
+    /// How long there is nothing to do unless the stream has news; `None` if nothing is throttled or held.
     fn pause(&self) -> Option<Duration> {
-        (!self.throttled.is_empty()).then_some(self.pause)
+        let held = self.held_until.map(|until| until.saturating_duration_since(Instant::now()));
+        (!self.throttled.is_empty()).then_some(self.pause).into_iter().chain(held).min()
     }
 
     /// `None` if there is nothing to send, or no credit to send it with.
@@ -349,12 +364,21 @@ impl<'a> Sender<'a> {
             }
             updates.extend(self.next_update(id));
         }
+        let is_due = self.held.len() >= FRAME_UPDATES || self.held_until.is_some_and(|until| until <= Instant::now());
+        if is_due || !updates.is_empty() {
+            // A subscription's later update replaces the held one.
+            for update in &updates {
+                self.held.remove(&update.id);
+            }
+            updates.extend(std::mem::take(&mut self.held).into_values());
+            self.held_until = None;
+        }
         (!updates.is_empty()).then_some(LeaderFrame { updates })
     }
 
     /// Whether more may go into the frame that is to end at `frame_end`, in bytes sent.
     fn has_room(&self, frame_end: u64, updates: &[Update]) -> bool {
-        self.has_credit() && self.sent_bytes < frame_end && updates.len() < FRAME_UPDATES
+        self.has_credit() && self.sent_bytes < frame_end && updates.len() + self.held.len() < FRAME_UPDATES
     }
 
     fn has_credit(&self) -> bool {
@@ -415,14 +439,20 @@ impl<'a> Sender<'a> {
         let bytes = read.records.len() as u64;
         self.throttle.record(sides, bytes);
         self.sent_bytes += bytes;
-        Some(Update {
+        let update = Update {
             id,
             high_watermark: read.high_watermark,
             log_start_offset: read.log_start_offset,
             replicated_offset: read.replicated_offset,
             awaits_flush: read.awaits_flush,
             news: News::Records(read.records),
-        })
+        };
+        if bytes == 0 && told.is_some_and(|(_, start, awaits_flush)| (start, awaits_flush) == (news.1, news.2)) {
+            self.held.insert(id, update);
+            self.held_until.get_or_insert_with(|| Instant::now() + self.high_watermark_delay);
+            return None;
+        }
+        Some(update)
     }
 }
 

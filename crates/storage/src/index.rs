@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use vltava_host::fs::{self, File, FileExt};
 
 use crate::StorageError;
@@ -46,6 +47,8 @@ pub(crate) struct OffsetIndex {
 pub(crate) struct TimeIndex {
     file: IndexFile<12>,
     base_offset: i64,
+    /// The entry that was appended last, and the number of entries then. Saves a read for each append.
+    appended: Mutex<Option<(u64, TimeEntry)>>,
 }
 
 impl OffsetIndex {
@@ -136,23 +139,31 @@ impl OffsetIndex {
 impl TimeIndex {
     /// As [`OffsetIndex::open`].
     pub fn open(path: PathBuf, base_offset: i64) -> Result<Self, StorageError> {
-        Ok(Self { file: IndexFile::open(path)?, base_offset })
+        Ok(Self { file: IndexFile::open(path)?, base_offset, appended: Mutex::default() })
     }
 
     /// As [`OffsetIndex::for_reading`].
     pub fn for_reading(path: PathBuf, base_offset: i64) -> Result<Self, StorageError> {
-        Ok(Self { file: IndexFile::for_reading(path)?, base_offset })
+        Ok(Self { file: IndexFile::for_reading(path)?, base_offset, appended: Mutex::default() })
     }
 
     /// Appends an entry unless the last one is as young.
     pub fn append(&self, entry: TimeEntry) -> Result<(), StorageError> {
-        if self.last()?.is_some_and(|last| entry.timestamp <= last.timestamp || entry.offset <= last.offset) {
+        let mut appended = self.appended.lock();
+        // Only a truncation changes the number of entries otherwise.
+        let last = match appended.filter(|(entries, _)| *entries == self.len()) {
+            Some((_, last)) => Some(last),
+            None => self.last()?,
+        };
+        if last.is_some_and(|last| entry.timestamp <= last.timestamp || entry.offset <= last.offset) {
             return Ok(());
         }
         let mut bytes = [0; 12];
         bytes[..8].copy_from_slice(&entry.timestamp.to_be_bytes());
         bytes[8..].copy_from_slice(&relative(entry.offset, self.base_offset).to_be_bytes());
-        self.file.append(bytes)
+        self.file.append(bytes)?;
+        *appended = Some((self.len(), entry));
+        Ok(())
     }
 
     pub fn entry(&self, index: u64) -> Result<TimeEntry, StorageError> {

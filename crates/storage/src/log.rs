@@ -269,6 +269,12 @@ impl Log {
         self.segments.iter().map(|segment| segment.info()).collect()
     }
 
+    /// Where the segment that takes appends begins.
+    #[must_use]
+    pub fn active_base_offset(&self) -> Offset {
+        self.active_segment().base_offset
+    }
+
     /// Which epoch wrote which offsets.
     #[must_use]
     pub fn epochs(&self) -> &EpochCache {

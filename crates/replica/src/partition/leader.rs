@@ -287,7 +287,7 @@ impl Partition {
         reach: Reach,
     ) -> Result<Option<FollowerRead>, ErrorCode> {
         loop {
-            let (reader, offsets, replicated_offset, awaits_flush, cached) = {
+            let (reader, offsets, replicated_offset, awaits_flush, cached, recent) = {
                 let state = self.state.lock();
                 if self.is_unusable() {
                     return Err(ErrorCode::KafkaStorageError);
@@ -300,15 +300,23 @@ impl Partition {
                 };
                 let offsets = state.role.offsets();
                 let cached = state.last_chunk.as_ref().filter(|chunk| chunk.base_offset == next_offset).cloned();
-                let reader = (next_offset < offsets.log_end_offset && cached.is_none()).then(|| log.reader());
+                let is_missing = next_offset < offsets.log_end_offset && cached.is_none();
+                let recent = is_missing.then(|| state.read_recent(next_offset, offsets.log_end_offset, max_bytes));
+                let recent = recent.flatten();
+                let reader = (is_missing && recent.is_none()).then(|| log.reader());
                 let awaits_flush = state.config.replication.durability == Durability::Flush;
-                (reader, offsets, replicated_offset, awaits_flush, cached)
+                (reader, offsets, replicated_offset, awaits_flush, cached, recent)
             };
             if next_offset < offsets.log_start_offset {
                 // Retention overtook the follower. It subscribes again and is told where the log starts.
                 return Err(ErrorCode::OffsetOutOfRange);
             }
-            let chunk = match (cached, reader) {
+            let recent = recent.map(|run| Chunk {
+                base_offset: next_offset,
+                end_offset: run.next_offset,
+                records: run.into_records(),
+            });
+            let chunk = match (cached.or(recent), reader) {
                 (Some(chunk), _) => chunk,
                 (None, None) => Chunk { base_offset: next_offset, end_offset: next_offset, records: Bytes::new() },
                 (None, Some(reader)) => {
@@ -421,14 +429,17 @@ impl Partition {
         self.disk.read().room.on_appended(bytes.len());
         let log_end_offset = log.log_end_offset();
         assert_eq!(log_end_offset, appended.last_offset.plus(1), "the log ends where the append ended");
+        let now_ms = self.surroundings.now_ms();
+        let cache = &self.surroundings.batch_cache;
+        state.recent.push(cache, appended.base_offset..log_end_offset, bytes.freeze(), now_ms);
         let Role::Leader(leader) = &mut state.role else { unreachable!("an append was admitted") };
-        let actions = leader.on_appended(log_end_offset, self.surroundings.now_ms());
+        let actions = leader.on_appended(log_end_offset, now_ms);
         let offsets = leader.offsets();
         let must_flush = must_flush(&config, log_end_offset, offsets.durable_offset, appended.rolled);
         for stream in state.streams.values() {
             stream.mark();
         }
-        state.unflushed_since_ms.get_or_insert(self.surroundings.now_ms());
+        state.unflushed_since_ms.get_or_insert(now_ms);
         self.act(state, actions);
         let records = appended.last_offset.value() + 1 - appended.base_offset.value();
         self.traffic.produced_records.fetch_add(records.unsigned_abs(), Ordering::Relaxed);

@@ -13,10 +13,22 @@ use vltava_storage::{
 };
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TimestampMs, mutation};
 
+use super::recent::Run;
 use super::{Damage, Partition, Role, State};
 
 /// Shorter runs of records are copied into the response: a system call of their own would cost more.
 const MIN_REGION_BYTES: usize = 16 << 10;
+
+/// Up to this much is copied from the recent batches, which is cheaper than finding it in the file.
+const MAX_RECENT_BYTES: usize = 64 << 10;
+
+/// Where the records of a read are.
+struct Readable {
+    reader: LogReader,
+    limits: ReadLimits,
+    /// All of them, if they are in memory and within the request's limits.
+    recent: Option<Run>,
+}
 
 /// Up to where a reader may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +114,9 @@ impl Partition {
     pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
         loop {
             let (read, readable) = self.prepare_read(request)?;
-            let Some((reader, limits)) = readable else { return Ok(FetchResult { read, aborted: vec![] }) };
+            let Some(Readable { reader, limits, .. }) = readable else {
+                return Ok(FetchResult { read, aborted: vec![] });
+            };
             let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
             let records = read_past_empty_batches(&reader, request.offset, limits);
             match records.and_then(|records| self.finish_read(request, &reader, ReadResult { records, ..read })) {
@@ -117,8 +131,14 @@ impl Partition {
     pub fn fetch_warm(&self, request: &ReadRequest) -> Result<Option<FetchResult>, ErrorCode> {
         loop {
             let (read, readable) = self.prepare_read(request)?;
-            let Some((reader, limits)) = readable else { return Ok(Some(FetchResult { read, aborted: vec![] })) };
-            let read = match reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes) {
+            let Some(Readable { reader, limits, recent }) = readable else {
+                return Ok(Some(FetchResult { read, aborted: vec![] }));
+            };
+            let found = match recent {
+                Some(run) => Ok(WarmRead::Bytes(run.into_records())),
+                None => reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes),
+            };
+            let read = match found {
                 Ok(WarmRead::Bytes(records)) => {
                     let records = without_empty_batches(records);
                     if end_of_empty_batch(&records).is_some() {
@@ -164,7 +184,7 @@ impl Partition {
     }
 
     /// Everything about a read but the records, and where to get those, if there are any to see.
-    fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Option<(LogReader, ReadLimits)>), ErrorCode> {
+    fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Option<Readable>), ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, request.current_leader_epoch, request.allow_follower)?;
         let offsets = state.role.offsets();
@@ -202,7 +222,13 @@ impl Partition {
         let (max_bytes, at_least_one_batch) = (request.max_bytes, request.at_least_one_batch);
         let has_any = request.offset < end_offset && (max_bytes > 0 || at_least_one_batch);
         let limits = ReadLimits { max_bytes, end_offset, at_least_one_batch };
-        Ok((result, has_any.then(|| (log.reader(), limits))))
+        let readable = has_any.then(|| {
+            let max_bytes = max_bytes.min(request.max_copied_bytes).min(MAX_RECENT_BYTES);
+            let recent = state.read_recent(request.offset, end_offset, max_bytes);
+            let recent = recent.filter(|run| run.next_offset == end_offset && run.size() <= max_bytes);
+            Readable { reader: log.reader(), limits, recent }
+        });
+        Ok((result, readable))
     }
 
     /// The first offset that may be read (ListOffsets with timestamp -2).

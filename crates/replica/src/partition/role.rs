@@ -8,6 +8,7 @@ use vltava_replication::{BrokerStatus, FollowerState, LeaderAction, LeaderState,
 use vltava_types::{BrokerId, LeaderEpoch, mutation};
 
 use super::read::current_epoch;
+use super::recent::RecentBatches;
 use super::status::Event;
 use super::{Listener, Partition, State};
 use crate::partition_config::PartitionConfig;
@@ -197,6 +198,7 @@ impl Partition {
         state.streams.clear();
         state.upstream = None;
         state.last_chunk = None;
+        state.recent = RecentBatches::default();
     }
 
     /// Executes what the leader state decided.
@@ -210,6 +212,7 @@ impl Partition {
                     if state.last_chunk.as_ref().is_some_and(|chunk| chunk.end_offset() <= high_watermark) {
                         state.last_chunk = None;
                     }
+                    state.recent.on_high_watermark(&self.surroundings.batch_cache, high_watermark);
                     self.wake_all(state);
                 }
                 LeaderAction::ProposeIsr(proposal) => self.surroundings.isr_proposals.add(self.id, proposal),

@@ -11,6 +11,7 @@ use vltava_replication::CutOff;
 use vltava_types::{BrokerId, mutation};
 
 use super::Partition;
+use super::recent::BatchCache;
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
@@ -20,6 +21,7 @@ pub struct Surroundings {
     /// Where ISR changes wait to be sent to the controller.
     pub isr_proposals: IsrProposals,
     pub(super) validator: Validator,
+    pub(crate) batch_cache: BatchCache,
     /// Rung when a log start has moved that somebody waits to have on disk.
     pub log_starts_moved: Notify,
     /// Partitions that time alone may change: see [`Partition::on_tick`]. Each at most once.
@@ -47,6 +49,7 @@ impl Surroundings {
             node_id,
             isr_proposals: IsrProposals::default(),
             validator: Validator::default(),
+            batch_cache: BatchCache::default(),
             log_starts_moved: Notify::new(),
             restless: Mutex::default(),
             is_fenced: AtomicBool::new(false),

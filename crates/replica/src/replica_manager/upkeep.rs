@@ -44,6 +44,7 @@ pub(super) async fn tick(manager: Weak<ReplicaManager>) {
     };
     every(manager, interval, |manager| async move {
         let image = manager.assigned.borrow().clone();
+        manager.surroundings.batch_cache.expire(manager.surroundings.now_ms());
         for partition in manager.surroundings.take_restless() {
             partition.on_tick();
             partition.reconsider_damage();
