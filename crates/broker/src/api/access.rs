@@ -16,6 +16,7 @@ use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
 use crate::api::audit::{self, Change, PendingChange};
+use crate::api::grants::Grants;
 use crate::config::BrokerConfig;
 
 /// Decides whether a request may be served at all.
@@ -77,7 +78,7 @@ impl<R: RequestResponsePair + Clone> Access<R> {
         api: ApiKey,
         principal: &'a Principal,
     ) -> AccessContext<'a> {
-        AccessContext { request, api, principal, declared: Some(self.per_resource) }
+        AccessContext { request, api, principal, grants: None, declared: Some(self.per_resource) }
     }
 
     /// Returns the request if its handler may run, and otherwise the response that denies it.
@@ -121,6 +122,7 @@ pub struct AccessContext<'a> {
     request: &'a RequestContext<'a>,
     pub api: ApiKey,
     pub principal: &'a Principal,
+    grants: Option<&'a Grants>,
     /// What the handler may ask for. `None` while the declaration itself asks.
     declared: Option<Permissions>,
 }
@@ -131,13 +133,23 @@ impl<'a> AccessContext<'a> {
         Self { request, ..*self }
     }
 
+    /// Lets [`Self::authorize`] remember what it allows.
+    pub(super) const fn remembering(self, grants: &'a Grants) -> Self {
+        Self { grants: Some(grants), ..self }
+    }
+
     /// Fails with the authorization error of the resource's type, and records the denial in the audit log.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         let Some(authorizer) = self.authorizer(operation, resource.resource_type) else { return Ok(()) };
-        let decision = authorizer.decide(self.acls(), self.requester(), operation, resource);
-        if decision.is_allowed() {
-            return Ok(());
-        }
+        let decide = || match authorizer.decide(self.acls(), self.requester(), operation, resource) {
+            decision if decision.is_allowed() => Ok(()),
+            denial => Err(denial),
+        };
+        let decided = match self.grants {
+            Some(grants) => grants.check(&self.image.acls, operation, resource, decide),
+            None => decide(),
+        };
+        let Err(decision) = decided else { return Ok(()) };
         audit::record_denial(self, operation, resource, decision);
         Err(match resource.resource_type {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,

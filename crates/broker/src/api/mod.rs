@@ -43,6 +43,7 @@ mod elect_leaders;
 mod end_txn;
 mod fetch;
 mod find_coordinator;
+mod grants;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
@@ -89,6 +90,7 @@ use crate::Broker;
 pub use crate::api::catch_up::Patience;
 use crate::api::throttle_time::ThrottleTime as _;
 use crate::quotas::Meter;
+pub(crate) use grants::Grants;
 
 /// What every handler is given besides its request.
 pub struct RequestContext<'a> {
@@ -256,12 +258,13 @@ handlers! {
 /// Begins a request of `User:ANONYMOUS`, in the order of its connection and without quotas.
 pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
     static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
-    dispatch_as(&ANONYMOUS, &Meter::default(), context, header, body).await
+    dispatch_as(&ANONYMOUS, &Grants::default(), &Meter::default(), context, header, body).await
 }
 
 /// Authorizes and begins a request of the connection's principal, in the order of its connection.
 pub(crate) async fn dispatch_as(
     principal: &Principal,
+    grants: &Grants,
     meter: &Meter<'_>,
     context: &RequestContext<'_>,
     header: &Header,
@@ -269,7 +272,7 @@ pub(crate) async fn dispatch_as(
 ) -> Result<Answer, Refusal> {
     if header.api == ApiKey::Produce {
         meter.on_produce(body.len());
-        let context = produce::ACCESS.context(context, header.api, principal);
+        let context = produce::ACCESS.context(context, header.api, principal).remembering(grants);
         let request = match produce::ACCESS.admit(&context, frame::decode_body(header, body)?) {
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),
@@ -278,7 +281,7 @@ pub(crate) async fn dispatch_as(
         return produce::begin(&context.with(&RequestContext { image, ..*context }), meter, header, request).await;
     }
     if header.api == ApiKey::Fetch {
-        let context = fetch::ACCESS.context(context, header.api, principal);
+        let context = fetch::ACCESS.context(context, header.api, principal).remembering(grants);
         let request = match fetch::ACCESS.admit(&context, frame::decode_body(header, body)?) {
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),

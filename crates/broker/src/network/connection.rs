@@ -31,7 +31,7 @@ use vltava_protocol::frame::{self, Header, Incoming};
 use vltava_security::{Principal, sasl};
 
 use crate::Broker;
-use crate::api::{self, Answer, ConnectionInfo, Patience, Refusal, RequestContext, api_versions};
+use crate::api::{self, Answer, ConnectionInfo, Grants, Patience, Refusal, RequestContext, api_versions};
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
@@ -151,7 +151,7 @@ async fn answer_requests<R: AsyncRead + Unpin>(
     stopping: &mut watch::Receiver<bool>,
 ) -> Result<(), Ended> {
     let idle = broker.config.network.connections_max_idle;
-    let patience = Patience::default();
+    let (patience, grants) = (Patience::default(), Grants::default());
     let mut session = None;
     if let Some(config) = sasl {
         let logged_in = tokio::select! {
@@ -192,8 +192,12 @@ async fn answer_requests<R: AsyncRead + Unpin>(
                 return Err(Ended::CutOff);
             }
             Ok(Incoming::Request { header, body }) => {
-                meter = broker.quotas.meter(&broker.image().client_quotas, &principal, header.client_id.as_deref());
-                begin(broker, info, &principal, &meter, &patience, &header, body)
+                let (image, client_id) = (broker.image(), header.client_id.as_deref());
+                meter = broker.quotas.meter(&image.client_quotas, &principal, client_id);
+                let version = header.version;
+                let context =
+                    RequestContext { broker, image, version, client_id, connection: info, patience: &patience };
+                begin(&context, &principal, &grants, &meter, &header, body)
                     .await
                     .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?
             }
@@ -230,25 +234,16 @@ async fn next_frame<R: AsyncRead + Unpin>(
 
 /// Begins a request, and times it until its answer is there.
 async fn begin(
-    broker: &Arc<Broker>,
-    info: &ConnectionInfo,
+    context: &RequestContext<'_>,
     principal: &Principal,
+    grants: &Grants,
     meter: &Meter<'_>,
-    patience: &Patience,
     header: &Header,
     body: Bytes,
 ) -> Result<Answer, Refusal> {
     let begun = Instant::now();
-    let api = header.api.name();
-    let context = RequestContext {
-        broker,
-        image: broker.image(),
-        version: header.version,
-        client_id: header.client_id.as_deref(),
-        connection: info,
-        patience,
-    };
-    let answer = meter.timed(pin!(api::dispatch_as(principal, meter, &context, header, body))).await?;
+    let (broker, api) = (context.broker, header.api.name());
+    let answer = meter.timed(pin!(api::dispatch_as(principal, grants, meter, context, header, body))).await?;
     let Answer::Later(later) = answer else {
         broker.metrics.on_answered(api, begun.elapsed());
         return Ok(answer);
