@@ -1,5 +1,7 @@
 //! The codecs of record batches, each framed as Kafka frames it. Output is bounded, whatever the input claims.
 
+mod lz4;
+
 use std::io::{self, BufReader, Read, Write};
 
 use bytes::Bytes;
@@ -133,7 +135,10 @@ impl Compression {
             Self::None => Box::new(input),
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
             Self::Snappy => Box::new(xerial::Reader::new(input)),
-            Self::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(input)),
+            Self::Lz4 => match lz4::Reader::new(input) {
+                Some(reader) => Box::new(reader),
+                None => Box::new(lz4_flex::frame::FrameDecoder::new(input)),
+            },
             Self::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(input)?),
         };
         Ok(BufReader::with_capacity(16 * 1024, reader))
@@ -142,12 +147,7 @@ impl Compression {
 
 /// Requires exactly one complete LZ4 frame of independent blocks. The decoder checks the contents.
 fn check_lz4_frame(input: &[u8]) -> Result<Framing, &'static str> {
-    const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
-    const INDEPENDENT_BLOCKS: u8 = 0x20;
-    const BLOCK_CHECKSUMS: u8 = 0x10;
-    const CONTENT_SIZE: u8 = 0x08;
-    const CONTENT_CHECKSUM: u8 = 0x04;
-    const BLOCK_LENGTH_MASK: u32 = 0x7fff_ffff;
+    use lz4::{BLOCK_CHECKSUMS, BLOCK_LENGTH_MASK, CONTENT_CHECKSUM, CONTENT_SIZE, INDEPENDENT_BLOCKS, MAGIC};
     const INCOMPLETE: &str = "the frame is incomplete";
 
     let descriptor = input.strip_prefix(&MAGIC).ok_or("not in the LZ4 frame format")?;

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 /// Read ahead at most this much of requests that follow.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
-/// Room is made for at most this much more than came already.
+/// Room is made for this many times what came already, but for at most [`MAX_GROWTH_BYTES`] more.
+const GROWTH: usize = 8;
 const MAX_GROWTH_BYTES: usize = 1024 * 1024;
 
 /// A buffer that has grown by more than its usual size is kept for so long while nothing comes: a busy producer needs it again at
@@ -139,8 +140,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             {
                 self.granted = Some(self.large_frames.admit(length).await);
             }
-            // Doubles as bytes come, so a frame that only claims to be long costs little.
-            let affordable = self.buffer.len().clamp(READ_AHEAD_BYTES, MAX_GROWTH_BYTES);
+            // Grows as bytes come, so a frame that only claims to be long costs little. Each step copies what came.
+            let affordable = (self.buffer.len() * GROWTH).clamp(READ_AHEAD_BYTES, MAX_GROWTH_BYTES);
             self.buffer.reserve(wanted.clamp(READ_AHEAD_BYTES, affordable));
             let read = self.stream.read_buf(&mut self.buffer);
             let read = match &self.granted {
