@@ -121,8 +121,18 @@ pub trait ReplicaHandler: Send + Sync + 'static {
 
 /// Adds the replica service to a plane.
 pub fn add_routes<H: ReplicaHandler>(routes: Routes, handler: Arc<H>) -> Routes {
+    let follow = move |hello, frames, updates| {
+        let handler = Arc::clone(&handler);
+        task::spawn(async move { handler.follow(hello, frames, updates).await });
+    };
+    add_service(routes, Service { follow: Box::new(follow) })
+}
+
+/// Not generic, so that the stream's codec is compiled and optimized with this crate.
+#[inline(never)]
+fn add_service(routes: Routes, service: Service) -> Routes {
     routes.with(
-        messages::replica_server::ReplicaServer::new(Service { handler })
+        messages::replica_server::ReplicaServer::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_LEADER_FRAME_BYTES),
     )
@@ -192,12 +202,13 @@ pub(crate) fn read_frame(follower: BrokerId, frame: messages::FollowerFrame) -> 
     })
 }
 
-struct Service<H> {
-    handler: Arc<H>,
+struct Service {
+    /// Starts the task that serves a stream.
+    follow: Box<dyn Fn(Hello, FollowerFrames, mpsc::Sender<LeaderFrame>) + Send + Sync>,
 }
 
 #[tonic::async_trait]
-impl<H: ReplicaHandler> messages::replica_server::Replica for Service<H> {
+impl messages::replica_server::Replica for Service {
     type FollowStream = Pin<Box<dyn Stream<Item = Result<messages::LeaderFrame, Status>> + Send>>;
 
     async fn follow(
@@ -211,9 +222,8 @@ impl<H: ReplicaHandler> messages::replica_server::Replica for Service<H> {
             .ok_or_else(|| Status::invalid_argument("no hello came"))??;
         let hello = Hello::from(first.hello.ok_or_else(|| Status::invalid_argument("the first frame has no hello"))?);
         let (updates, outgoing) = mpsc::channel(MAX_WAITING_FRAMES);
-        let handler = Arc::clone(&self.handler);
         let frames = FollowerFrames { follower: hello.follower, frames };
-        task::spawn(async move { handler.follow(hello, frames, updates).await });
+        (self.follow)(hello, frames, updates);
         let outgoing = stream::unfold(outgoing, |mut outgoing| async move {
             let frame = outgoing.recv().await?;
             Some((Ok(messages::LeaderFrame::from(frame)), outgoing))

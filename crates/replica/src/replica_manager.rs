@@ -404,7 +404,7 @@ impl ReplicaHandler for ReplicaManager {
         let throttle = Throttle { leader: &self.leader_quota, follower: Quota::default(), rates: &rates };
         let has_follower_reads = self.config.replication.replica_selector == vltava_config::ReplicaSelector::RackAware;
         let delay = if has_follower_reads { Duration::ZERO } else { replica_stream::HIGH_WATERMARK_DELAY };
-        replica_stream::serve(&hello, frames, updates, |id| self.partition(id), throttle, delay).await;
+        replica_stream::serve(&hello, frames, updates, &|id| self.partition(id), throttle, delay).await;
     }
 }
 

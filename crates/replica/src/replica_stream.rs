@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -90,11 +91,25 @@ impl Throttle<'_> {
 }
 
 /// Serves one follower until its stream ends. `partition` finds what is hosted here.
-pub(crate) async fn serve(
+///
+/// Boxed, so that it is compiled and optimized with this crate, and not with the one that polls it.
+#[inline(never)]
+pub(crate) fn serve<'a>(
+    hello: &'a Hello,
+    frames: FollowerFrames,
+    updates: mpsc::Sender<LeaderFrame>,
+    partition: &'a (dyn Fn(TopicPartition) -> Option<Arc<Partition>> + Sync),
+    throttle: Throttle<'a>,
+    high_watermark_delay: Duration,
+) -> BoxFuture<'a, ()> {
+    Box::pin(exchange(hello, frames, updates, partition, throttle, high_watermark_delay))
+}
+
+async fn exchange(
     hello: &Hello,
     mut frames: FollowerFrames,
     updates: mpsc::Sender<LeaderFrame>,
-    partition: impl Fn(TopicPartition) -> Option<Arc<Partition>>,
+    partition: &(dyn Fn(TopicPartition) -> Option<Arc<Partition>> + Sync),
     throttle: Throttle<'_>,
     high_watermark_delay: Duration,
 ) {
@@ -103,7 +118,7 @@ pub(crate) async fn serve(
         loop {
             match frames.next().await {
                 Some(Ok(frame)) => {
-                    if !stream.receive(&frame, &partition) {
+                    if !stream.receive(&frame, partition) {
                         return;
                     }
                 }

@@ -103,8 +103,7 @@ impl Server {
                 let address = socket.local_addr()?;
                 info!(listener = listener.name, %address, "listening");
                 server.addresses.entry(listener.name.clone()).or_insert(address);
-                let accepting = accept(socket, listener.name.clone(), entrance.clone(), shared.clone());
-                server.accepting.push(task::spawn(task::vital("listener", accepting)));
+                server.accepting.push(spawn_listener(socket, listener.name.clone(), entrance.clone(), shared.clone()));
             }
         }
         Ok(server)
@@ -150,6 +149,12 @@ async fn bind(listener: &Listener) -> io::Result<Vec<TcpListener>> {
     }
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     Ok(vec![vltava_host::net::bind(host, *port).await.map_err(explain)?])
+}
+
+/// A future is compiled in the crate that spawns it. This keeps the request path here, where it is optimized for speed.
+#[inline(never)]
+fn spawn_listener(listener: TcpListener, name: String, entrance: Entrance, shared: Shared) -> task::JoinHandle<()> {
+    task::spawn(task::vital("listener", accept(listener, name, entrance, shared)))
 }
 
 async fn accept(listener: TcpListener, name: String, entrance: Entrance, shared: Shared) {

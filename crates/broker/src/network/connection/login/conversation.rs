@@ -18,7 +18,7 @@ use vltava_security::Principal;
 use vltava_security::sasl::{AuthenticationError, Mechanism, ScramUsers, ServerConfig, ServerExchange, Step};
 use vltava_types::ErrorCode;
 
-use crate::api::{Answer, Patience, api_versions};
+use crate::api::{Answer, Grants, Patience, RequestContext, api_versions};
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::ReadError;
 use crate::network::connection::{MAX_UNWRITTEN_BYTES, begin};
@@ -115,7 +115,15 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                 Incoming::Request { header, body } if header.api == ApiKey::ApiVersions && !knows_versions => {
                     let Channel { broker, info, .. } = *self.channel;
                     let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default());
-                    let answer = begin(broker, info, &anonymous, &no_quotas, &Patience::default(), &header, body).await;
+                    let context = RequestContext {
+                        broker,
+                        image: broker.image(),
+                        version: header.version,
+                        client_id: header.client_id.as_deref(),
+                        connection: info,
+                        patience: &Patience::default(),
+                    };
+                    let answer = begin(&context, &anonymous, &Grants::default(), &no_quotas, &header, body).await;
                     let answer = answer.map_err(Failure::new)?;
                     // The error code follows the length and the correlation id in every version.
                     knows_versions = matches!(&answer, Answer::Frame(frame) if frame[8..10] == [0, 0]);
