@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from harness import history, secure, wire
+from harness import history, sasl, secure, wire
 from harness.processes import wait_for
 from harness.secure import Access, SecureCluster
 
@@ -166,6 +166,19 @@ def test_nodes_with_their_own_scram_users_form_a_new_cluster(tmp_path, nodes):
         node.settings["listener.name.controller.scram-sha-256.sasl.jaas.config"] = login
     start(nodes, cluster).destroy()
     replicate(cluster.start())
+
+
+def test_nodes_log_in_with_bearer_tokens(tmp_path, nodes):
+    token = tmp_path / "token"
+    token.write_text(sasl.unsigned_token(secure.NODE_USER))
+    cluster = SecureCluster(tmp_path, 2, node_mechanism="OAUTHBEARER", sasl_enabled_mechanisms="PLAIN,OAUTHBEARER",
+                            sasl_oauthbearer_token_endpoint_url=token.as_uri(),
+                            vltava_sasl_oauthbearer_allow_unsigned_tokens="true", **SMALL)
+    module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;"
+    for node in cluster.nodes:
+        for listener in ("client", "controller"):
+            node.settings[f"listener.name.{listener}.oauthbearer.sasl.jaas.config"] = module
+    replicate(start(nodes, cluster))
 
 
 def test_a_controller_without_credentials_leads_secured_brokers(tmp_path, nodes):
