@@ -32,6 +32,10 @@ def config(every_login, tmp_path_factory):
     return file
 
 
+def test_settings_may_come_from_a_pipe(config):
+    assert "first" in run("consume tools --max 1 --command-config /dev/stdin", stdin=config.read_text())
+
+
 @pytest.mark.parametrize("mechanism", [*MECHANISMS, None])
 def test_every_login_serves_admin_transactions_and_groups(every_login, tmp_path, mechanism):
     file = str(write_properties(tmp_path / "client.properties", every_login.properties(mechanism)))

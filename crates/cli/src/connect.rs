@@ -5,6 +5,7 @@ mod plaintext;
 mod refused;
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use vltava_client::{Admin, ClientError, Options, Security, SettingError, Settings};
@@ -98,8 +99,21 @@ impl Target {
 /// Reads a properties file of a client.
 pub fn read_settings(file: &str) -> Result<BTreeMap<String, String>, Failure> {
     let unreadable = |problem: String| Failure::Message(format!("cannot read {file}: {problem}"));
-    let bytes = fs::read(file).map_err(|error| unreadable(error.to_string()))?;
+    let bytes = read_file_or_pipe(file).map_err(|error| unreadable(error.to_string()))?;
     properties::parse_bytes(&bytes).map_err(|error| unreadable(error.to_string()))
+}
+
+/// A pipe, such as `/dev/stdin` or a shell's `<(…)`, can be read only once, and a command may ask for its settings again.
+fn read_file_or_pipe(file: &str) -> std::io::Result<Vec<u8>> {
+    static PIPES: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
+    if fs::metadata(file)?.is_file() {
+        return fs::read(file);
+    }
+    let mut pipes = PIPES.lock().unwrap_or_else(PoisonError::into_inner);
+    if !pipes.contains_key(file) {
+        pipes.insert(file.to_owned(), fs::read(file)?);
+    }
+    Ok(pipes[file].clone())
 }
 
 fn invalid(error: SettingError) -> Failure {
