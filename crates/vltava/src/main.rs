@@ -24,10 +24,6 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use vltava_cli::console::Console;
 use vltava_cli::{kafka, people};
 
-/// glibc returns the buffers of large batches to the kernel at once, and pays a page fault for every 4 KiB of the next.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
 #[command(name = "vltava", version, arg_required_else_help = true)]
