@@ -33,6 +33,7 @@ fn what_a_follower_missed_is_read_from_the_disk_beside_all_else() {
         // As when nobody has used its files for a while: they are closed, and to open them may take the disk.
         until("it is flushed", || leader_of_missed.with_log(|log, _| log.begin_flush().is_none()) == Some(true)).await;
         (0..2).for_each(|_| leader_of_missed.close_unused_files());
+        cluster.broker(1).manager.surroundings.batch_cache.expire(i64::MAX);
 
         // The only thread that may wait for disks does so until `disk` is dropped.
         let (disk, hangs) = mpsc::channel::<()>();
