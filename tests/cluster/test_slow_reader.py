@@ -54,7 +54,7 @@ class SlowReader(wire.Connection):
 
 
 def fetches_begun(broker) -> int:
-    status, text = broker.get("/metrics")
+    status, text = broker.get("/metrics", timeout=30)
     assert status == 200
     name = 'vltava_request_duration_seconds_count{api="Fetch"} '
     return sum(int(line.removeprefix(name)) for line in text.splitlines() if line.startswith(name))
