@@ -270,9 +270,6 @@ fn sim_cargo() -> Command {
     // The simulator's own configuration counts only if these do not override it.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command.env("CARGO_TARGET_DIR", target().join("sim"));
-    if let Some(directory) = std::env::var_os("CARGO_BUILD_BUILD_DIR") {
-        command.env("CARGO_BUILD_BUILD_DIR", Path::new(&directory).join("sim"));
-    }
     command.current_dir(root().join("crates/sim"));
     command
 }
