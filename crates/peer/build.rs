@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // A symbolic link in the repository; `cargo package` copies the files behind it.
-    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
+    // The directory is read at run time, because checkouts that share a target directory share this program.
+    let proto = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("proto");
     println!("cargo:rerun-if-changed={}", proto.join("vltava").display());
     let mut files: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(proto.join("vltava"))? {
