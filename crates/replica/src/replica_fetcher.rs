@@ -34,6 +34,11 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a partition asks again that was refused because one side has yet to hear of an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
+/// While a leader creates thousands of logs, each of so many paused partitions adds an [`ELECTION_PAUSE`] to the next one's pause.
+/// Otherwise their retries would take the processor from the creation.
+const PAUSED_PER_STEP: usize = 40;
+const MAX_CREATION_PAUSE: Duration = Duration::from_millis(500);
+
 /// The pause before a partition asks again that was refused for another reason, or could not store what it got.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
@@ -421,7 +426,7 @@ impl<'a> Stream<'a> {
                 if *code == ErrorCode::PositionOutOfRange {
                     partition.on_found_incomplete();
                 }
-                (Ok(()), true, refusal_pause(*code))
+                (Ok(()), true, refusal_pause(*code, self.paused.len()))
             }
         };
         if matches!(outcome, Err(LeaderNewsError::Full)) {
@@ -473,14 +478,16 @@ impl<'a> Stream<'a> {
     }
 }
 
-fn refusal_pause(code: ErrorCode) -> Duration {
+/// `paused` partitions of the stream wait already.
+fn refusal_pause(code: ErrorCode, paused: usize) -> Duration {
     match code {
         // The leader's retention was quicker. Ask where its log starts now.
         ErrorCode::OffsetOutOfRange => Duration::ZERO,
-        ErrorCode::UnknownLeaderEpoch
-        | ErrorCode::NotLeaderOrFollower
-        | ErrorCode::FencedLeaderEpoch
-        | ErrorCode::UnknownTopicOrPartition => ELECTION_PAUSE,
+        ErrorCode::UnknownLeaderEpoch | ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch => ELECTION_PAUSE,
+        ErrorCode::UnknownTopicOrPartition => {
+            let steps = u32::try_from(1 + paused / PAUSED_PER_STEP).unwrap_or(u32::MAX);
+            ELECTION_PAUSE.saturating_mul(steps).min(MAX_CREATION_PAUSE)
+        }
         _ => REFUSAL_PAUSE,
     }
 }
@@ -489,5 +496,17 @@ async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ErrorCode, refusal_pause};
+
+    #[test]
+    fn only_retries_for_missing_logs_slow_down_with_their_number() {
+        let pauses_ms = |code| [0, 39, 400, 10_000].map(|paused| refusal_pause(code, paused).as_millis());
+        assert_eq!(pauses_ms(ErrorCode::UnknownTopicOrPartition), [20, 20, 220, 500]);
+        assert_eq!(pauses_ms(ErrorCode::NotLeaderOrFollower), [20; 4]);
     }
 }

@@ -349,7 +349,8 @@ impl ReplicaManager {
             return;
         }
         let manager = Arc::clone(self);
-        let log_counts = Mutex::new(self.log_counts());
+        // Counting visits every partition, and only serves to choose between directories.
+        let log_counts = Mutex::new(if self.disks.len() > 1 { self.log_counts() } else { BTreeMap::new() });
         // Creating a log mostly waits for the disk, which can do several at a time.
         let open = move |wanted: Wanted| {
             let id = wanted.id;
