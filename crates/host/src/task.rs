@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 pub use tokio::task::JoinHandle;
 
 /// How long a simulated disk takes at most, about that of a good SSD's flush on a bad day.
@@ -85,6 +86,13 @@ where
         delay.await;
         work()
     }
+}
+
+/// Runs work that may block on a disk, for a caller that cannot await. If the calling thread is a worker of the runtime, another
+/// thread takes over its other tasks first. The calling task still waits.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    let has_workers = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_workers { tokio::task::block_in_place(work) } else { work() }
 }
 
 /// Runs work that may block on each of `items`, `threads` at a time. Outcomes come in any order.

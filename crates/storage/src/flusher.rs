@@ -2,6 +2,8 @@
 //!
 //! One task takes whatever is dirty and commits the small appends to the [`Journal`]. It never waits for more work: what becomes
 //! dirty meanwhile forms the next group. Logs that need a sync of their own files go to a pool of tasks, and delay no commit.
+//! Leader epoch checkpoints after a commit are written one at a time: no acknowledgement waits for them, and an election can
+//! bring thousands.
 //!
 //! A flush that fails ends the directory: what the page cache says afterwards is worth nothing. A full file system is no
 //! such failure as long as only a checkpoint beside the data lacks room, which is then written later.
@@ -117,14 +119,21 @@ struct Shared {
     journal: Option<Arc<Journal>>,
     dirty: Mutex<Dirty>,
     has_dirty_logs: Notify,
-    syncs: Mutex<SyncQueue>,
-    has_syncs: Notify,
+    syncs: Arc<Lane>,
+    epoch_checkpoints: Arc<Lane>,
     /// Logs with a checkpoint that there was no room for.
     retries: Mutex<Dirty>,
     has_retries: Notify,
     failed: AtomicBool,
     on_flushed: Box<dyn Fn(Duration) + Send + Sync>,
     on_failure: Mutex<Option<OnFailure>>,
+}
+
+/// Logs that wait for one of the tasks that run [`sync_logs`].
+#[derive(Default)]
+struct Lane {
+    queue: Mutex<SyncQueue>,
+    has_requests: Notify,
 }
 
 /// The logs of the next group, each once.
@@ -175,8 +184,8 @@ impl Flusher {
             journal,
             dirty: Mutex::default(),
             has_dirty_logs: Notify::new(),
-            syncs: Mutex::default(),
-            has_syncs: Notify::new(),
+            syncs: Arc::default(),
+            epoch_checkpoints: Arc::default(),
             retries: Mutex::default(),
             has_retries: Notify::new(),
             failed: AtomicBool::new(false),
@@ -188,8 +197,9 @@ impl Flusher {
             task::spawn(task::vital("flush retries", retry_syncs(Arc::clone(&shared)))),
             task::spawn(task::vital("journal", maintain_journal(Arc::clone(&shared)))),
         ];
-        tasks
-            .extend((0..parallelism.max(1)).map(|_| task::spawn(task::vital("syncs", sync_logs(Arc::clone(&shared))))));
+        for lane in std::iter::repeat_n(&shared.syncs, parallelism.max(1)).chain([&shared.epoch_checkpoints]) {
+            tasks.push(task::spawn(task::vital("syncs", sync_logs(Arc::clone(&shared), Arc::clone(lane)))));
+        }
         Self { shared, tasks }
     }
 
@@ -209,7 +219,7 @@ impl Flusher {
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
         let committing = self.shared.dirty.lock().busy_since;
-        let syncing = self.shared.syncs.lock().busy_since();
+        let syncing = self.shared.syncs.queue.lock().busy_since();
         committing.into_iter().chain(syncing).min().map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
@@ -238,8 +248,12 @@ impl Shared {
     }
 
     fn request_sync(&self, log: Arc<dyn Flushable>, may_use_journal: bool) {
-        if !self.has_failed() && self.syncs.lock().push(Request { log, may_use_journal }) {
-            self.has_syncs.notify_one();
+        self.enqueue(&self.syncs, Request { log, may_use_journal });
+    }
+
+    fn enqueue(&self, lane: &Lane, request: Request) {
+        if !self.has_failed() && lane.queue.lock().push(request) {
+            lane.has_requests.notify_one();
         }
     }
 
@@ -275,7 +289,7 @@ impl Shared {
                 Commit::Durable => {
                     log.end_flush(&flush);
                     if has_new_epochs {
-                        self.request_sync(log, false);
+                        self.enqueue(&self.epoch_checkpoints, Request { log, may_use_journal: false });
                     }
                 }
                 Commit::NoSpace => self.request_sync(log, false),
@@ -313,7 +327,7 @@ impl Shared {
         // The logs are dropped without the locks.
         let dirty = std::mem::take(&mut *self.dirty.lock());
         let retries = std::mem::take(&mut *self.retries.lock());
-        let syncs = std::mem::take(&mut *self.syncs.lock());
+        let syncs = [&self.syncs, &self.epoch_checkpoints].map(|lane| std::mem::take(&mut *lane.queue.lock()));
         drop((dirty, retries, syncs));
         let on_failure = self.on_failure.lock().take();
         if let Some(on_failure) = on_failure {
@@ -348,17 +362,17 @@ async fn commit_groups(shared: Arc<Shared>) {
     }
 }
 
-async fn sync_logs(shared: Arc<Shared>) {
+async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
     while !shared.has_failed() {
-        let request = shared.syncs.lock().start(Instant::now());
+        let request = lane.queue.lock().start(Instant::now());
         let Some(request) = request else {
-            shared.has_syncs.notified().await;
+            lane.has_requests.notified().await;
             continue;
         };
-        let shared = Arc::clone(&shared);
+        let (shared, lane) = (Arc::clone(&shared), Arc::clone(&lane));
         task::blocking(move || {
             let synced = shared.sync(&request);
-            shared.syncs.lock().finish(&request.log);
+            lane.queue.lock().finish(&request.log);
             drop(request);
             synced.unwrap_or_else(|error| shared.fail(error));
         })

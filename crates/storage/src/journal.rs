@@ -13,6 +13,7 @@
 mod file;
 mod format;
 mod replay;
+mod write_behind;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -29,6 +30,7 @@ use crate::{Flush, StorageError};
 
 use file::JournalFile;
 pub(crate) use replay::{JournalContents, replay};
+use write_behind::{WriteBehind, write_back};
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
 
@@ -53,6 +55,7 @@ pub struct Journal {
     /// Counts calls of [`Journal::release`]. An append that was taken from its log before one may be out of date.
     releases: AtomicU64,
     buffered_bytes: Arc<AtomicUsize>,
+    write_behind: WriteBehind,
     needs_maintenance: Notify,
     is_closed: AtomicBool,
     /// Held while files are created, recycled or removed.
@@ -108,6 +111,7 @@ impl Journal {
             active: AtomicUsize::new(0),
             releases: AtomicU64::new(0),
             buffered_bytes: Arc::default(),
+            write_behind: WriteBehind::default(),
             needs_maintenance: Notify::new(),
             is_closed: AtomicBool::new(false),
             maintenance: Mutex::default(),
@@ -133,6 +137,9 @@ impl Journal {
                 Commit::Stale => return Ok(Commit::Stale),
                 Commit::Durable => {
                     self.active.store(index, Ordering::Relaxed);
+                    if self.write_behind.on_committed(&appends) {
+                        self.needs_maintenance.notify_one();
+                    }
                     // The leader epochs are not in the journal. Recovery reads them from the batches until they are written.
                     flushes.iter_mut().for_each(|flush| flush.epochs = None);
                     return Ok(Commit::Durable);
@@ -151,8 +158,9 @@ impl Journal {
         }
     }
 
-    /// Creates missing files, and recycles full ones after syncing their segments. If space or file descriptors are lacking
-    /// ([`StorageError::is_full`]), try again later. Any other error means that the log directory has failed.
+    /// Creates missing files, recycles full ones after syncing their segments, and syncs one segment that has grown. If space or
+    /// file descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that the log directory
+    /// has failed.
     pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut outcome = Ok(());
         for index in 0..self.files.len() {
@@ -160,6 +168,11 @@ impl Journal {
                 Err(error) if error.is_full() => outcome = Err(error),
                 other => other?,
             }
+        }
+        if let Some(segment) = self.write_behind.pop() {
+            task::blocking(move || write_back(&segment)).await?;
+            // There may be more. A journal file that has filled up meanwhile comes first.
+            self.needs_maintenance.notify_one();
         }
         outcome
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use vltava_host::fs::{self, File};
+use vltava_host::task::block_in_place;
 
 use crate::StorageError;
 use crate::error::AtPath;
@@ -135,7 +136,7 @@ impl LazyFile {
         }
         let file = match descriptor.used.upgrade() {
             Some(file) => file,
-            None if fs::may_wait() => Arc::new(crate::block_in_place(|| open(&self.path, false)).at(&self.path)?),
+            None if fs::may_wait() => Arc::new(block_in_place(|| open(&self.path, false)).at(&self.path)?),
             None => return Err(would_wait()).at(&self.path),
         };
         hold(&mut descriptor, &file, in_any_case);

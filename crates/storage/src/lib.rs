@@ -12,7 +12,6 @@
 //! Invariant, per log: `log_start_offset <= recovery_point <= log_end_offset`, where everything below the recovery
 //! point is on disk, in a segment or in the journal.
 
-mod blocking;
 mod checkpoint;
 mod cleaner;
 mod config;
@@ -43,7 +42,6 @@ mod segment;
 mod transaction_index;
 mod truncation;
 
-pub use blocking::block_in_place;
 pub use checkpoint::OffsetCheckpoint;
 pub use cleaner::{
     CleanableRange, CleanedSegment, CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, CleaningStats,

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use vltava_host::fs;
 use vltava_host::fs::Directory;
+use vltava_host::task::block_in_place;
 use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, TopicId, Uuid};
 
 use crate::error::AtPath;
@@ -196,7 +197,7 @@ impl LogDir {
     /// A write or flush has failed: the next process must not believe what it finds in the page cache (trap 27).
     pub fn mark_failed(&self) {
         // The disk may refuse this too. Then it does not take a start's writes either.
-        let _ = crate::block_in_place(|| fs::write(self.path.join(FAILED_FILE), b""));
+        let _ = block_in_place(|| fs::write(self.path.join(FAILED_FILE), b""));
     }
 
     /// Partitions that were being moved to this directory when the last run ended, once. What was copied is gone.

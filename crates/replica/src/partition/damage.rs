@@ -3,7 +3,8 @@
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
-use vltava_storage::{StorageError, block_in_place};
+use vltava_host::task::block_in_place;
+use vltava_storage::StorageError;
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, Offset};
 
 use super::status::{Event, Integrity};

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use vltava_host::task::block_in_place;
 use vltava_peer::replica::Acknowledge;
 use vltava_protocol::batch::{BatchError, BatchHeader, batches};
 use vltava_replication::{
     Durability, EpochEndOffset, FollowerAction, FollowerState, FollowerSubscription, LeaderMessageError, LogOffsets,
 };
-use vltava_storage::{Log, StorageError, block_in_place};
+use vltava_storage::{Log, StorageError};
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use super::leader::must_flush;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use vltava_storage::block_in_place;
+use vltava_host::task::block_in_place;
 
 /// Longer than an append holds the lock.
 const MAX_WORKER_WAIT: Duration = Duration::from_millis(1);

@@ -66,6 +66,7 @@ const NOT_MISSED: &[(&str, &str, &str)] = &[
     ("vltava-stays.tmp", "stay: ", "it is empty"),
     ("directory", "stay: ", "it takes a disk that fails, keeps a copy that it was to remove, and works again"),
     ("directory", "make_way: ", "it takes a loss of power between a move and the end of the old directory"),
+    ("log", "write_back: ", "the journal holds these bytes until a checkpoint has synced the segment"),
     ("vltava-journal-0", "grow_to: ", ZEROS_ONLY),
     ("vltava-journal-1", "grow_to: ", ZEROS_ONLY),
     ("directory", "find_partitions: fs::sync_dir(", "it takes a process that ends between a rename and its sync"),

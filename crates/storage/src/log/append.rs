@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use vltava_host::task::block_in_place;
 use vltava_protocol::batch::{BatchHeader, batches};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
@@ -60,7 +61,7 @@ impl Log {
         for (i, (header, _)) in headers.iter().enumerate() {
             if self.must_roll(header, run_bytes, run_start < i) {
                 self.append_run(bytes, &headers[run_start..i])?;
-                crate::block_in_place(|| self.roll(self.base_offset_for(header)))?;
+                block_in_place(|| self.roll(self.base_offset_for(header)))?;
                 rolled = true;
                 run_start = i;
                 run_bytes = 0;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use vltava_host::task::block_in_place;
 use vltava_types::{LeaderEpoch, Offset};
 
 use super::{Log, UnflushedFile};
@@ -29,7 +30,7 @@ impl Log {
             log = %self.directory.display(), offset = %latest.start_offset, found = %latest.epoch, %written,
             "the leader epoch of the last batch was damaged, and is mended"
         );
-        crate::block_in_place(|| self.leave_journal())?;
+        block_in_place(|| self.leave_journal())?;
         // Whoever reads meanwhile would find the epochs that it knows contradicted.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         if let Some(segment) = self.segments.iter().rfind(|segment| segment.base_offset <= latest.start_offset)

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use vltava_host::fs;
+use vltava_host::task::block_in_place;
 use vltava_types::Offset;
 
 use super::{LoadFailure, LoadedLog, LogDir};
@@ -83,7 +84,7 @@ impl LogDir {
     pub fn withdraw_voucher(&self) -> Result<(), StorageError> {
         let mut has_voucher = self.has_voucher.lock();
         if *has_voucher {
-            crate::block_in_place(|| remove_durably(self))?;
+            block_in_place(|| remove_durably(self))?;
             *has_voucher = false;
         }
         Ok(())
