@@ -36,6 +36,10 @@ rolling-upgrade *old_binary:
 bench-cluster *arguments:
     cargo xtask bench-cluster {{arguments}}
 
+# Measure the latency in one log directory while the disk of another is stalled. Needs root.
+bench-stalled-directory *arguments:
+    cargo xtask bench-stalled-directory {{arguments}}
+
 # Measure Connect's file pipeline beside Apache Kafka's.
 bench-connect *arguments:
     cargo xtask bench-connect {{arguments}}

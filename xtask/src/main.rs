@@ -85,6 +85,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure the latency in one log directory while the disk of another is stalled. Takes root.
+    BenchStalledDirectory {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
     BenchTls {
         /// Passed on to the script.
@@ -225,6 +231,7 @@ fn main() -> ExitCode {
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchCluster { arguments } => bench_cluster(&arguments),
+        Task::BenchStalledDirectory { arguments } => bench("performance.stalled_directory", &arguments),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
         Task::BenchAcls { arguments } => bench_acls(&arguments),
         Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
