@@ -1,5 +1,7 @@
 //! The `vltava` binary: reads the command line and runs nodes.
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod allocator;
 mod cluster;
 mod connect;
 mod console;

@@ -17,6 +17,8 @@ use vltava_storage::LoadProgress;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    crate::allocator::limit_arenas();
     if let Some(parent) = arguments.parent {
         end_with(parent)?;
     }
