@@ -11,7 +11,7 @@ use crate::StorageError;
 use crate::lazy_file::LazyFile;
 
 /// A segment is synced whenever journaled appends cross a multiple of this size.
-const STEP_BYTES: u64 = if cfg!(vltava_sim) { 8 << 10 } else { 512 << 10 };
+const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 512 << 10 };
 
 /// Further segments are left to the next checkpoint.
 const MAX_QUEUED_SEGMENTS: usize = 256;
