@@ -5,9 +5,10 @@ use std::process::Command;
 use clap::ValueEnum;
 
 use crate::cluster::{LocalCluster, build_release};
-use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, smoke, target};
+use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, sim_cargo, smoke, target};
 
 const SEEDS_OF_EACH_CHANGE: u64 = 20;
+const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..400";
 
 /// Searches thousands of storage seeds, so it belongs to the long suites.
 const OMITTED_SYNCS_TEST: &str = "every_sync_is_missed_when_it_is_left_out";
@@ -150,13 +151,14 @@ impl Suite {
             Self::Lints => lints::check(),
             Self::WorkspaceBuild => run(cargo().args(["test", "--workspace", "--no-run"])),
             Self::Smoke => smoke(),
-            Self::LongSim => {
-                sim(&[OMITTED_SYNCS_TEST.to_owned()]).and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run())
-            }
+            Self::LongSim => sim(&["--test", "storage"].map(str::to_owned))
+                .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
             Self::LongChaos => chaos::chaos(&["--minutes", "15"].map(str::to_owned)),
             Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
-            Self::Sim => sim(&["--", "--skip", OMITTED_SYNCS_TEST].map(str::to_owned))
-                .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
+            Self::Sim => run(sim_cargo()
+                .args(["test", "--", "--skip", OMITTED_SYNCS_TEST])
+                .env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))
+            .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
             Self::Security => {
                 install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?;
