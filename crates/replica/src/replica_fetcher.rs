@@ -34,8 +34,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a partition asks again that was refused because one side has yet to hear of an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
-/// While a leader creates thousands of logs, each of so many paused partitions adds an [`ELECTION_PAUSE`] to the next one's pause.
-/// Otherwise their retries would take the processor from the creation.
+/// A partition whose log the leader has not created yet waits one more [`ELECTION_PAUSE`] for every 40 partitions that already
+/// wait. Otherwise thousands of retries would slow the creation down.
 const PAUSED_PER_STEP: usize = 40;
 const MAX_CREATION_PAUSE: Duration = Duration::from_millis(500);
 
@@ -478,7 +478,7 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// `paused` partitions of the stream wait already.
+/// `paused` is the number of the stream's partitions that already wait to retry.
 fn refusal_pause(code: ErrorCode, paused: usize) -> Duration {
     match code {
         // The leader's retention was quicker. Ask where its log starts now.

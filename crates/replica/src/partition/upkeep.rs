@@ -167,6 +167,7 @@ impl Flushable for Partition {
         let state = self.state.lock();
         let disk = self.disk();
         // After a move there is nothing left to flush but what has come since, which its own disk was told of.
+        // The flusher has a copy of this path, and comparing bytes is much cheaper than comparing components.
         let is_here = disk.log_dir.path().as_os_str() == log_dir.as_os_str() && !self.is_unusable();
         state.log.as_ref().filter(|_| is_here)?.begin_flush()
     }
