@@ -28,9 +28,11 @@ def test_a_connectors_life(make_worker, cluster, tmp_path, name):
         "config": {setting: str(value) for setting, value in source.items()},
     }
     assert worker.call("POST", "/connectors", {"name": connector, "config": source})[0] == 409
+    # The sink starts later, because its consumer would create the topic with the broker's defaults.
+    consume(cluster, name, at_least=2)
+    assert len(cluster.topic(name)[0]["replicas"]) == 2
     assert worker.call("PUT", f"/connectors/{name}-sink/config", file_sink(name, tmp_path / "out"))[0] == 201
     expect_text(tmp_path / "out", "a\nb\n")
-    assert len(cluster.topic(name)[0]["replicas"]) == 2
     assert worker.call("GET", "/connectors") == (200, [f"{name}-sink", connector])
     listed = worker.call("GET", "/connectors?expand=status&expand=info")[1][connector]
     assert (listed["info"], listed["status"]["connector"]["state"]) == (info, "RUNNING")
