@@ -4,7 +4,9 @@ import json
 import os
 import pty
 import subprocess
+import time
 
+import pytest
 from conftest import create_topic
 from harness.processes import binary, wait_for
 
@@ -41,6 +43,25 @@ def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cl
     # Every line is an object, whatever else happened.
     for broker in cluster.brokers:
         assert all(event["level"] in ("INFO", "WARN", "ERROR") for event in events(broker))
+
+
+@pytest.mark.parametrize("levels", ["", "info,openraft=warn,vltava::logging=debug"], ids=["default", "debug"])
+def test_raft_warnings_about_a_dead_node_are_limited_unless_debugging(make_cluster, monkeypatch, levels):
+    if levels:
+        monkeypatch.setenv("VLTAVA_LOG", levels)
+    cluster = make_cluster()
+    controller = cluster.broker(cluster.controller())
+    cluster.others(controller)[0].kill()
+
+    def warnings() -> int:
+        return controller.log_text().count("failed to send a heartbeat")
+
+    wait_for("the whole burst of warnings", lambda: warnings() >= 4)
+    if levels:
+        wait_for("more warnings", lambda: warnings() >= 12, 30)
+    else:
+        time.sleep(3)
+        assert warnings() <= 5, "the burst, and at most one more on a slow machine"
 
 
 def test_on_a_terminal_lines_are_for_people(tmp_path):

@@ -1,17 +1,20 @@
 //! Log lines on standard error: for people on a terminal, JSON otherwise.
 
 pub mod audit;
+mod raft_warnings;
+mod rate_limit;
 
 use std::io::IsTerminal as _;
 
 use tracing::Level;
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use vltava_security::AUDIT;
 
 use audit::AuditLayer;
+use raft_warnings::RaftWarningLimit;
 
 /// `VLTAVA_LOG` or `RUST_LOG` selects levels (`info` by default), `VLTAVA_LOG_FORMAT` may force `human` or `json`.
 pub fn init() {
@@ -20,13 +23,15 @@ pub fn init() {
     let is_hidden = directives.parse::<Targets>().is_ok_and(|targets| !targets.would_enable(AUDIT, &Level::INFO));
     let audit = AuditLayer::new(!is_hidden);
     let filter = EnvFilter::new(directives).add_directive(format!("{AUDIT}=info").parse().expect("a valid directive"));
+    let is_debugging = filter.max_level_hint().is_none_or(|level| level >= LevelFilter::DEBUG);
+    let raft_limit = (!is_debugging).then(RaftWarningLimit::new);
     let is_terminal = std::io::stderr().is_terminal();
     let human = is_human(is_terminal);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     if human {
-        builder.with_ansi(is_terminal).finish().with(audit).init();
+        builder.with_ansi(is_terminal).finish().with(audit).with(raft_limit).init();
     } else {
-        builder.json().flatten_event(true).finish().with(audit).init();
+        builder.json().flatten_event(true).finish().with(audit).with(raft_limit).init();
     }
 }
 

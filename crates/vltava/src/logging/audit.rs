@@ -2,7 +2,6 @@
 //!
 //! Each line is written before the request is answered, so it survives a killed process. It is not flushed to disk.
 
-use std::collections::HashMap;
 use std::fmt::{self, Write as _};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,8 +12,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use tokio::time::Instant;
-use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
@@ -23,9 +20,9 @@ use tracing_subscriber::layer::{Context, Layer};
 use vltava_broker::config::BrokerConfig;
 use vltava_security::AUDIT;
 
-/// Each kind of event may come in a burst of this size, and then once per [`INTERVAL`].
-const BURST: u32 = 20_000;
-const INTERVAL: Duration = Duration::from_millis(10);
+use super::rate_limit::{Rate, RateLimits};
+
+const RATE: Rate = Rate { burst: 20_000, interval: Duration::from_millis(10) };
 
 /// A longer value is cut, and ends in an ellipsis.
 const MAX_VALUE_BYTES: usize = 1024;
@@ -48,13 +45,12 @@ pub fn open_file(config: &BrokerConfig) -> anyhow::Result<()> {
 pub struct AuditLayer {
     /// Whether the log level lets them go to standard error while there is no file.
     uses_stderr: bool,
-    /// By call site, so that a flood of denials or logins cannot crowd out changes.
-    limits: Mutex<HashMap<Identifier, RateLimit>>,
+    limits: RateLimits,
 }
 
 impl AuditLayer {
     pub fn new(uses_stderr: bool) -> Self {
-        Self { uses_stderr, limits: Mutex::default() }
+        Self { uses_stderr, limits: RateLimits::new(RATE) }
     }
 
     fn store(&self, line: &str) {
@@ -82,37 +78,12 @@ impl<S: Subscriber> Layer<S> for AuditLayer {
         if metadata.target() != AUDIT {
             return true;
         }
-        let now = Instant::now();
-        let admitted = self.limits.lock().entry(metadata.callsite()).or_insert(RateLimit::new(now)).admit(now);
-        if let Some(dropped) = admitted {
+        if let Some(dropped) = self.limits.admit(metadata) {
             let mut fields = fields((dropped > 0).then(|| ("dropped", dropped.into())));
             event.record(&mut fields);
             self.store(&json_line(metadata.level().as_str(), AUDIT, fields));
         }
         false
-    }
-}
-
-/// A token bucket, kept as the time at which it will be full again.
-struct RateLimit {
-    full_at: Instant,
-    dropped: u64,
-}
-
-impl RateLimit {
-    const fn new(now: Instant) -> Self {
-        Self { full_at: now, dropped: 0 }
-    }
-
-    /// `None` drops the event. Otherwise the number of events dropped since the last one that was admitted.
-    fn admit(&mut self, now: Instant) -> Option<u64> {
-        let full_at = self.full_at.max(now) + INTERVAL;
-        if full_at > now + INTERVAL * BURST {
-            self.dropped += 1;
-            return None;
-        }
-        self.full_at = full_at;
-        Some(std::mem::take(&mut self.dropped))
     }
 }
 
@@ -208,14 +179,6 @@ fn json_line(level: &str, target: &str, fields: Fields) -> String {
 #[allow(clippy::disallowed_methods)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn events_beyond_the_burst_are_dropped_and_counted() {
-        let start = Instant::now();
-        let mut limit = RateLimit::new(start);
-        assert_eq!((0..BURST + 7).filter_map(|_| limit.admit(start)).count(), BURST as usize);
-        assert_eq!([(); 3].map(|()| limit.admit(start + 2 * INTERVAL)), [Some(7), Some(0), None]);
-    }
 
     #[test]
     fn rotation_keeps_the_newest_files() {
