@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use crate::cluster::{build_release, release_binary};
+use crate::lints::LINT_WHILE_BUILDING;
 use crate::suites::Suite;
 use crate::{headline, run, target};
 
@@ -37,7 +38,7 @@ pub fn in_series(suites: &[Suite]) -> anyhow::Result<()> {
 }
 
 /// Runs the suites in lanes. Those with real brokers begin when the broker is built. A suite's output is printed when it
-/// ends.
+/// ends. Clippy checks the Rust code as the tests are compiled.
 pub fn side_by_side(suites: &[Suite]) -> anyhow::Result<()> {
     let started = Instant::now();
     let xtask = std::env::current_exe()?;
@@ -76,6 +77,7 @@ fn captured(suite: Suite, lane: u16, xtask: &Path, binary: &Path) -> Stage {
             .args(["-n", if suite.is_processor_bound() { "19" } else { "0" }])
             .arg(xtask)
             .args(["test", &suite.name()])
+            .envs(LINT_WHILE_BUILDING.into_iter().filter(|_| suite.compiles_tests()))
             .env("VLTAVA_BINARY", binary)
             .env("TEST_PORTS", format!("{first_port}..{}", first_port + PORTS_PER_LANE))
             .stdin(Stdio::null())

@@ -7,7 +7,18 @@ use anyhow::ensure;
 
 use crate::{cargo, install, root, run, sim_cargo};
 
+/// The environment in which cargo compiles the workspace's own crates with clippy, and fails on any warning. One pass then
+/// builds and lints, in about the time of the build alone.
+pub const LINT_WHILE_BUILDING: [(&str, &str); 2] =
+    [("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"), ("CLIPPY_ARGS", "-Dwarnings")];
+
 pub fn check() -> anyhow::Result<()> {
+    all_but_clippy()?;
+    run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+    run(sim_cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))
+}
+
+pub fn all_but_clippy() -> anyhow::Result<()> {
     python()?;
     let eslint = install::eslint()?;
     run(Command::new(eslint.join("node_modules/.bin/eslint"))
@@ -15,9 +26,7 @@ pub fn check() -> anyhow::Result<()> {
         .arg(eslint.join("eslint.config.mjs"))
         .current_dir(root()))?;
     run(cargo().args(["fmt", "--all", "--check"]))?;
-    run(sim_cargo().args(["fmt", "--check"]))?;
-    run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-    run(sim_cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))
+    run(sim_cargo().args(["fmt", "--check"]))
 }
 
 /// Runs ruff on every Python file that `ruff.toml` does not exempt, and mypy on those of them that are not tests.

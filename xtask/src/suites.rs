@@ -17,7 +17,9 @@ const OMITTED_SYNCS_TEST: &str = "every_sync_is_missed_when_it_is_left_out";
 pub enum Suite {
     /// rustfmt, clippy, ruff, mypy and ESLint.
     Lints,
-    /// Compiles the workspace's tests without running them.
+    /// The lints except for clippy, which the run of all suites applies as it compiles the tests.
+    Style,
+    /// Compiles the workspace's tests, examples and benchmarks without running them.
     WorkspaceBuild,
     /// Unit, property and story tests of all crates, and every input that the fuzzers keep.
     Workspace,
@@ -72,7 +74,7 @@ impl Suite {
     pub const EACH_CHANGE: &[Self] = &[
         Self::WorkspaceBuild,
         Self::Sim,
-        Self::Lints,
+        Self::Style,
         Self::Cluster,
         Self::Security,
         Self::Cli,
@@ -105,7 +107,12 @@ impl Suite {
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
     pub const fn is_processor_bound(self) -> bool {
-        matches!(self, Self::WorkspaceBuild | Self::Lints | Self::Sim | Self::LongSim)
+        matches!(self, Self::WorkspaceBuild | Self::Lints | Self::Style | Self::Sim | Self::LongSim)
+    }
+
+    /// Whether the suite uses the test build of the workspace or of the simulator.
+    pub const fn compiles_tests(self) -> bool {
+        matches!(self, Self::WorkspaceBuild | Self::Workspace | Self::Streams | Self::Sim)
     }
 
     /// The suite's name on the command line.
@@ -118,6 +125,7 @@ impl Suite {
             Self::Differential => "Differential test against Apache Kafka 4.3.1",
             Self::Readme => "README, quick start and tarball",
             Self::Lints => "Lints",
+            Self::Style => "rustfmt, ruff, mypy and ESLint",
             Self::WorkspaceBuild => "Build of the workspace's tests",
             Self::Smoke => "Quick start and failover demo",
             Self::LongSim => "Simulator, more seeds",
@@ -149,7 +157,8 @@ impl Suite {
     pub fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Lints => lints::check(),
-            Self::WorkspaceBuild => run(cargo().args(["test", "--workspace", "--no-run"])),
+            Self::Style => lints::all_but_clippy(),
+            Self::WorkspaceBuild => run(cargo().args(["build", "--workspace", "--all-targets"])),
             Self::Smoke => smoke(),
             Self::LongSim => sim(&["--test", "storage"].map(str::to_owned))
                 .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
