@@ -277,6 +277,10 @@ fn sim_cargo() -> Command {
     // The simulator's own configuration counts only if these do not override it.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command.env("CARGO_TARGET_DIR", target().join("sim"));
+    // A build directory has one lock, so sharing it would make this build wait for the workspace's.
+    if let Some(directory) = std::env::var_os("CARGO_BUILD_BUILD_DIR") {
+        command.env("CARGO_BUILD_BUILD_DIR", Path::new(&directory).join("sim"));
+    }
     command.current_dir(root().join("crates/sim"));
     command
 }
