@@ -191,7 +191,7 @@ def test_a_node_waits_for_its_bootstrap_server_on_the_same_port_of_another_host(
     assert cluster.start().controller() == first.node_id
 
 
-def test_copies_of_a_zookeeper_era_file_stop_with_lines_that_make_them_join(unstarted):
+def test_copies_of_a_zookeeper_era_file_are_advised_a_quorum_that_survives_a_failure(unstarted):
     cluster = unstarted(3)
     first, second, third = cluster.brokers
     for broker in cluster.brokers:
@@ -208,9 +208,21 @@ def test_copies_of_a_zookeeper_era_file_stop_with_lines_that_make_them_join(unst
     third.process = None
     first.start()
     cluster.wait_ready()
-    for broker in (second, third):
-        broker.settings.update(re.findall(r"^([a-z.]+)=(\S+)$", refusal(broker), re.MULTILINE))
+    write_record(cluster)
+    advice = refusal(second)
     assert not second.data.exists()
+    assert "restart broker 1. The entry for broker 3 is a guess" in advice
+    (voters,) = re.findall(rf"^{VOTERS}=(1@{first.address},2@{second.address}),3@", advice, re.MULTILINE)
+
+    third.settings.update({"process.roles": "broker", VOTERS: f"1@{first.address}"})
     assert "has run alone and holds a separate cluster" in refusal(third)
     third.wipe()
-    assert sorted(cluster.start().live_brokers(third)) == [1, 2, 3]
+    del third.settings["process.roles"]
+    first.stop()
+    for broker in cluster.brokers:
+        broker.settings[VOTERS] = f"{voters},3@{third.address}"
+    assert_record_is_served(cluster)
+    wait_for("three voters", lambda: "learner" not in command(first, "quorum"))
+    first.kill()
+    cluster.wait_ready()
+    create_topic(cluster, "afterwards", replicas=2)

@@ -1,4 +1,4 @@
-"""Data of the first release opens whole, and feature levels change only when every node supports them."""
+"""Data of each release opens whole, and feature levels change only when every node supports them."""
 
 import json
 import tarfile
@@ -8,15 +8,18 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from harness.history import read_all
 from harness.processes import wait_for
-from harness.startup import command
+from harness.startup import command, formation_id
 from upgrade import fixture
 
-ARCHIVE = Path(fixture.__file__).with_name("d515edb.tar.gz")
+
+@pytest.fixture
+def release():
+    return "d515edb"
 
 
 @pytest.fixture(params=["stopped", "killed", "longest-topic-deleted"])
-def upgraded(request, tmp_path):
-    with tarfile.open(ARCHIVE) as archive:
+def upgraded(request, tmp_path, release):
+    with tarfile.open(Path(fixture.__file__).with_name(f"{release}.tar.gz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     cluster = fixture.single_broker(tmp_path / request.param)
@@ -72,6 +75,21 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
     assert "alice" in command(broker, "quotas", "list")
     assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
     wait_for("the journal", lambda: len(journal_files(broker)) == 2)
+
+
+@pytest.mark.parametrize("release", ["865f5ab"])
+def test_data_of_the_second_release_is_whole_and_gains_a_formation_id(upgraded):
+    (broker,) = upgraded.brokers
+    assert_whole(upgraded)
+    assert "the upgrade is not finalized (controller.version)" in broker.log_text()
+    assert formation_id(broker) is None
+    command(broker, "features", "upgrade")
+    gained = formation_id(broker)
+    assert gained is not None
+    assert "cannot be downgraded" in command(broker, "features", "downgrade", "controller.version=1", code=1)
+    broker.kill()
+    assert_whole(upgraded.start())
+    assert formation_id(broker) == gained
 
 
 def test_levels_change_only_while_every_node_reports_support(make_cluster):

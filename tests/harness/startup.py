@@ -1,6 +1,7 @@
 """Helpers for tests of what a node does with its directories and settings when it starts."""
 
 import hashlib
+import re
 import subprocess
 from pathlib import Path
 
@@ -24,6 +25,12 @@ def fingerprint(directory: Path) -> dict[Path, str]:
     return {
         path: hashlib.sha256(path.read_bytes()).hexdigest() if path.is_file() else "" for path in directory.rglob("*")
     }
+
+
+def formation_id(node: Broker) -> str | None:
+    """The id of the formation that the node's metadata log belongs to."""
+    found = re.search(r"formation.id=(\S+)", (node.data / "__cluster_metadata-0" / "quorum-state").read_text())
+    return found[1] if found else None
 
 
 def command(broker: Broker, *words: str, code: int = 0) -> str:

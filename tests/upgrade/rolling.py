@@ -1,4 +1,4 @@
-"""Rolls three brokers from the first release to a new binary, back, and forward again under acks=all load.
+"""Rolls three brokers from an earlier release to a new binary, back, and forward again under acks=all load.
 
 Then finalizes the upgrade, and checks that the old binary can no longer run in the cluster.
 From `tests/`: python -m upgrade.rolling OLD_BINARY NEW_BINARY
@@ -6,6 +6,7 @@ From `tests/`: python -m upgrade.rolling OLD_BINARY NEW_BINARY
 
 import argparse
 import os
+import re
 import shutil
 import tempfile
 import time
@@ -17,9 +18,12 @@ from unittest.mock import patch
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import Broker, Cluster, wait_for
-from harness.startup import command, fingerprint, refusal
+from harness.startup import command, fingerprint, formation_id, refusal
 
 TOPIC, PARTITIONS = "rolling", 3
+
+#: No earlier release supports it.
+NEWEST_LEVEL = "controller.version=2"
 
 
 @contextmanager
@@ -50,15 +54,17 @@ def finalize(cluster: Cluster, old: Path) -> None:
     unfinalized = properties.read_text()
     print(command(broker, "features", "upgrade"))
     wait_for("the recorded levels", lambda: properties.read_text() != unfinalized)
+    wait_for("the formation id", lambda: all(formation_id(node) for node in cluster.brokers))
+    assert len({formation_id(node) for node in cluster.brokers}) == 1
     broker.stop()
     with using(old):
         before = fingerprint(broker.data)
-        assert "unknown version" in refusal(broker)
+        assert re.search("unknown version|needs a newer release", refusal(broker))
         assert fingerprint(broker.data) == before, "the old binary changed a finalized directory"
 
         # As after a crash between applying the levels and recording them.
         properties.write_text(unfinalized)
-        assert "is not known to this release" in refusal(broker)
+        assert re.search("is not known to this release|outside the supported range", refusal(broker))
 
         broker.wipe()
         broker.start()
@@ -74,7 +80,8 @@ def run(cluster: Cluster, old: Path) -> None:
     consumer = RunningConsumer(cluster.bootstrap, TOPIC, "readers").start()
     wait_for_writes(producer)
     for broker in cluster.brokers:
-        assert "does not support" in command(cluster.broker(1), "features", "upgrade", code=1)
+        refused = command(cluster.broker(1), "features", "upgrade", NEWEST_LEVEL, code=1)
+        assert re.search("does not support|only supports", refused), refused
         roll(cluster, [broker], producer)
     with using(old):
         roll(cluster, cluster.brokers, producer)

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::cluster::build_release;
 use crate::{cargo, install, root, run, target};
 
-const LAST_RELEASE: &str = "d515edb";
+const LAST_RELEASE: &str = "865f5ab";
 
 /// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {

@@ -755,7 +755,7 @@ async fn api_versions_in_every_version() {
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
-    let features = "\ncontroller.version is 1\neligible.leader.replicas.version is 1\ngroup.version is 1\n\
+    let features = "\ncontroller.version is 2\neligible.leader.replicas.version is 1\ngroup.version is 1\n\
          security.version is 1\nstorage.version is 1\ntransaction.version is 2";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);

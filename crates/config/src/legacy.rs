@@ -62,9 +62,8 @@ pub(super) fn zookeeper_warning(config: &BrokerConfig) -> Option<String> {
         return Some(ignored);
     }
     Some(format!(
-        "{ignored}, and this broker runs alone. To add brokers to its cluster, give each of them \
-         controller.quorum.voters={}@{}. For a quorum that survives a failure, list three brokers there before \
-         their first start",
+        "{ignored}, and this broker runs alone. For a cluster that survives the loss of a broker, give three brokers \
+         the same controller.quorum.voters={}@{},ID@HOST:PORT,ID@HOST:PORT and restart this one",
         config.node_id, config.peer.advertised
     ))
 }

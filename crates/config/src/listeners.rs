@@ -280,7 +280,13 @@ pub(super) fn read_inter_broker_listener(reader: &mut Reader, roles: Roles, list
 pub(super) fn addresses_that_cannot_work(config: &BrokerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let spans_machines =
-        config.quorum.voters.iter().any(|(voter, address)| *voter != config.node_id && !address.is_loopback());
+        config.quorum.voters.iter().any(|(voter, address)| *voter != config.node_id && !address.is_loopback())
+            || (config.quorum.voters.is_empty()
+                && config
+                    .quorum
+                    .bootstrap_servers
+                    .iter()
+                    .any(|server| *server != config.peer.advertised && !server.is_loopback()));
     for listener in &config.listeners {
         if listener.advertised.is_wildcard() {
             warnings.push(format!(

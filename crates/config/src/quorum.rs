@@ -34,7 +34,7 @@ pub(super) fn read_quorum(
     peer: Option<&Listener>,
     own_hosts: &[&str],
 ) -> QuorumSettings {
-    let bootstrap_servers: Vec<HostPort> = reader
+    let mut bootstrap_servers: Vec<HostPort> = reader
         .values()
         .list("controller.quorum.bootstrap.servers")
         .iter()
@@ -55,9 +55,14 @@ pub(super) fn read_quorum(
             }
             (true, Some(_)) if !bootstrap_servers.iter().any(is_own) => reader.warning(
                 "controller.quorum.bootstrap.servers does not name this node: it waits to join the cluster there and \
-                 does not vote. To form a new cluster, list its voters in controller.quorum.voters"
+                 does not vote. To form a new cluster, list all its controllers there by their advertised addresses"
                     .to_owned(),
             ),
+            // The quorum recognizes this node among the servers by its advertised address.
+            (true, Some(peer)) => {
+                let own = bootstrap_servers.iter_mut().filter(|server| is_own(server));
+                own.for_each(|server| server.clone_from(&peer.advertised));
+            }
             (false, _) if !bootstrap_servers.is_empty() => {}
             _ => reader.problem(
                 "controller.quorum.voters is needed: list every voter as id@host:port, separated by commas".to_owned(),

@@ -27,6 +27,8 @@ const MAX_CALLS_PER_SESSION: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerCall {
     pub cluster_id: String,
+    /// Identifies the caller's history. Empty if it has no formation id.
+    pub formation_id: Bytes,
     pub node_id: u64,
     pub request: Bytes,
 }
@@ -202,13 +204,23 @@ fn refuse(error: CallError) -> Status {
 
 impl From<ControllerCall> for messages::CallRequest {
     fn from(call: ControllerCall) -> Self {
-        Self { cluster_id: call.cluster_id, node_id: call.node_id, request: call.request }
+        Self {
+            cluster_id: call.cluster_id,
+            formation_id: call.formation_id,
+            node_id: call.node_id,
+            request: call.request,
+        }
     }
 }
 
 impl From<messages::CallRequest> for ControllerCall {
     fn from(call: messages::CallRequest) -> Self {
-        Self { cluster_id: call.cluster_id, node_id: call.node_id, request: call.request }
+        Self {
+            cluster_id: call.cluster_id,
+            formation_id: call.formation_id,
+            node_id: call.node_id,
+            request: call.request,
+        }
     }
 }
 
@@ -314,7 +326,12 @@ mod tests {
         task::spawn(pass_on_slowly(listener, port));
         // It takes more than two seconds.
         let request = Bytes::from(vec![7; 1024 * 1024]);
-        let call = ControllerCall { cluster_id: String::new(), node_id: 1, request: request.clone() };
+        let call = ControllerCall {
+            cluster_id: String::new(),
+            formation_id: Bytes::new(),
+            node_id: 1,
+            request: request.clone(),
+        };
         let answer = client_of(slow_port).call(call, Duration::from_secs(60)).await;
         assert!(answer.expect("the connection stands") == ControllerReply::Response(request));
     }
@@ -327,7 +344,12 @@ mod tests {
         let heartbeat = Bytes::from_static(b"heartbeat");
         let refused = ControllerReply::NotController { leader_id: None };
         for (sequence, reply) in [(1, refused), (2, ControllerReply::Response(heartbeat.clone()))] {
-            let call = ControllerCall { cluster_id: String::new(), node_id: 1, request: heartbeat.clone() };
+            let call = ControllerCall {
+                cluster_id: String::new(),
+                formation_id: Bytes::new(),
+                node_id: 1,
+                request: heartbeat.clone(),
+            };
             requests.send((sequence, call)).await.expect("the session stands");
             assert_eq!(session.next().await, Some(Ok((sequence, reply))));
         }

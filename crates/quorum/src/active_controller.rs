@@ -228,7 +228,8 @@ impl ActiveController {
                 Some(Turn::Tick) => {
                     let now_ms = self.now_ms();
                     self.hear(&mut batch, now_ms);
-                    let records = self.controller.tick(&image, now_ms);
+                    let mut records = self.controller.tick(&image, now_ms);
+                    records.extend(membership::voters_to_record(&self.identity, &image));
                     self.propose_if_any(term, records).await
                 }
                 Some(Turn::Requests) => self.decide(term, &image, &mut batch).await,
@@ -551,7 +552,7 @@ mod tests {
         runtime.expect("a runtime").block_on(async {
             let directory = tempfile::tempdir().expect("a temporary directory");
             let (identity, raft, _log_store, images) = start_raft(directory.path(), openraft::Config::default()).await;
-            identity.set_cluster_id("cluster");
+            identity.log_store.bind("cluster", None).await.expect("stored");
             raft.initialize(BTreeMap::from([(1, identity.member())])).await.expect("a quorum of one");
             let (standing_sender, standing) = watch::channel(Standing::of(&raft.metrics().borrow_watched()));
             task::spawn(follow(raft.clone(), standing_sender, watch::channel(None).0));

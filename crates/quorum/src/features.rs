@@ -3,7 +3,6 @@
 //! Nodes report their ranges when they join and before each update. The ranges are not kept in the metadata log: a
 //! controller-only node that is rolled back to the first release would leave a stale registration there.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,32 +87,29 @@ impl FeaturesHandler for FeatureService {
     }
 }
 
-/// Removes from a new cluster's first records the levels that one of its nodes does not support.
+/// Lowers the levels in a new cluster's first records to those that all its nodes support.
 pub(crate) async fn retain_supported(identity: &Identity, records: &mut Vec<MetadataRecord>) {
     let nodes = collect_ranges(identity).await;
-    records.retain(|record| match record {
-        MetadataRecord::FeatureLevel { name, level } => {
-            nodes.values().flatten().all(|node| node.check(name, *level).is_ok())
-        }
-        _ => true,
+    records.retain_mut(|record| {
+        let MetadataRecord::FeatureLevel { name, level } = record else { return true };
+        let is_supported = |level: &i16| nodes.values().flatten().all(|node| node.check(name, *level).is_ok());
+        *level = (1..=*level).rev().find(is_supported).unwrap_or(0);
+        *level > 0
     });
 }
 
 /// Asks all voters and learners. Every registered broker is one or the other.
 async fn collect_ranges(identity: &Identity) -> NodeFeatures {
-    let mut endpoints: BTreeMap<u64, Endpoint> = BTreeMap::new();
+    let mut ids = identity.intended_voters();
     if let Some(membership) = identity.membership() {
-        endpoints.extend(membership.nodes().map(|(id, member)| (*id, member.endpoint.clone())));
+        ids.extend(membership.nodes().map(|(id, _)| *id));
     }
-    let intended = identity.intended_voters();
-    let is_needed = |id: &u64| intended.contains(id) || endpoints.contains_key(id);
-    let configured: Vec<_> = identity.voters.clone().into_iter().filter(|(id, _)| is_needed(id)).collect();
-    endpoints.extend(configured);
-    endpoints.remove(&identity.node_id);
+    ids.remove(&identity.node_id);
+    let endpoints = ids.into_iter().filter_map(|id| Some((id, identity.endpoint_of(id)?)));
     let ask = |(id, endpoint): (u64, Endpoint)| async move {
         (broker_id(id), features::supported(&endpoint, id, REPORT_TIMEOUT).await.ok())
     };
-    let mut nodes: NodeFeatures = join_all(endpoints.into_iter().map(ask)).await.into_iter().collect();
+    let mut nodes: NodeFeatures = join_all(endpoints.map(ask)).await.into_iter().collect();
     nodes.insert(broker_id(identity.node_id), Some(SupportedFeatures::current()));
     nodes
 }

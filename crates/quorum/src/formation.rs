@@ -4,7 +4,8 @@
 //! voter with the lowest id writes the first membership, once, if **every** configured voter has answered that its
 //! directory is pristine: no entry, no vote, ever. One voter that remembers something, or cannot be asked, and nothing
 //! is formed. Directory ids are part of that membership, and a node votes only when asked under its present directory id;
-//! so a voter that is wiped between answering and voting does not vote.
+//! so a voter that is wiped between answering and voting does not vote. Bootstrap servers that include this node count as
+//! configured voters.
 //!
 //! If the founder dies after writing the membership and before anybody voted, it finds its own log on restart and stands
 //! for election. If it is wiped then, all directories are pristine again.
@@ -17,26 +18,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use vltava_host::random;
 use vltava_metadata::Endpoint;
-use vltava_peer::raft::{DescribeResponse, JoinRequest, RaftClient};
+use vltava_peer::raft::{JoinRequest, RaftClient};
 use vltava_types::{DirectoryId, Uuid};
 
 use crate::active_controller::LeaderContact;
-use crate::identity::{Identity, directory_from_wire};
-use crate::log_store::LogStore;
+use crate::discovery::{Own, Step, decide};
+use crate::history::REMEDY;
+use crate::identity::Identity;
+use crate::peers::{describe, dial};
 use crate::standalone::is_only_voter;
 use crate::types::{Member, Raft, RaftMetrics};
+use crate::wire;
 
 /// How often other voters are asked.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long they may take to answer.
-const DESCRIBE_DEADLINE: Duration = Duration::from_millis(500);
+/// How often a node that cannot join repeats the reason.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Changing the membership takes several entries, and a slow disk.
 const JOIN_DEADLINE: Duration = Duration::from_secs(10);
@@ -48,15 +51,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// Forms the quorum or joins it, then keeps this node recorded as it is. Never ends.
-pub(crate) async fn run(
-    identity: Arc<Identity>,
-    raft: Raft,
-    log_store: LogStore,
-    leader_contact: Arc<LeaderContact>,
-    configured_cluster_id: Option<String>,
-) {
-    let configured = clients(&identity);
-    let mut attempts = 0u32;
+pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc<LeaderContact>) {
+    let configured = identity.voters.iter().filter(|(id, _)| **id != identity.node_id).map(|(_, endpoint)| endpoint);
+    let configured: Vec<_> = configured.chain(identity.other_bootstrap_servers()).map(dial).collect();
+    let mut reported: Option<(String, Instant)> = None;
     loop {
         if is_recorded(&identity, &raft.metrics().borrow_watched()) {
             sleep(RECHECK_INTERVAL).await;
@@ -64,167 +62,107 @@ pub(crate) async fn run(
                 continue;
             }
         }
-        let descriptions = describe(&[configured.clone(), added_voters(&identity)].concat()).await;
-        let own = (identity.node_id, identity.directory_id, log_store.is_pristine());
-        match decide(own, &identity.voters, &descriptions) {
-            Step::Form(directories) => {
-                form(&identity, &raft, &log_store, configured_cluster_id.as_deref(), directories).await
+        let answers = describe([configured.clone(), other_voters(&identity, &configured)].concat()).await;
+        let own = Own {
+            node_id: identity.node_id,
+            directory_id: identity.directory_id,
+            is_pristine: identity.log_store.is_pristine(),
+            formation_id: identity.formation_id(),
+            endpoint: &identity.endpoint,
+            voters: &identity.voters,
+            bootstrap_servers: &identity.bootstrap_servers,
+        };
+        let outcome = match decide(&own, &answers) {
+            // A leader records its own new address. For a sole voter, any other leader belongs to a separate cluster.
+            _ if leads(&raft) || is_only_voter(&identity, &raft).await => Ok(()),
+            Step::Form { voters, with_id } => form(&identity, &raft, voters, with_id).await,
+            Step::Join(leader) => join(&identity, &leader).await,
+            Step::ForeignLeader(leader_id) => {
+                Err(format!("node {leader_id} leads another cluster than the one in this node's log; {REMEDY}"))
             }
-            // Any other leader belongs to a separate cluster, whose log would overwrite this node's.
-            Step::Join(_) if is_only_voter(&identity, &raft).await => {}
-            Step::Join(leader) => join(&identity, with_quorum_protocol(&identity, leader)).await,
-            Step::Wait(reason) => {
-                if attempts.is_multiple_of(50) {
-                    tracing::info!(reason, "waiting for the metadata quorum");
-                }
+            Step::Wait(reason) => Err(reason.to_owned()),
+        };
+        if let Err(reason) = outcome
+            && reported.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= REPORT_INTERVAL)
+        {
+            // Only a conflict of histories needs an operator.
+            if reason.contains(REMEDY) {
+                tracing::error!("this node cannot join the metadata quorum: {reason}");
+            } else {
+                tracing::info!(reason, "waiting for the metadata quorum");
             }
+            reported = Some((reason, Instant::now()));
         }
-        attempts += 1;
         sleep(ATTEMPT_INTERVAL).await;
     }
 }
 
-/// What a node should do that is not recorded as a member, or may be one no more.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
-    /// Write the first membership, with these directories.
-    Form(BTreeMap<u64, DirectoryId>),
-    /// Ask this leader.
-    Join(Endpoint),
-    Wait(&'static str),
+async fn form(identity: &Identity, raft: &Raft, voters: BTreeMap<u64, Member>, with_id: bool) -> Result<(), String> {
+    let failed = |error: &dyn std::fmt::Display| format!("the metadata quorum cannot be formed: {error}");
+    let drawn = Uuid::from_random(random::bytes());
+    let cluster_id = Some(identity.cluster_id()).filter(|id| !id.is_empty()).unwrap_or_else(|| drawn.to_string());
+    let formation_id = with_id.then(|| Uuid::from_random(random::bytes()));
+    identity.log_store.bind(&cluster_id, formation_id).await.map_err(|error| failed(&error))?;
+    if identity.formation_id() != formation_id {
+        return Err(failed(&"another founder has reached this node first"));
+    }
+    tracing::info!(cluster_id, voters = ?voters.keys(), "forming a new metadata quorum");
+    raft.initialize(voters).await.map_err(|error| failed(&error))
 }
 
-/// `own` is this node's id, directory, and whether that is pristine; `descriptions` are the answers of others.
-fn decide(own: (u64, DirectoryId, bool), voters: &BTreeMap<u64, Endpoint>, descriptions: &[DescribeResponse]) -> Step {
-    let (own_id, own_directory, is_pristine) = own;
-    let leader = descriptions.iter().filter(|other| other.leader_id.is_some()).max_by_key(|other| other.term);
-    if let Some(leader) = leader
-        && leader.leader_id != Some(own_id)
-        && let Ok(port) = u16::try_from(leader.leader_port)
-    {
-        let known = leader.leader_id.and_then(|leader_id| voters.get(&leader_id)).cloned();
-        let described = Endpoint { host: leader.leader_host.clone(), port, security_protocol: "PLAINTEXT".to_owned() };
-        return Step::Join(known.unwrap_or(described));
-    }
-    if voters.keys().next() != Some(&own_id) {
-        return Step::Wait("another voter forms the quorum, or is being elected");
-    }
-    if !is_pristine {
-        return Step::Wait("this node has a log and waits for a leader");
-    }
-    let mut directories = BTreeMap::from([(own_id, own_directory)]);
-    for other in descriptions {
-        if !other.pristine {
-            return Step::Wait(
-                "another voter has a log, so this node lost its own: it waits for a leader to take it in",
-            );
-        }
-        if let (true, Some(directory)) = (voters.contains_key(&other.node_id), directory_from_wire(&other.directory_id))
-        {
-            directories.insert(other.node_id, directory);
-        }
-    }
-    if directories.len() < voters.len() {
-        return Step::Wait("a new quorum is formed when every voter can be reached");
-    }
-    Step::Form(directories)
-}
-
-async fn form(
-    identity: &Identity,
-    raft: &Raft,
-    log_store: &LogStore,
-    configured_cluster_id: Option<&str>,
-    directories: BTreeMap<u64, DirectoryId>,
-) {
-    let cluster_id =
-        configured_cluster_id.map_or_else(|| Uuid::from_random(random::bytes()).to_string(), ToOwned::to_owned);
-    if let Err(error) = log_store.save_cluster_id(&cluster_id).await {
-        tracing::error!(%error, "the metadata quorum cannot be formed");
-        return;
-    }
-    identity.set_cluster_id(&cluster_id);
-    let members: BTreeMap<u64, Member> = directories
-        .into_iter()
-        .map(|(node_id, directory_id)| {
-            let endpoint = if node_id == identity.node_id { Some(&identity.endpoint) } else { None };
-            let endpoint = identity.voters.get(&node_id).or(endpoint).expect("a voter has an endpoint").clone();
-            (node_id, Member { directory_id, endpoint })
-        })
-        .collect();
-    tracing::info!(cluster_id, voters = ?members.keys(), "forming a new metadata quorum");
-    if let Err(error) = raft.initialize(members).await {
-        tracing::error!(%error, "the metadata quorum cannot be formed");
-    }
-}
-
-/// A description names no security protocol. The leader uses the one that the voters and bootstrap servers use.
-fn with_quorum_protocol(identity: &Identity, leader: Endpoint) -> Endpoint {
-    match identity.voters.values().chain(&identity.bootstrap_servers).next() {
-        Some(known) => Endpoint { security_protocol: known.security_protocol.clone(), ..leader },
-        None => leader,
-    }
-}
-
-async fn join(identity: &Identity, leader: Endpoint) {
+async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), String> {
+    let commit_point = identity.log_store.commit_point();
     // Addressed to nobody in particular: this node may not know the leader's directory.
     let request = JoinRequest {
         envelope: Some(identity.envelope(0, DirectoryId::ZERO)),
         host: identity.endpoint.host.clone(),
         port: u32::from(identity.endpoint.port),
         security_protocol: identity.endpoint.security_protocol.clone(),
+        committed: commit_point.map(|point| wire::log_id_to_wire(&point.log_id)),
+        committed_crc: commit_point.and_then(|point| point.crc),
     };
-    match RaftClient::new(&leader).join(request, JOIN_DEADLINE).await {
-        Ok(response) if response.accepted => {}
-        Ok(response) => tracing::info!(reason = response.message, "the leader does not take this node in"),
-        Err(error) => tracing::info!(%error, "the leader does not take this node in"),
-    }
+    let reason = match RaftClient::new(leader).join(request, JOIN_DEADLINE).await {
+        Ok(response) if response.accepted => return Ok(()),
+        Ok(response) => response.message,
+        Err(error) => error.to_string(),
+    };
+    Err(format!("the leader at {}:{} does not take this node in: {reason}", leader.host, leader.port))
 }
 
 /// Whether it is committed that this node is a member, as it is. A leader writes to new members before that, and may be
 /// deposed: the next one has never heard of them.
 fn is_recorded(identity: &Identity, metrics: &RaftMetrics) -> bool {
-    let own = identity.member();
-    metrics.committed_membership_config.get_node(&identity.node_id).is_some_and(|member| {
-        // After a change of voters, other nodes may not have this node in their settings.
-        let is_addressed_by_config = identity.voters.get(&identity.node_id).is_some_and(|configured| {
-            identity.recorded_voters().is_none()
-                || (configured.host == member.endpoint.host && configured.port == member.endpoint.port)
-        });
-        member.directory_id == own.directory_id && (is_addressed_by_config || member.endpoint == own.endpoint)
-    })
+    metrics
+        .committed_membership_config
+        .get_node(&identity.node_id)
+        .is_some_and(|member| member.directory_id == identity.directory_id && identity.is_own_address(&member.endpoint))
 }
 
 /// Whether this node leads, or a leader has reached it since it started, and lately.
 fn is_led(raft: &Raft, leader_contact: &LeaderContact) -> bool {
-    let leads = raft.metrics().borrow_watched().state == ServerState::Leader;
     let (leader_id, silence) = leader_contact.silence();
-    leads || (leader_id.is_some() && silence < MAX_SILENCE)
+    leads(raft) || (leader_id.is_some() && silence < MAX_SILENCE)
 }
 
-fn clients(identity: &Identity) -> Vec<RaftClient> {
-    let voters = identity.voters.iter().filter(|(voter, _)| **voter != identity.node_id);
-    let voters = voters.map(|(voter, endpoint)| identity.peers.client(*voter, endpoint));
-    voters.chain(identity.bootstrap_servers.iter().map(RaftClient::new)).collect()
+fn leads(raft: &Raft) -> bool {
+    raft.metrics().borrow_watched().state == ServerState::Leader
 }
 
-/// The voters in this node's log that its settings do not name. All the configured ones may have been replaced.
-fn added_voters(identity: &Identity) -> Vec<RaftClient> {
+/// The voters in this node's log, at addresses that its settings do not name. All the configured ones may have been replaced.
+fn other_voters(identity: &Identity, configured: &[(Endpoint, RaftClient)]) -> Vec<(Endpoint, RaftClient)> {
     let Some(membership) = identity.membership() else { return vec![] };
-    let added = membership.voter_ids().filter(|id| *id != identity.node_id && !identity.voters.contains_key(id));
-    added.filter_map(|id| Some(identity.peers.client(id, &membership.get_node(&id)?.endpoint))).collect()
-}
-
-pub(crate) async fn describe(others: &[RaftClient]) -> Vec<DescribeResponse> {
-    let answers = join_all(others.iter().map(|other| other.describe(DESCRIBE_DEADLINE))).await;
-    answers.into_iter().flatten().collect()
+    let client = |id| {
+        let endpoint = identity.endpoint_of(id).filter(|found| configured.iter().all(|(known, _)| known != found))?;
+        let client = identity.peers.client(id, &endpoint);
+        Some((endpoint, client))
+    };
+    membership.voter_ids().filter(|id| *id != identity.node_id).filter_map(client).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use bytes::Bytes;
     use openraft::raft::AppendEntriesRequest;
 
     use super::*;
@@ -233,84 +171,8 @@ mod tests {
 
     const PATIENCE: Option<Duration> = Some(Duration::from_secs(20));
 
-    fn voters(ids: &[u64]) -> BTreeMap<u64, Endpoint> {
-        let endpoint =
-            |id: u64| Endpoint { host: format!("node{id}"), port: 9093, security_protocol: "PLAINTEXT".to_owned() };
-        ids.iter().map(|id| (*id, endpoint(*id))).collect()
-    }
-
     fn directory(id: u64) -> DirectoryId {
         DirectoryId(Uuid([u8::try_from(id).expect("a small id"); 16]))
-    }
-
-    fn answer(id: u64, pristine: bool, leader_id: Option<u64>) -> DescribeResponse {
-        DescribeResponse {
-            node_id: id,
-            directory_id: Bytes::copy_from_slice(&directory(id).0.0),
-            pristine,
-            leader_id,
-            leader_host: "leader".to_owned(),
-            leader_port: 1,
-            ..DescribeResponse::default()
-        }
-    }
-
-    fn check(own: (u64, bool), voter_ids: &[u64], answers: &[DescribeResponse], expected: &expect_test::Expect) {
-        let step = decide((own.0, directory(own.0), own.1), &voters(voter_ids), answers);
-        let text = match step {
-            Step::Form(directories) => format!("form with {:?}", directories.keys()),
-            Step::Join(endpoint) => format!("join {}", endpoint.host),
-            Step::Wait(reason) => format!("wait: {reason}"),
-        };
-        expected.assert_eq(&text);
-    }
-
-    #[test]
-    fn the_lowest_voter_forms_the_quorum_when_all_are_pristine() {
-        check((1, true), &[1], &[], &expect_test::expect!["form with [1]"]);
-        let fresh = [answer(2, true, None), answer(3, true, None)];
-        check((1, true), &[1, 2, 3], &fresh, &expect_test::expect!["form with [1, 2, 3]"]);
-    }
-
-    #[test]
-    fn nothing_is_formed_while_a_voter_is_silent_or_remembers() {
-        let silent = [answer(2, true, None)];
-        check(
-            (1, true),
-            &[1, 2, 3],
-            &silent,
-            &expect_test::expect!["wait: a new quorum is formed when every voter can be reached"],
-        );
-        let remembers = [answer(2, true, None), answer(3, false, None)];
-        check(
-            (1, true),
-            &[1, 2, 3],
-            &remembers,
-            &expect_test::expect![
-                "wait: another voter has a log, so this node lost its own: it waits for a leader to take it in"
-            ],
-        );
-        let fresh = [answer(1, true, None), answer(3, true, None)];
-        check(
-            (2, true),
-            &[1, 2, 3],
-            &fresh,
-            &expect_test::expect!["wait: another voter forms the quorum, or is being elected"],
-        );
-        let after_a_crash = [answer(2, true, None), answer(3, true, None)];
-        check(
-            (1, false),
-            &[1, 2, 3],
-            &after_a_crash,
-            &expect_test::expect!["wait: this node has a log and waits for a leader"],
-        );
-    }
-
-    #[test]
-    fn who_finds_a_leader_joins_it() {
-        let formed = [answer(2, false, Some(2)), answer(3, false, Some(2))];
-        check((1, true), &[1, 2, 3], &formed, &expect_test::expect!["join node2"]);
-        check((9, true), &[2, 3], &[answer(2, false, Some(7))], &expect_test::expect!["join leader"]);
     }
 
     /// The leader that writes to it may be deposed before anybody else has heard of this node.

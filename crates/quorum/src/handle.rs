@@ -17,12 +17,13 @@ use vltava_host::task::{self, vital};
 use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::UpdateFeatures;
 use vltava_metadata::{ClusterImage, Endpoint, codec};
-use vltava_peer::controller::{ControllerCall, ControllerReply};
+use vltava_peer::controller::ControllerReply;
 use vltava_peer::server::{PlaneServer, Routes};
 use vltava_peer::{Plane, controller, raft, server};
 use vltava_types::{BrokerId, DirectoryId, IncarnationId};
 
 use crate::active_controller::{ActiveController, LeaderContact, MAX_QUEUED_REQUESTS, Request};
+use crate::admission::Admission;
 use crate::features::FeatureService;
 use crate::formation;
 use crate::identity::Identity;
@@ -76,7 +77,8 @@ pub struct QuorumConfig {
     /// `controller.quorum.voters`. A node that is not among them follows as a learner. Empty, and without bootstrap
     /// servers: this node alone.
     pub voters: BTreeMap<BrokerId, Endpoint>,
-    /// `controller.quorum.bootstrap.servers`: nodes to ask for the leader besides the voters.
+    /// `controller.quorum.bootstrap.servers`: nodes to ask for the leader besides the voters. If there are no voters and
+    /// `peer` is among them, they form a new quorum once all of them are running with empty logs.
     pub bootstrap_servers: Vec<Endpoint>,
     /// `metadata.log.dir`; the log is `__cluster_metadata-0` in it.
     pub metadata_log_dir: PathBuf,
@@ -108,6 +110,7 @@ struct Inner {
     requests: mpsc::Sender<Request>,
     session: mpsc::Sender<SessionCall>,
     features: Arc<FeatureService>,
+    stop_reason: watch::Receiver<Option<String>>,
     runtime: Mutex<Option<task::Isolated>>,
     stop: watch::Sender<bool>,
 }
@@ -163,7 +166,8 @@ impl Handle {
         let member = run(config, controller, has_data, started, stopped);
         let runtime = task::spawn_isolated("quorum", THREADS, member)?;
         let parts = start.await.map_err(|_| StartError::Consensus("the quorum's runtime ended".to_owned()))??;
-        let Parts { identity, raft, control_plane, images, standing, leader, requests, session, features } = parts;
+        let Parts { identity, raft, control_plane, images, standing, leader, requests, session, features, stop_reason } =
+            parts;
         let inner = Inner {
             identity,
             raft,
@@ -174,6 +178,7 @@ impl Handle {
             requests,
             session,
             features,
+            stop_reason,
             runtime: Mutex::new(Some(runtime)),
             stop,
         };
@@ -284,12 +289,22 @@ impl Handle {
     /// process: a node without metadata serves nobody.
     pub async fn failed(&self) -> String {
         let mut standing = self.inner.standing.clone();
+        let mut stop_reason = self.inner.stop_reason.clone();
         loop {
+            if let Some(reason) = stop_reason.borrow_and_update().clone() {
+                return reason;
+            }
             if let Err(fatal) = &self.inner.raft.metrics().borrow_watched().running_state {
                 return fatal.to_string();
             }
-            if standing.changed().await.is_err() {
-                return "raft has ended".to_owned();
+            tokio::select! {
+                biased;
+                Ok(()) = stop_reason.changed() => {}
+                changed = standing.changed() => {
+                    if changed.is_err() {
+                        return "raft has ended".to_owned();
+                    }
+                }
             }
         }
     }
@@ -352,11 +367,7 @@ impl Inner {
             self.session.send(SessionCall { request: encoded.clone(), reply }).await.ok()?;
             answer.await.ok()?
         } else {
-            let call = ControllerCall {
-                cluster_id: self.identity.cluster_id(),
-                node_id: self.identity.node_id,
-                request: encoded.clone(),
-            };
+            let call = self.identity.controller_call(encoded.clone());
             let client = self.identity.peers.known(leader_id)?.controller();
             client.call(call, deadline.saturating_duration_since(Instant::now())).await
         };
@@ -384,8 +395,9 @@ impl Inner {
             status::current(leader_id, &metrics)
         } else {
             let client = self.identity.peers.known(leader_id)?;
-            let answer = client.status(deadline.saturating_duration_since(Instant::now())).await;
-            status::from_wire(answer.ok()?).ok()?
+            let answer = client.status(deadline.saturating_duration_since(Instant::now())).await.ok()?;
+            self.identity.check_cluster("", &answer.formation_id).ok()?;
+            status::from_wire(answer).ok()?
         };
         (status.leader == Some(broker_id(leader_id))).then_some(status)
     }
@@ -429,6 +441,7 @@ struct Parts {
     requests: mpsc::Sender<Request>,
     session: mpsc::Sender<SessionCall>,
     features: Arc<FeatureService>,
+    stop_reason: watch::Receiver<Option<String>>,
 }
 
 /// The member's life, on its own runtime.
@@ -470,8 +483,7 @@ async fn start(
     let identity = Arc::new(identity(&config, node_id, &log_store)?);
     let (image_sender, images) = watch::channel(Arc::new(ClusterImage::default()));
     identity.set_images(images.clone());
-    let state_machine =
-        StateMachine::open(&config.metadata_log_dir, image_sender, Arc::clone(log_store.reserve())).await?;
+    let state_machine = StateMachine::open(&config.metadata_log_dir, image_sender, log_store.clone()).await?;
     let raft_config = Arc::new(raft_config(&config)?);
     let patience = Duration::from_millis(raft_config.election_timeout_min);
     let backing = Arc::new(Mutex::new(Backing::new(node_id, patience)));
@@ -491,9 +503,10 @@ async fn start(
     let (leader_sender, leader) = watch::channel(None);
     let features =
         Arc::new(FeatureService { identity: identity.clone(), images: images.clone(), events: events.clone() });
+    let (stop_reason_sender, stop_reason) = watch::channel(None);
     let service = Arc::new(Service {
         identity: identity.clone(),
-        log_store: log_store.clone(),
+        admission: Admission::new(identity.clone(), raft.clone(), images.clone(), stop_reason_sender),
         raft: raft.clone(),
         joins,
         requests: requests.clone(),
@@ -518,7 +531,7 @@ async fn start(
         lease: config.election_timeout / 2,
         started_at: Instant::now(),
     };
-    let forming = formation::run(identity.clone(), raft.clone(), log_store.clone(), leader_contact, config.cluster_id);
+    let forming = formation::run(identity.clone(), raft.clone(), leader_contact);
     tasks.spawn(vital("active controller", active_controller.run()));
     tasks.spawn(vital("connections", peers::keep_connected(identity.clone())));
     tasks.spawn(vital("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
@@ -527,7 +540,7 @@ async fn start(
     tasks.spawn(vital("elections", hold_elections(identity.clone(), raft.clone(), standing.clone())));
     tasks.spawn(vital("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
     tasks.spawn(vital("formation", forming));
-    Ok(Parts { identity, raft, control_plane, images, standing, leader, requests, session, features })
+    Ok(Parts { identity, raft, control_plane, images, standing, leader, requests, session, features, stop_reason })
 }
 
 fn identity(config: &QuorumConfig, node_id: u64, log_store: &LogStore) -> Result<Identity, StartError> {
@@ -548,11 +561,15 @@ fn identity(config: &QuorumConfig, node_id: u64, log_store: &LogStore) -> Result
     if voters.is_empty() && config.bootstrap_servers.is_empty() {
         voters.insert(node_id, config.peer.clone());
     }
-    let cluster_id =
-        if state.cluster_id.is_empty() { config.cluster_id.clone().unwrap_or_default() } else { state.cluster_id };
-    let bootstrap_servers = config.bootstrap_servers.clone();
-    let (directory_id, incarnation_id) = (state.directory_id, config.incarnation_id);
-    Ok(Identity::new(node_id, directory_id, incarnation_id, config.peer.clone(), voters, bootstrap_servers, cluster_id))
+    let (bootstrap_servers, cluster_id) = (config.bootstrap_servers.clone(), config.cluster_id.clone());
+    Ok(Identity::new(
+        log_store.clone(),
+        config.incarnation_id,
+        config.peer.clone(),
+        voters,
+        bootstrap_servers,
+        cluster_id,
+    ))
 }
 
 fn raft_config(config: &QuorumConfig) -> Result<openraft::Config, StartError> {

@@ -16,14 +16,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::CallError;
+use vltava_peer::controller::ControllerCall;
 use vltava_peer::raft::Envelope;
 use vltava_types::{DirectoryId, IncarnationId, Uuid};
 
+use crate::history::{self, FormationId};
+use crate::log_store::LogStore;
 use crate::peers::Peers;
 use crate::types::{Member, Raft, StoredMembership};
 
@@ -37,34 +39,36 @@ pub(crate) struct Identity {
     pub endpoint: Endpoint,
     /// `controller.quorum.voters`, this node among them if it votes.
     pub voters: BTreeMap<u64, Endpoint>,
-    /// Other nodes to ask for the leader.
+    /// Nodes to ask for the leader. A controller that is one of them finds `endpoint` here.
     pub bootstrap_servers: Vec<Endpoint>,
     pub peers: Peers,
-    cluster_id: Mutex<String>,
+    pub log_store: LogStore,
+    /// `cluster.id`.
+    configured_cluster_id: Option<String>,
     raft: OnceLock<Raft>,
     images: OnceLock<watch::Receiver<Arc<ClusterImage>>>,
 }
 
 impl Identity {
     pub fn new(
-        node_id: u64,
-        directory_id: DirectoryId,
+        log_store: LogStore,
         incarnation_id: IncarnationId,
         endpoint: Endpoint,
         voters: BTreeMap<u64, Endpoint>,
         bootstrap_servers: Vec<Endpoint>,
-        cluster_id: String,
+        configured_cluster_id: Option<String>,
     ) -> Self {
-        let (cluster_id, raft, peers) = (Mutex::new(cluster_id), OnceLock::new(), Peers::default());
+        let (state, raft, peers) = (log_store.state(), OnceLock::new(), Peers::default());
         Self {
-            node_id,
-            directory_id,
+            node_id: state.node_id,
+            directory_id: state.directory_id,
             incarnation_id,
             endpoint,
             voters,
             bootstrap_servers,
             peers,
-            cluster_id,
+            log_store,
+            configured_cluster_id,
             raft,
             images: OnceLock::new(),
         }
@@ -92,16 +96,33 @@ impl Identity {
 
     /// Empty as long as this node belongs to no cluster.
     pub fn cluster_id(&self) -> String {
-        self.cluster_id.lock().clone()
+        self.configured_cluster_id.clone().unwrap_or_else(|| self.log_store.cluster_id())
     }
 
-    pub fn set_cluster_id(&self, cluster_id: &str) {
-        cluster_id.clone_into(&mut self.cluster_id.lock());
+    pub fn formation_id(&self) -> Option<FormationId> {
+        self.log_store.formation_id()
+    }
+
+    /// Whether this node is a controller that finds the voters through bootstrap servers, and is one of them.
+    pub fn is_bootstrap_server(&self) -> bool {
+        self.voters.is_empty() && self.bootstrap_servers.contains(&self.endpoint)
+    }
+
+    /// The bootstrap servers without this node.
+    pub fn other_bootstrap_servers(&self) -> impl Iterator<Item = &Endpoint> {
+        self.bootstrap_servers.iter().filter(|server| **server != self.endpoint)
     }
 
     /// How the membership should record this node.
     pub fn member(&self) -> Member {
         Member { directory_id: self.directory_id, endpoint: self.endpoint.clone() }
+    }
+
+    /// Whether the membership may record this node with this endpoint. Other nodes' settings may be out of date, so the
+    /// membership must hold an address that this node's own settings confirm.
+    pub fn is_own_address(&self, recorded: &Endpoint) -> bool {
+        let is_configured = |own: &Endpoint| own.host == recorded.host && own.port == recorded.port;
+        *recorded == self.endpoint || self.voters.get(&self.node_id).is_some_and(is_configured)
     }
 
     /// The membership that this node follows: the latest in its log, committed or not.
@@ -131,12 +152,12 @@ impl Identity {
         timeout(patience, recorded).await.unwrap_or(false)
     }
 
-    /// Where a node answers: as configured, else as the membership records it.
+    /// Where a node answers: where it was last found, else as configured, else as the membership records it.
     pub fn endpoint_of(&self, node_id: u64) -> Option<Endpoint> {
-        if let Some(endpoint) = self.voters.get(&node_id) {
-            return Some(endpoint.clone());
-        }
-        self.membership()?.get_node(&node_id).map(|member| member.endpoint.clone())
+        let membership = self.membership();
+        let member = membership.as_ref().and_then(|membership| membership.get_node(&node_id));
+        let found = member.and_then(|member| self.peers.found(node_id, member.directory_id));
+        found.or_else(|| self.voters.get(&node_id).or(member.map(|member| &member.endpoint)).cloned())
     }
 
     /// Addresses a request.
@@ -148,11 +169,30 @@ impl Identity {
             target_id,
             target_directory_id: directory_to_wire(target_directory_id),
             membership_index: self.membership().and_then(|membership| membership_index(&membership)),
+            formation_id: history::id_to_wire(self.formation_id()),
         }
     }
 
+    /// A request to the active controller.
+    pub fn controller_call(&self, request: Bytes) -> ControllerCall {
+        let formation_id = history::id_to_wire(self.formation_id());
+        ControllerCall { cluster_id: self.cluster_id(), formation_id, node_id: self.node_id, request }
+    }
+
+    /// Refuses a node of another cluster or formation. An empty id on either side is not known yet.
+    pub fn check_cluster(&self, cluster_id: &str, formation_id: &[u8]) -> Result<(), CallError> {
+        let own = self.cluster_id();
+        if !own.is_empty() && !cluster_id.is_empty() && own != cluster_id {
+            return Err(CallError::Refused(format!("this is cluster {own}, not {cluster_id}")));
+        }
+        if history::differ(self.formation_id(), history::id_from_wire(formation_id)) {
+            return Err(CallError::Refused(format!("this is another formation of cluster {own}")));
+        }
+        Ok(())
+    }
+
     /// Refuses a request that is meant for another node, another cluster, or a directory that is no more.
-    pub fn check(&self, envelope: Option<&Envelope>) -> Result<(), CallError> {
+    pub fn check<'a>(&self, envelope: Option<&'a Envelope>) -> Result<&'a Envelope, CallError> {
         let refuse = |reason: String| Err(CallError::Refused(reason));
         let Some(envelope) = envelope else {
             return refuse("the request does not say whom it is meant for".to_owned());
@@ -160,14 +200,11 @@ impl Identity {
         if envelope.target_id != self.node_id {
             return refuse(format!("this is node {}, not {}", self.node_id, envelope.target_id));
         }
-        let cluster_id = self.cluster_id.lock();
-        if !cluster_id.is_empty() && !envelope.cluster_id.is_empty() && *cluster_id != envelope.cluster_id {
-            return refuse(format!("this is cluster {cluster_id}, not {}", envelope.cluster_id));
-        }
+        self.check_cluster(&envelope.cluster_id, &envelope.formation_id)?;
         if directory_from_wire(&envelope.target_directory_id) != Some(self.directory_id) {
             return refuse(format!("this is node {} with directory {}", self.node_id, self.directory_id));
         }
-        Ok(())
+        Ok(envelope)
     }
 }
 

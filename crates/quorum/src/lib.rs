@@ -16,16 +16,21 @@
 //! for the leader's, is turned down by those that still hear the leader.
 
 mod active_controller;
+mod admission;
+mod discovery;
 mod encoding;
 mod features;
 mod formation;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handle;
+mod history;
 mod identity;
 mod log_store;
 mod membership;
 mod network;
+#[cfg(vltava_sim)]
+pub mod observer;
 mod peers;
 #[cfg(vltava_sim)]
 pub mod power_loss;

@@ -29,6 +29,7 @@ use vltava_storage::{Log, LogConfig, LogOptions, ReadLimits, StorageError};
 use vltava_types::{LeaderEpoch, Offset, TopicId, Uuid, mutation};
 
 use crate::encoding::{decode_payload, encode_payload};
+use crate::history::{CommitPoint, FormationId};
 use crate::reserve::{ROOM_PAUSE, Reserve, TAKE_INTERVAL, is_full};
 use crate::state_file::{STATE_FILE, StateFile};
 use crate::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
@@ -62,17 +63,25 @@ pub(crate) struct LogStore {
 }
 
 /// What is in memory: ahead of the disk by what is queued.
-struct Shared {
-    entries: BTreeMap<u64, Entry>,
+pub(crate) struct Shared {
+    pub entries: BTreeMap<u64, Entry>,
     /// What the entries take, by [`size_of_entry`].
     bytes: usize,
-    state: StateFile,
+    pub state: StateFile,
 }
 
 impl Shared {
     fn new(entries: BTreeMap<u64, Entry>, state: StateFile) -> Self {
         let bytes = size_of_entries(&entries);
         Self { entries, bytes, state }
+    }
+
+    /// The entry at this index, if it is committed.
+    pub fn committed(&self, index: u64) -> Option<&Entry> {
+        let last = self.state.committed.filter(|last| index <= last.index)?;
+        // While a snapshot is installed, the commit point is ahead of entries that it replaces.
+        self.entries.get(&last.index).filter(|entry| entry.log_id == last)?;
+        self.entries.get(&index)
     }
 
     fn insert(&mut self, entry: Entry) {
@@ -102,6 +111,8 @@ impl LogStore {
         let (disk, entries) = task::blocking(move || Disk::open(directory, node_id, reserve_bytes)).await?;
         let reserve = Arc::clone(&disk.reserve);
         let shared = Arc::new(Mutex::new(Shared::new(entries, disk.state.clone())));
+        #[cfg(vltava_sim)]
+        crate::observer::register(&shared);
         let (writes, queue) = mpsc::channel(MAX_QUEUED_WRITES);
         task::spawn(task::vital("metadata log", write_in_order(disk, queue)));
         Ok(Self { shared, writes, reserve, has_partition_data: false })
@@ -127,8 +138,36 @@ impl LogStore {
         let shared = self.shared.lock();
         !self.has_partition_data
             && shared.entries.is_empty()
+            && shared.state.formation_id.is_none()
             && shared.state.vote.is_none()
             && shared.state.purged.is_none()
+    }
+
+    /// Empty until this node has become part of a cluster.
+    pub fn cluster_id(&self) -> String {
+        self.shared.lock().state.cluster_id.clone()
+    }
+
+    pub fn formation_id(&self) -> Option<FormationId> {
+        self.shared.lock().state.formation_id
+    }
+
+    /// The entry at this index, if it is known to be committed and has not been purged.
+    pub fn committed(&self, index: u64) -> Option<Entry> {
+        self.shared.lock().committed(index).cloned()
+    }
+
+    /// The last entry that is known to be committed.
+    pub fn commit_point(&self) -> Option<CommitPoint> {
+        let shared = self.shared.lock();
+        let log_id = shared.state.committed.max(shared.state.purged)?;
+        Some(shared.committed(log_id.index).map_or(CommitPoint { log_id, crc: None }, CommitPoint::of))
+    }
+
+    /// Whether this log contains another node's commit point, as far as that can be told.
+    pub fn contains(&self, point: CommitPoint) -> bool {
+        let shared = self.shared.lock();
+        point.is_contained(shared.entries.get(&point.log_id.index), shared.state.purged)
     }
 
     /// If the entries in memory take more than `max` bytes: the last one of those that have to go so that `kept` bytes
@@ -146,11 +185,26 @@ impl LogStore {
         shared.entries.values().rev().find(too_old).map(|entry| entry.log_id.index)
     }
 
-    /// This node has become part of a cluster. Durable on return.
-    pub async fn save_cluster_id(&self, cluster_id: &str) -> io::Result<()> {
-        self.shared.lock().state.cluster_id = cluster_id.to_owned();
-        let cluster_id = cluster_id.to_owned();
-        self.write(|done| Write::ClusterId { cluster_id, done }).await
+    /// Stores each of the two ids unless this directory has one already. An empty cluster id stores none. The write is
+    /// queued as the ids become visible, so they are durable before any vote or entry that is accepted under them.
+    pub async fn bind(&self, cluster_id: &str, formation_id: Option<FormationId>) -> io::Result<()> {
+        let gains_cluster_id = |state: &StateFile| state.cluster_id.is_empty() && !cluster_id.is_empty();
+        let is_bound =
+            |state: &StateFile| !gains_cluster_id(state) && (state.formation_id.is_some() || formation_id.is_none());
+        if is_bound(&self.shared.lock().state) {
+            return Ok(());
+        }
+        let slot = self.writes.reserve().await.map_err(|_| writer_is_gone())?;
+        let (done, durable) = oneshot::channel();
+        {
+            let state = &mut self.shared.lock().state;
+            if gains_cluster_id(state) {
+                cluster_id.clone_into(&mut state.cluster_id);
+            }
+            state.formation_id = state.formation_id.or(formation_id);
+            slot.send(Write::Cluster { cluster_id: state.cluster_id.clone(), formation_id: state.formation_id, done });
+        }
+        durable.await.map_err(|_| writer_is_gone())?
     }
 
     /// Queues a write and waits until it is durable.
@@ -264,7 +318,7 @@ enum Write {
     Purge { log_id: LogId, done: oneshot::Sender<io::Result<()>> },
     Vote { vote: Vote, done: oneshot::Sender<io::Result<()>> },
     Committed { committed: Option<LogId> },
-    ClusterId { cluster_id: String, done: oneshot::Sender<io::Result<()>> },
+    Cluster { cluster_id: String, formation_id: Option<FormationId>, done: oneshot::Sender<io::Result<()>> },
 }
 
 impl Write {
@@ -275,7 +329,7 @@ impl Write {
             Self::Truncate { done, .. }
             | Self::Purge { done, .. }
             | Self::Vote { done, .. }
-            | Self::ClusterId { done, .. } => drop(done.send(result)),
+            | Self::Cluster { done, .. } => drop(done.send(result)),
             Self::Committed { .. } => {}
         }
     }
@@ -361,6 +415,11 @@ impl Disk {
         disk.finish_purge()?;
         let entries = disk.read_entries()?;
         disk.check_complete(&entries)?;
+        let state = &mut disk.state;
+        if entries.is_empty() && state.vote.is_none() && state.purged.is_none() && state.formation_id.take().is_some() {
+            // The node crashed before it took part in that formation, which may never complete.
+            state.cluster_id.clear();
+        }
         disk.reserve.take();
         Ok((disk, entries))
     }
@@ -485,8 +544,9 @@ impl Disk {
                 self.committed = *committed;
                 Ok(())
             }
-            Write::ClusterId { cluster_id, .. } => self.attempt(|disk| {
+            Write::Cluster { cluster_id, formation_id, .. } => self.attempt(|disk| {
                 disk.state.cluster_id.clone_from(cluster_id);
+                disk.state.formation_id = *formation_id;
                 disk.write_state()
             }),
         }
@@ -695,9 +755,8 @@ mod tests {
             let directory = tempfile::tempdir().expect("a temporary directory");
             let log_store = LogStore::open(directory.path(), 1, 0).await.expect("a new log");
             let (images, _) = watch::channel(Arc::new(ClusterImage::default()));
-            let state_machine = StateMachine::open(directory.path(), images, Arc::clone(log_store.reserve()))
-                .await
-                .expect("no snapshot");
+            let state_machine =
+                StateMachine::open(directory.path(), images, log_store.clone()).await.expect("no snapshot");
             Ok((directory, log_store, state_machine))
         }
     }
@@ -745,7 +804,7 @@ mod tests {
         append(&mut store, [entry(2, 5)]).await.expect("appended");
         store.truncate_after(Some(log_id(1, 3))).await.expect("truncated");
         append(&mut store, [entry(2, 4), entry(2, 5)]).await.expect("appended");
-        store.save_cluster_id("a-cluster").await.expect("saved");
+        store.bind("a-cluster", None).await.expect("saved");
         drop(store);
 
         let mut store = open(directory.path()).await;

@@ -19,11 +19,13 @@ use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use vltava_metadata::controller::QuorumMember;
-use vltava_metadata::{ClusterImage, Endpoint};
+use vltava_metadata::features::CONTROLLER_VERSION;
+use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_peer::raft::{JoinResponse, RaftClient};
 use vltava_types::BrokerId;
 
 use crate::handle::{broker_id, successor};
+use crate::history::{CommitPoint, REMEDY};
 use crate::identity::{Identity, directory_from_wire};
 use crate::types::{Member, Raft, RaftMetrics};
 
@@ -49,6 +51,7 @@ const ALIVE_DEADLINE: Duration = Duration::from_millis(500);
 pub(crate) struct Join {
     pub node_id: u64,
     pub member: Member,
+    pub commit_point: Option<CommitPoint>,
     pub reply: oneshot::Sender<JoinResponse>,
 }
 
@@ -98,10 +101,15 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             join = joins.recv() => {
-                let Some(Join { node_id, member, reply }) = join else { return };
+                let Some(Join { node_id, member, commit_point, reply }) = join else { return };
                 // Whoever asks is not gone, though this node may not reach it.
                 asked_at.insert(node_id, Instant::now());
-                let response = match take_in(&raft, node_id, member).await {
+                let image = images.borrow().clone();
+                let outcome = match check_join(&identity, &raft, &image, commit_point) {
+                    Ok(()) => take_in(&raft, node_id, member).await,
+                    refused => refused,
+                };
+                let response = match outcome {
                     Ok(()) => JoinResponse { accepted: true, message: String::new() },
                     Err(message) => JoinResponse { accepted: false, message },
                 };
@@ -111,7 +119,7 @@ pub(crate) async fn run(
             _ = ticks.tick() => {
                 let image = images.borrow().clone();
                 change_voters(&identity, &raft, &image).await;
-                record_security_protocols(&identity, &raft).await;
+                record_endpoints(&identity, &raft).await;
             }
             _ = removals.tick() => {
                 asked_at.retain(|_, asked_at| asked_at.elapsed() < REMOVAL_INTERVAL);
@@ -122,11 +130,41 @@ pub(crate) async fn run(
     }
 }
 
-async fn take_in(raft: &Raft, node_id: u64, member: Member) -> Result<(), String> {
+fn check_join(
+    identity: &Identity,
+    raft: &Raft,
+    image: &ClusterImage,
+    commit_point: Option<CommitPoint>,
+) -> Result<(), String> {
     let metrics = current(raft);
     if metrics.state != ServerState::Leader {
         return Err("this node is not the leader".to_owned());
     }
+    // A node that replaces its directory leaves the voters for a while, so they must be recorded first.
+    if !leads_with_current_image(&metrics, image) || voters_to_record(identity, image).is_some() {
+        return Err("the leader has only just been elected".to_owned());
+    }
+    match commit_point {
+        Some(point) if !identity.log_store.contains(point) => {
+            Err(format!("the leader's log lacks committed entry {}; {REMEDY}", point.log_id.index))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Without `controller.quorum.voters`, only the log can say who should vote. It must, or a voter that lost its disk would
+/// come back as a learner and the quorum would shrink unnoticed.
+pub(crate) fn voters_to_record(identity: &Identity, image: &ClusterImage) -> Option<MetadataRecord> {
+    if !identity.voters.is_empty() || !image.voters.is_empty() || CONTROLLER_VERSION.level(image) < 1 {
+        return None;
+    }
+    let voters: Vec<BrokerId> = identity.membership()?.voter_ids().map(broker_id).collect();
+    // A node that has run alone and now names only other nodes must not start (`standalone`).
+    (voters.len() > 1 || identity.is_bootstrap_server()).then_some(MetadataRecord::Voters { voters })
+}
+
+async fn take_in(raft: &Raft, node_id: u64, member: Member) -> Result<(), String> {
+    let metrics = current(raft);
     let recorded = metrics.membership_config.get_node(&node_id).cloned();
     match required_change(recorded.as_ref(), &member) {
         Change::None => Ok(()),
@@ -286,24 +324,28 @@ async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
     }
 }
 
-/// Records the configured endpoint of each voter whose security protocol has changed. Nodes that know only bootstrap
-/// servers find the voters in the membership.
-async fn record_security_protocols(identity: &Identity, raft: &Raft) {
+/// Records the leader's own new address, and the configured endpoint of each voter whose security protocol has changed.
+/// Nodes whose settings do not name a voter find it in the membership.
+async fn record_endpoints(identity: &Identity, raft: &Raft) {
     let moved = {
         let watched = raft.metrics();
         let metrics = watched.borrow_watched();
-        let moved = |(node_id, endpoint): (&u64, &Endpoint)| {
-            let member =
-                metrics.membership_config.get_node(node_id).filter(|_| metrics.state == ServerState::Leader)?;
-            (member.endpoint.security_protocol != endpoint.security_protocol)
-                .then(|| (*node_id, Member { directory_id: member.directory_id, endpoint: endpoint.clone() }))
+        let moved = |(node_id, member): (&u64, &Member)| {
+            let endpoint = if *node_id == identity.node_id && !identity.is_own_address(&member.endpoint) {
+                &identity.endpoint
+            } else {
+                let configured = identity.voters.get(node_id);
+                configured.filter(|configured| configured.security_protocol != member.endpoint.security_protocol)?
+            };
+            Some((*node_id, Member { directory_id: member.directory_id, endpoint: endpoint.clone() }))
         };
-        identity.voters.iter().filter_map(moved).collect::<BTreeMap<_, _>>()
+        let members = metrics.membership_config.nodes().filter(|_| metrics.state == ServerState::Leader);
+        members.filter_map(moved).collect::<BTreeMap<_, _>>()
     };
     if !moved.is_empty()
         && let Err(error) = raft.change_membership(ChangeMembers::SetNodes(moved), true).await
     {
-        tracing::info!(%error, "the voters' new security protocol cannot be recorded yet");
+        tracing::info!(%error, "the voters' new endpoints cannot be recorded yet");
     }
 }
 
@@ -335,6 +377,7 @@ fn current(raft: &Raft) -> RaftMetrics {
 
 #[cfg(test)]
 mod tests {
+    use vltava_metadata::Endpoint;
     use vltava_types::{DirectoryId, Uuid};
 
     use super::*;

@@ -3,8 +3,11 @@
 //! When a machine dies, and the leader with it, the others have a fraction of a second to elect the next one, which then has
 //! to reach them all. Whoever connects only then has to look names up, maybe at a server that died with that machine, and
 //! to be let in by a busy broker. So voters are connected to everybody, and everybody to them, before they have to be.
+//!
+//! Both the settings and the membership may hold an outdated address. A member that does not answer is looked for at every
+//! address that either names or that it has announced, and recognized by its node id and directory id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +15,12 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use vltava_metadata::Endpoint;
-use vltava_peer::raft::RaftClient;
+use vltava_peer::raft::{DescribeResponse, RaftClient};
+use vltava_types::DirectoryId;
 
-use crate::identity::Identity;
+use crate::discovery::Answer;
+use crate::identity::{Identity, directory_from_wire};
+use crate::types::{Member, StoredMembership};
 
 /// How often connections are used at least, and so replaced if they broke.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,6 +32,10 @@ const DEADLINE: Duration = Duration::from_millis(500);
 pub(crate) struct Peers {
     /// By id, with the endpoint that each was made for.
     clients: Mutex<BTreeMap<u64, (Endpoint, RaftClient)>>,
+    /// Where members have answered after their usual address failed.
+    found: Mutex<BTreeMap<u64, Member>>,
+    /// The addresses that members have named as candidates.
+    announced: Mutex<BTreeMap<u64, Endpoint>>,
 }
 
 impl Peers {
@@ -46,20 +56,79 @@ impl Peers {
     pub fn known(&self, node_id: u64) -> Option<RaftClient> {
         self.clients.lock().get(&node_id).map(|(_, client)| client.clone())
     }
+
+    /// Remembers one more address at which to look for a member.
+    pub fn announce(&self, node_id: u64, endpoint: Endpoint) {
+        self.announced.lock().insert(node_id, endpoint);
+    }
+
+    /// Where this directory of the node was last found, if it had to be looked for.
+    pub fn found(&self, node_id: u64, directory_id: DirectoryId) -> Option<Endpoint> {
+        let found = self.found.lock();
+        found.get(&node_id).filter(|member| member.directory_id == directory_id).map(|member| member.endpoint.clone())
+    }
 }
 
 /// Connects this node to those that it may have to talk to at any moment, again and again. Never ends.
 pub(crate) async fn keep_connected(identity: Arc<Identity>) {
     loop {
-        join_all(clients(&identity).iter().map(|client| client.describe(DEADLINE))).await;
+        if let Some(membership) = identity.membership() {
+            connect(&identity, &membership).await;
+        }
         sleep(INTERVAL).await;
     }
 }
 
-fn clients(identity: &Identity) -> Vec<RaftClient> {
-    let Some(membership) = identity.membership() else { return vec![] };
+/// The descriptions of the nodes that answer at these addresses.
+pub(crate) async fn describe(clients: impl IntoIterator<Item = (Endpoint, RaftClient)>) -> Vec<Answer> {
+    let ask = |(endpoint, client): (Endpoint, RaftClient)| async move {
+        Some(Answer { endpoint, description: client.describe(DEADLINE).await.ok()? })
+    };
+    let asked: Vec<_> = clients.into_iter().map(ask).collect();
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// An address with a connection of its own.
+pub(crate) fn dial(endpoint: &Endpoint) -> (Endpoint, RaftClient) {
+    (endpoint.clone(), RaftClient::new(endpoint))
+}
+
+async fn connect(identity: &Identity, membership: &StoredMembership) {
     let is_voter = |node_id| membership.voter_ids().any(|voter| voter == node_id);
     let may_be_needed = |node_id| node_id != identity.node_id && (is_voter(identity.node_id) || is_voter(node_id));
-    let others = membership.nodes().map(|(node_id, _)| *node_id).filter(|node_id| may_be_needed(*node_id));
-    others.filter_map(|other| Some(identity.peers.client(other, &identity.endpoint_of(other)?))).collect()
+    let mut missing: BTreeMap<u64, &Member> =
+        membership.nodes().map(|(id, member)| (*id, member)).filter(|(id, _)| may_be_needed(*id)).collect();
+    let usual: Vec<_> = missing.keys().filter_map(|id| Some((*id, identity.endpoint_of(*id)?))).collect();
+    let clients: Vec<_> = usual.iter().map(|(id, at)| (at.clone(), identity.peers.client(*id, at))).collect();
+    let mut answers = describe(clients).await;
+    let is_usual = |answer: &Answer, id: u64| usual.iter().any(|(other, at)| *other == id && *at == answer.endpoint);
+    missing.retain(|id, member| {
+        !answers.iter().any(|answer| is_member(&answer.description, *id, member) && is_usual(answer, *id))
+    });
+    if missing.is_empty() {
+        return;
+    }
+    let announced = identity.peers.announced.lock().clone();
+    let recorded = missing.iter().flat_map(|(id, member)| announced.get(id).into_iter().chain([&member.endpoint]));
+    let mut others: BTreeSet<&Endpoint> =
+        identity.voters.values().chain(identity.other_bootstrap_servers()).chain(recorded).collect();
+    others.retain(|other| usual.iter().all(|(_, tried)| tried != *other));
+    let clients: Vec<_> = others.into_iter().map(dial).collect();
+    answers.extend(describe(clients).await);
+    for (node_id, member) in missing {
+        // The settings decide how a voter is secured, even while the membership still records another protocol.
+        let protocol = &identity.voters.get(&node_id).unwrap_or(&member.endpoint).security_protocol;
+        let found = answers.iter().find(|answer| {
+            is_member(&answer.description, node_id, member) && answer.endpoint.security_protocol == *protocol
+        });
+        if let Some(Answer { endpoint, .. }) = found {
+            tracing::info!(node_id, host = endpoint.host, port = endpoint.port, "found a node at another address");
+            let found = Member { directory_id: member.directory_id, endpoint: endpoint.clone() };
+            identity.peers.found.lock().insert(node_id, found);
+        }
+    }
+}
+
+fn is_member(description: &DescribeResponse, node_id: u64, member: &Member) -> bool {
+    description.node_id == node_id && directory_from_wire(&description.directory_id) == Some(member.directory_id)
 }

@@ -41,7 +41,7 @@ impl RaftStorage {
     pub async fn open(directory: &Path) -> io::Result<Self> {
         let log = LogStore::open(directory, 1, 0).await?;
         let (images, _) = watch::channel(Arc::new(ClusterImage::default()));
-        let machine = StateMachine::open(directory, images, Arc::clone(log.reserve())).await?;
+        let machine = StateMachine::open(directory, images, log.clone()).await?;
         Ok(Self { log, machine })
     }
 

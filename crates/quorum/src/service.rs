@@ -20,10 +20,11 @@ use vltava_peer::raft::{
 use vltava_types::BrokerId;
 
 use crate::active_controller::{Event, LeaderContact, Request};
+use crate::admission::Admission;
 use crate::encoding::decode_snapshot_meta;
 use crate::features::FeatureService;
+use crate::history::{self, CommitPoint};
 use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index};
-use crate::log_store::LogStore;
 use crate::membership::Join;
 use crate::pre_vote::{Backing, Candidacy};
 use crate::types::{Member, Raft, Snapshot, SnapshotMeta, TypeConfig};
@@ -32,7 +33,7 @@ use crate::{status, wire};
 /// The handlers of the control plane.
 pub(crate) struct Service {
     pub identity: Arc<Identity>,
-    pub log_store: LogStore,
+    pub admission: Admission,
     pub raft: Raft,
     pub joins: mpsc::Sender<Join>,
     pub requests: mpsc::Sender<Request>,
@@ -43,19 +44,20 @@ pub(crate) struct Service {
 }
 
 impl RaftHandler for Service {
-    async fn append_entries(&self, request: AppendEntriesRequest) -> Result<AppendEntriesResponse, CallError> {
-        self.admit(request.envelope.as_ref()).await?;
-        let sender_id = request.envelope.as_ref().map(|envelope| envelope.sender_id);
+    async fn append_entries(&self, mut request: AppendEntriesRequest) -> Result<AppendEntriesResponse, CallError> {
+        let envelope = request.envelope.take();
+        let envelope = self.admission.check_leader(envelope.as_ref())?;
         let request = wire::append_from_wire(request)?;
+        self.admission.admit_entries(envelope, &request).await?;
         let response = self.raft.append_entries(request).await.map_err(failed)?;
-        if let (Some(leader_id), false) = (sender_id, matches!(response, RaftAppendEntriesResponse::HigherVote(_))) {
-            self.leader_contact.heard_from(leader_id);
+        if !matches!(response, RaftAppendEntriesResponse::HigherVote(_)) {
+            self.leader_contact.heard_from(envelope.sender_id);
         }
         Ok(wire::appended_to_wire(&response))
     }
 
     async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, CallError> {
-        self.admit(request.envelope.as_ref()).await?;
+        self.admission.admit(request.envelope.as_ref()).await?;
         self.check_candidate(request.envelope.as_ref())?;
         let response = self.raft.vote(wire::vote_request_from_wire(request)?).await.map_err(failed)?;
         let (leader_id, silence) = self.leader_contact.silence();
@@ -64,7 +66,10 @@ impl RaftHandler for Service {
     }
 
     async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, CallError> {
-        self.admit(request.envelope.as_ref()).await?;
+        let sender_id = self.identity.check(request.envelope.as_ref())?.sender_id;
+        if let (Some(known), Ok(port @ 1..)) = (self.identity.endpoint_of(sender_id), u16::try_from(request.port)) {
+            self.identity.peers.announce(sender_id, Endpoint { host: request.host.clone(), port, ..known });
+        }
         self.check_candidate(request.envelope.as_ref())?;
         let request = wire::vote_request_from_wire(request)?;
         let candidacy = Candidacy::of(&request);
@@ -74,19 +79,19 @@ impl RaftHandler for Service {
     }
 
     async fn transfer_leader(&self, request: TransferLeaderRequest) -> Result<TransferLeaderResponse, CallError> {
-        self.admit(request.envelope.as_ref()).await?;
+        self.admission.admit(request.envelope.as_ref()).await?;
         let request = wire::transfer_from_wire(request)?;
         let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(TransferLeaderResponse { accepted: response.is_ok() })
     }
 
     fn check_snapshot(&self, header: &SnapshotHeader) -> Result<(), CallError> {
-        self.identity.check(header.envelope.as_ref())?;
+        self.admission.check_leader(header.envelope.as_ref())?;
         snapshot_meta(header).map(|_| ())
     }
 
     async fn install_snapshot(&self, header: SnapshotHeader, snapshot: Bytes) -> Result<SnapshotResponse, CallError> {
-        self.admit(header.envelope.as_ref()).await?;
+        self.admission.admit(header.envelope.as_ref()).await?;
         let meta = snapshot_meta(&header)?;
         codec::decode_records(&snapshot).map_err(|error| CallError::Refused(error.to_string()))?;
         let vote = wire::vote_from_wire(header.vote)?;
@@ -101,26 +106,28 @@ impl RaftHandler for Service {
             node_id: self.identity.node_id,
             directory_id: directory_to_wire(self.identity.directory_id),
             cluster_id: self.identity.cluster_id(),
-            pristine: self.log_store.is_pristine(),
+            pristine: self.identity.log_store.is_pristine(),
             term: metrics.current_term,
             leader_id: metrics.current_leader,
             leader_port: leader.as_ref().map_or(0, |leader| u32::from(leader.port)),
             leader_host: leader.map_or_else(String::new, |leader| leader.host),
             incarnation_id: incarnation_to_wire(self.identity.incarnation_id),
+            formation_id: history::id_to_wire(self.identity.formation_id()),
+            supports_formation_id: true,
         }
     }
 
     async fn status(&self) -> StatusResponse {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        status::to_wire(&status::current(self.identity.node_id, &metrics))
+        let formation_id = history::id_to_wire(self.identity.formation_id());
+        StatusResponse { formation_id, ..status::to_wire(&status::current(self.identity.node_id, &metrics)) }
     }
 
     async fn join(&self, request: JoinRequest) -> Result<JoinResponse, CallError> {
         let envelope = request.envelope.ok_or_else(|| wire::malformed("nobody asks to join"))?;
-        let cluster_id = self.identity.cluster_id();
-        if !envelope.cluster_id.is_empty() && envelope.cluster_id != cluster_id {
-            return Err(CallError::Refused(format!("this is cluster {cluster_id}, not {}", envelope.cluster_id)));
-        }
+        self.identity.check_cluster(&envelope.cluster_id, &envelope.formation_id)?;
+        let log_id = wire::log_id_from_wire(request.committed.as_ref())?;
+        let commit_point = log_id.map(|log_id| CommitPoint { log_id, crc: request.committed_crc });
         let directory_id = directory_from_wire(&envelope.sender_directory_id)
             .filter(|directory_id| !directory_id.is_zero())
             .ok_or_else(|| wire::malformed("a node without a directory"))?;
@@ -129,7 +136,7 @@ impl RaftHandler for Service {
         let endpoint = Endpoint { host: request.host, port, security_protocol: request.security_protocol };
         self.features.check_joining(envelope.sender_id, &endpoint).await?;
         let (reply, answer) = oneshot::channel();
-        let join = Join { node_id: envelope.sender_id, member: Member { directory_id, endpoint }, reply };
+        let join = Join { node_id: envelope.sender_id, member: Member { directory_id, endpoint }, commit_point, reply };
         let busy = || CallError::Unreachable("too many nodes are joining".to_owned());
         self.joins.try_send(join).map_err(|_| busy())?;
         answer.await.map_err(|_| busy())
@@ -137,18 +144,6 @@ impl RaftHandler for Service {
 }
 
 impl Service {
-    /// Checks whom a request is meant for, and learns the cluster's id from the first one that is meant for this node.
-    async fn admit(&self, envelope: Option<&Envelope>) -> Result<(), CallError> {
-        self.identity.check(envelope)?;
-        let cluster_id = envelope.map_or("", |envelope| &envelope.cluster_id);
-        if self.identity.cluster_id().is_empty() && !cluster_id.is_empty() {
-            let saved = self.log_store.save_cluster_id(cluster_id).await;
-            saved.map_err(|error| CallError::Unreachable(error.to_string()))?;
-            self.identity.set_cluster_id(cluster_id);
-        }
-        Ok(())
-    }
-
     /// A candidate checks by itself that its directory may vote. This is the second pair of eyes: it refuses a node
     /// that this log records with another directory, unless the candidate's log may have recorded a later one.
     fn check_candidate(&self, envelope: Option<&Envelope>) -> Result<(), CallError> {
@@ -170,10 +165,7 @@ impl Service {
 
 impl ControllerHandler for Service {
     async fn call(&self, call: ControllerCall) -> Result<ControllerReply, CallError> {
-        let cluster_id = self.identity.cluster_id();
-        if !call.cluster_id.is_empty() && call.cluster_id != cluster_id {
-            return Err(CallError::Refused(format!("this is cluster {cluster_id}, not {}", call.cluster_id)));
-        }
+        self.identity.check_cluster(&call.cluster_id, &call.formation_id)?;
         let request = codec::decode_request(&call.request).map_err(|error| CallError::Refused(error.to_string()))?;
         let (reply, answer) = oneshot::channel();
         let overloaded = || CallError::Unreachable("too many requests are waiting".to_owned());

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
-use vltava_peer::controller::{ControllerCall, ControllerReply, Session};
+use vltava_peer::controller::{ControllerReply, Session};
 use vltava_types::IncarnationId;
 
 use crate::identity::Identity;
@@ -28,6 +28,9 @@ pub(crate) const MAX_QUEUED_HEARTBEATS: usize = 16;
 
 const OPEN_DEADLINE: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a session checks that it uses the leader's current address.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a lost leader is probed. After that, the election timeout is about to run out anyway.
 const PROBE_PATIENCE: Duration = Duration::from_millis(300);
@@ -68,9 +71,11 @@ pub(crate) async fn run(
         let held = tokio::select! {
             biased;
             () = leader_changes(&raft, standing.clone(), leader_id) => Held::LeaderChanged,
+            () = leader_moves(&identity, leader_id, &endpoint) => Held::LeaderChanged,
             held = hold(&identity, &mut calls, leader_id, &endpoint) => held,
         };
         if let Held::Lost(incarnation_id) = held
+            && (incarnation_id.is_some() || is_recorded_address(&identity, leader_id, &endpoint))
             && is_gone(&endpoint, leader_id, incarnation_id, PROBE_PATIENCE).await
         {
             stand_for_election(&identity, &raft, leader_id, vote).await;
@@ -81,7 +86,7 @@ pub(crate) async fn run(
 
 /// How a session ended.
 enum Held {
-    /// Another node leads, or nobody.
+    /// Another node leads, or nobody, or the leader was found at another address.
     LeaderChanged,
     /// It broke, or could not be opened. With the run of the leader's process that held it, if that is known.
     Lost(Option<IncarnationId>),
@@ -96,6 +101,19 @@ async fn leader_changes(raft: &Raft, mut standing: watch::Receiver<Standing>, le
     }
 }
 
+async fn leader_moves(identity: &Identity, leader_id: u64, endpoint: &Endpoint) {
+    while identity.endpoint_of(leader_id).is_none_or(|current| current == *endpoint) {
+        sleep(ADDRESS_INTERVAL).await;
+    }
+}
+
+/// A refused connection proves nothing about a leader that has never answered at an address from outdated settings.
+fn is_recorded_address(identity: &Identity, leader_id: u64, endpoint: &Endpoint) -> bool {
+    identity
+        .membership()
+        .is_some_and(|membership| membership.get_node(&leader_id).is_some_and(|leader| leader.endpoint == *endpoint))
+}
+
 /// Holds a session until it is lost. Everything goes over the connection that stands: heartbeats wait for this.
 async fn hold(
     identity: &Identity,
@@ -105,8 +123,7 @@ async fn hold(
 ) -> Held {
     let client = identity.peers.client(leader_id, endpoint);
     let (requests, outgoing) = mpsc::channel(MAX_QUEUED_HEARTBEATS + 1);
-    let address = |request| ControllerCall { cluster_id: identity.cluster_id(), node_id: identity.node_id, request };
-    requests.try_send((0, address(Bytes::new()))).expect("the queue is new and empty");
+    requests.try_send((0, identity.controller_call(Bytes::new()))).expect("the queue is new and empty");
     let controller = client.controller();
     let opening = controller.session(outgoing, OPEN_DEADLINE);
     let (opened, incarnation_id) = tokio::join!(opening, incarnation_of(leader_id, &client, OPEN_DEADLINE));
@@ -143,7 +160,7 @@ async fn hold(
                     continue;
                 }
                 sequence += 1;
-                if requests.try_send((sequence, address(request))).is_ok() {
+                if requests.try_send((sequence, identity.controller_call(request))).is_ok() {
                     waiting.insert(sequence, reply);
                 }
             }

@@ -10,13 +10,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use vltava_metadata::ClusterImage;
-use vltava_peer::raft::RaftClient;
 use vltava_types::BrokerId;
 
-use crate::formation::describe;
 use crate::handle::broker_id;
+use crate::history;
 use crate::identity::{Identity, is_recorded_voter};
 use crate::membership::leads_with_current_image;
+use crate::peers::{describe, dial};
 use crate::types::Raft;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -46,6 +46,12 @@ pub enum SeparateCluster {
          keep its data, give it the controller role and list only this node in controller.quorum.voters"
     )]
     NotAVoter,
+    #[error(
+        "this node has run alone, and node {0} of controller.quorum.bootstrap.servers belongs to a separate cluster; \
+         clusters cannot be merged. Keep the data of one cluster, and start the nodes of the other with empty log.dirs \
+         and metadata.log.dir"
+    )]
+    OtherBootstrapServer(BrokerId),
 }
 
 /// If this node is the only voter in its log, waits until a majority of the configured voters follows it.
@@ -56,6 +62,9 @@ pub(crate) async fn confirm_voters(
 ) -> Result<(), SeparateCluster> {
     if identity.voters.keys().eq([&identity.node_id]) {
         return Ok(());
+    }
+    if identity.is_bootstrap_server() && is_only_voter(identity, raft).await {
+        return check_bootstrap_servers(identity).await;
     }
     // The other voters may have been removed on purpose. A sole voter elects itself, and has then applied that record.
     loop {
@@ -75,10 +84,14 @@ pub(crate) async fn confirm_voters(
         return Err(SeparateCluster::NotAVoter);
     }
     let others = identity.voters.iter().filter(|(id, _)| **id != identity.node_id);
-    let others: Vec<_> = others.map(|(_, endpoint)| RaftClient::new(endpoint)).collect();
+    let others: Vec<_> = others.map(|(_, endpoint)| dial(endpoint)).collect();
     let mut polls = 0u32;
     loop {
-        let with_leader = describe(&others).await.into_iter().filter(|other| other.leader_id.is_some());
+        let with_leader = describe(others.clone())
+            .await
+            .into_iter()
+            .map(|answer| answer.description)
+            .filter(|other| other.leader_id.is_some());
         let (followers, separate): (Vec<_>, Vec<_>) =
             with_leader.partition(|other| other.leader_id == Some(identity.node_id));
         // Once a follower has been promoted, another leader may be this cluster's own.
@@ -98,6 +111,19 @@ pub(crate) async fn confirm_voters(
         polls += 1;
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The other bootstrap servers of a sole voter join it as learners, so it need not wait for them.
+async fn check_bootstrap_servers(identity: &Identity) -> Result<(), SeparateCluster> {
+    let others: Vec<_> = identity.other_bootstrap_servers().map(dial).collect();
+    for other in describe(others).await.into_iter().map(|answer| answer.description) {
+        let is_separate = history::id_from_wire(&other.formation_id) != identity.formation_id()
+            || other.cluster_id != identity.cluster_id();
+        if other.leader_id == Some(other.node_id) && is_separate {
+            return Err(SeparateCluster::OtherBootstrapServer(broker_id(other.node_id)));
+        }
+    }
+    Ok(())
 }
 
 /// Whether this node's log records it as the only voter. Asks Raft itself, whose metrics are empty just after a start.

@@ -11,6 +11,7 @@ use std::str::FromStr;
 use vltava_host::{fs, random};
 use vltava_types::DirectoryId;
 
+use crate::history::FormationId;
 use crate::types::{LogId, Vote, log_id, term_of};
 
 /// The file's name within the log's directory, as in Kafka.
@@ -30,6 +31,8 @@ pub(crate) struct StateFile {
     pub directory_id: DirectoryId,
     /// Empty until this node has become part of a cluster.
     pub cluster_id: String,
+    /// Stored before the first vote or entry, or when an older cluster gains one.
+    pub formation_id: Option<FormationId>,
     pub vote: Option<Vote>,
     /// At least this much is committed. Written when convenient: Raft finds out by itself how much more is.
     pub committed: Option<LogId>,
@@ -47,6 +50,7 @@ impl StateFile {
                     node_id,
                     directory_id: DirectoryId::from_random(random::bytes()),
                     cluster_id: String::new(),
+                    formation_id: None,
                     vote: None,
                     committed: None,
                     purged: None,
@@ -71,6 +75,9 @@ impl StateFile {
     pub(crate) fn format(&self) -> String {
         let mut text =
             format!("node.id={}\ndirectory.id={}\ncluster.id={}\n", self.node_id, self.directory_id, self.cluster_id);
+        if let Some(formation_id) = &self.formation_id {
+            let _ = writeln!(text, "formation.id={formation_id}");
+        }
         if let Some(vote) = &self.vote {
             let leader = &vote.leader_id;
             let _ = writeln!(text, "vote={},{},{}", leader.term, leader.voted_for, vote.committed);
@@ -121,6 +128,7 @@ impl StateFile {
             node_id: parse(get("node.id")?)?,
             directory_id: DirectoryId(parse(get("directory.id")?)?),
             cluster_id: get("cluster.id")?.to_owned(),
+            formation_id: get("formation.id").map(str::parse).transpose().ok()?,
             vote,
             committed: log_id("committed")?,
             purged: log_id("purged")?,
@@ -150,6 +158,7 @@ mod tests {
         let mut state = StateFile::open_or_create(directory.path(), 3).expect("a new file");
         assert_eq!(StateFile::open_or_create(directory.path(), 3).expect("the same file"), state);
         state.cluster_id = "4L6g3nShT-eMCtK--X86sw".to_owned();
+        state.formation_id = Some(FormationId::from_random([9; 16]));
         state.vote = Some(Vote::new_committed(7, 2));
         state.committed = Some(log_id(7, 100));
         state.purged = Some(log_id(3, 12));
@@ -163,11 +172,13 @@ mod tests {
             node_id: 3,
             directory_id: DirectoryId::from_random([7; 16]),
             cluster_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
+            formation_id: None,
             vote: None,
             committed: None,
             purged: None,
         };
         let used = StateFile {
+            formation_id: Some(FormationId::from_random([9; 16])),
             vote: Some(Vote::new_committed(7, 2)),
             committed: Some(log_id(7, 100)),
             purged: Some(log_id(3, 12)),

@@ -16,7 +16,8 @@ use vltava_metadata::features::SupportedFeatures;
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_types::MetadataOffset;
 
-use crate::log_store::LOG_DIRECTORY;
+use crate::history;
+use crate::log_store::{LOG_DIRECTORY, LogStore};
 use crate::reserve::Reserve;
 use crate::snapshot::Snapshots;
 use crate::types::{Applied, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, term_of};
@@ -28,19 +29,19 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     image: ClusterImage,
     images: watch::Sender<Arc<ClusterImage>>,
-    reserve: Arc<Reserve>,
+    log_store: LogStore,
 }
 
 impl StateMachine {
-    /// The state of the newest snapshot. The log's directory must exist; `reserve` is the log's.
+    /// The state of the newest snapshot. `log_store` is open in the same directory.
     pub async fn open(
         metadata_log_dir: &Path,
         images: watch::Sender<Arc<ClusterImage>>,
-        reserve: Arc<Reserve>,
+        log_store: LogStore,
     ) -> io::Result<Self> {
         let snapshots = Arc::new(Snapshots::new(metadata_log_dir.join(LOG_DIRECTORY)));
         let (membership, image) = (StoredMembership::default(), ClusterImage::default());
-        let mut machine = Self { snapshots, last_applied: None, membership, image, images, reserve };
+        let mut machine = Self { snapshots, last_applied: None, membership, image, images, log_store };
         if let Some(snapshot) = machine.read_snapshot().await? {
             machine.restore(&snapshot.meta, &snapshot.snapshot)?;
         }
@@ -90,6 +91,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let applied = match &entry.payload {
                 Payload::Normal(set) if set.term == term_of(&entry.log_id) => {
                     let records = decode_supported(&set.records)?;
+                    if let Some(formation_id) = history::id_from_upgrade(&records, &self.membership) {
+                        // Durable before a snapshot can replace this entry.
+                        self.log_store.bind("", Some(formation_id)).await?;
+                    }
                     self.image.replay_all(&records);
                     Applied::Replayed
                 }
@@ -118,7 +123,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             snapshots: Arc::clone(&self.snapshots),
             meta: SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() },
             image: self.image.clone(),
-            reserve: Arc::clone(&self.reserve),
+            reserve: Arc::clone(self.log_store.reserve()),
         }
     }
 
@@ -126,7 +131,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // Decoded first: what cannot be read must not replace what can.
         decode_supported(&snapshot)?;
         let (snapshots, meta_to_write, records) = (Arc::clone(&self.snapshots), meta.clone(), snapshot.clone());
-        self.reserve.wait_for_room(move || snapshots.write(&meta_to_write, &records)).await?;
+        self.log_store.reserve().wait_for_room(move || snapshots.write(&meta_to_write, &records)).await?;
         self.restore(meta, &snapshot)
     }
 
@@ -182,7 +187,6 @@ fn unsupported(reason: impl std::fmt::Display) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log_store::LogStore;
     use crate::types::log_id;
 
     #[test]
@@ -204,7 +208,7 @@ mod tests {
         let log = LogStore::open(directory.path(), 1, 0).await.expect("a new log");
         let open = async || {
             let (images, _) = watch::channel(Arc::new(ClusterImage::default()));
-            StateMachine::open(directory.path(), images, Arc::clone(log.reserve())).await.expect("readable")
+            StateMachine::open(directory.path(), images, log.clone()).await.expect("readable")
         };
         let mut machine = open().await;
         let meta = |index| {

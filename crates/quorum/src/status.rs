@@ -95,6 +95,7 @@ pub(crate) fn to_wire(status: &QuorumStatus) -> StatusResponse {
         term: u64::try_from(status.term).unwrap_or(0),
         high_watermark: number(status.high_watermark),
         members: status.voters.iter().map(member(true)).chain(status.observers.iter().map(member(false))).collect(),
+        ..StatusResponse::default()
     }
 }
 

@@ -23,12 +23,10 @@ pub(crate) type Images = watch::Receiver<Arc<ClusterImage>>;
 pub(crate) async fn start_raft(directory: &Path, config: openraft::Config) -> (Arc<Identity>, Raft, LogStore, Images) {
     let log_store = LogStore::open(directory, 1, 0).await.expect("a new log");
     let (image_sender, images) = watch::channel(Arc::new(ClusterImage::default()));
-    let state_machine =
-        StateMachine::open(directory, image_sender, Arc::clone(log_store.reserve())).await.expect("no snapshot");
+    let state_machine = StateMachine::open(directory, image_sender, log_store.clone()).await.expect("no snapshot");
     let endpoint = Endpoint { host: "a".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() };
     let voters = BTreeMap::from([(1, endpoint.clone())]);
-    let directory_id = log_store.state().directory_id;
-    let identity = Identity::new(1, directory_id, IncarnationId::ZERO, endpoint, voters, vec![], String::new());
+    let identity = Identity::new(log_store.clone(), IncarnationId::ZERO, endpoint, voters, vec![], None);
     let identity = Arc::new(identity);
     let backing = Arc::new(Mutex::new(Backing::new(1, Duration::ZERO)));
     let network = Network { identity: identity.clone(), backing, leader_contact: Arc::default() };

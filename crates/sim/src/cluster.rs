@@ -34,7 +34,7 @@ const TICK: Duration = Duration::from_millis(1);
 /// How long a message is under way at most, on a network at rest.
 const MAX_LATENCY: Duration = Duration::from_millis(5);
 
-const CLIENT_PORT: u16 = 9092;
+pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 
 /// What to simulate.
@@ -97,6 +97,8 @@ pub struct Cluster {
 /// What is known of a broker's process from outside.
 #[derive(Default)]
 struct Process {
+    /// For its next start.
+    properties: RefCell<BTreeMap<String, String>>,
     view: RefCell<Option<NodeView>>,
     /// There is none at the moment.
     is_gone: Cell<bool>,
@@ -152,14 +154,13 @@ impl Cluster {
             let mount = |disk| SimDisk::mount(mount_point(i32::from(id), disk), vltava_host::random::u64());
             let mounted: Vec<SimDisk> = (0..=options.data_disks).map(mount).collect();
             disks.insert(i32::from(id), mounted.clone());
-            let properties = properties(id, options);
-            let process = Rc::new(Process::default());
+            let process = Rc::new(Process { properties: properties(id, options).into(), ..Process::default() });
             processes.insert(i32::from(id), Rc::clone(&process));
             let machine = Machine::default();
             machines.insert(i32::from(id), machine.clone());
             let (outlives_brokers, is_voter) = (options.outlives_brokers, id <= options.voters);
             sim.host(host_name(id), move || {
-                let run = run_broker(properties.clone(), host_name(id), mounted.clone(), Rc::clone(&process));
+                let run = run_broker(host_name(id), mounted.clone(), Rc::clone(&process));
                 let (process, machine) = (Rc::clone(&process), machine.clone());
                 async move {
                     if process.is_gone.get() {
@@ -342,6 +343,11 @@ impl Cluster {
         self.processes[&broker].view.borrow().clone()
     }
 
+    /// Overrides properties of a broker from its next start on.
+    pub fn configure(&self, broker: i32, properties: BTreeMap<String, String>) {
+        self.processes[&broker].properties.borrow_mut().extend(properties);
+    }
+
     /// Starts a crashed broker on what is left of its disk.
     pub fn restart(&mut self, broker: i32) {
         self.disks(broker).iter().for_each(SimDisk::restore_power);
@@ -437,13 +443,8 @@ async fn turn_clients_away(is_voter: bool) -> turmoil::Result {
     }
 }
 
-async fn run_broker(
-    properties: BTreeMap<String, String>,
-    host: String,
-    disks: Vec<SimDisk>,
-    process: Rc<Process>,
-) -> anyhow::Result<()> {
-    let config = BrokerConfig::from_properties(&properties, &host)?.config;
+async fn run_broker(host: String, disks: Vec<SimDisk>, process: Rc<Process>) -> anyhow::Result<()> {
+    let config = BrokerConfig::from_properties(&process.properties.borrow(), &host)?.config;
     let failure = match Node::start(config).await {
         Ok(mut node) => {
             process.view.replace(Some(node.view()));

@@ -13,6 +13,7 @@ mod cluster;
 mod history;
 pub mod long_run;
 mod network;
+pub mod quorum_changes;
 mod scenario;
 mod trace;
 mod workload;

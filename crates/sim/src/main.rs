@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use vltava_sim::long_run::{self, Plan, Report, Violation};
-use vltava_sim::show_events;
+use vltava_sim::{quorum_changes, show_events};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -41,6 +41,9 @@ struct Arguments {
     /// Leave out the transactional workload of odd seeds. The faults and the other clients stay the same.
     #[arg(long, requires = "seed")]
     no_transactions: bool,
+    /// Draw changes of the quorum instead of long runs: voters, lost disks, new addresses and stale settings.
+    #[arg(long, conflicts_with = "mutations")]
+    quorum_changes: bool,
     /// Switch each rule off in turn, and tell how many seeds it took to notice. `--seeds` says how many are tried.
     #[arg(long)]
     mutations: bool,
@@ -95,6 +98,9 @@ const RULES: &[(&str, &str)] = &[
     ("consumer-group-release", "a partition is assigned only after its owner has released it"),
 ];
 
+/// Rules that only `--quorum-changes` exercises.
+const QUORUM_RULES: &[&str] = &["formation-id", "committed-entries"];
+
 /// A seed that takes longer in real time is stuck.
 const REAL_TIME_LIMIT: Duration = Duration::from_secs(1800);
 
@@ -102,15 +108,32 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let duration = Duration::from_secs_f64(arguments.minutes * 60.0);
     if let Some(rule) = &arguments.without {
-        let mut known = RULES.iter().flat_map(|(names, _)| names.split('+'));
-        let is_known = |rule: &str| known.any(|name| name == rule);
+        let known = RULES.iter().flat_map(|(names, _)| names.split('+')).chain(QUORUM_RULES.iter().copied());
+        let is_known = |rule: &str| known.clone().any(|name| name == rule);
         assert!(rule.split('+').all(is_known), "no such rule: {rule}");
         vltava_types::mutation::switch_off(rule);
     }
     match arguments.seed {
+        Some(seed) if arguments.quorum_changes => run_quorum_changes(seed, &arguments),
         Some(seed) => run_one(seed, duration, &arguments),
         None if arguments.mutations => run_mutations(&arguments),
         None => run_many(&arguments),
+    }
+}
+
+fn run_quorum_changes(seed: u64, arguments: &Arguments) -> ExitCode {
+    if arguments.trace {
+        show_events();
+    }
+    match quorum_changes::run(seed) {
+        Ok(counts) => {
+            println!("seed {seed}: {counts:?}");
+            ExitCode::SUCCESS
+        }
+        Err(violation) => {
+            println!("seed {seed} FAILED:\n{violation}");
+            ExitCode::FAILURE
+        }
     }
 }
 
@@ -202,11 +225,14 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     let mut failed = failed.into_inner().expect("no holder panics");
     failed.sort_unstable();
     let (hours, minutes) = (count as f64 * arguments.minutes / 60.0, started.elapsed().as_secs_f64() / 60.0);
-    println!(
-        "{count} seeds, {hours:.1} simulated hours under faults in {minutes:.1} minutes ({:.2} hours a minute), {} failed: {failed:?}",
-        hours / minutes,
-        failed.len()
-    );
+    let work = match arguments.quorum_changes {
+        true => format!("of quorum changes in {minutes:.1} minutes"),
+        false => format!(
+            "with {hours:.1} simulated hours under faults in {minutes:.1} minutes ({:.2} hours a minute)",
+            hours / minutes
+        ),
+    };
+    println!("{count} seeds {work}, {} failed: {failed:?}", failed.len());
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -250,6 +276,7 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     command.arg(REAL_TIME_LIMIT.as_secs().to_string()).arg(program);
     command.args(["--seed", &seed.to_string(), "--minutes", &arguments.minutes.to_string()]);
     command.args(["--shorten", &arguments.shorten().to_string()]);
+    command.args(arguments.quorum_changes.then_some("--quorum-changes"));
     // Memory that is free now is needed again at once. To give it back and ask for it costs a tenth of a run.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     if let Some(rule) = without {

@@ -98,7 +98,8 @@ fn announce(config: &BrokerConfig) {
     let sharing = if config.peer_shares_client_port() { ", the same port as clients" } else { "" };
     tracing::info!("other nodes reach this one at {} (listener {}{sharing})", config.peer.advertised, config.peer.name);
     let voters: Vec<String> = config.quorum.voters.iter().map(|(id, address)| format!("{id}@{address}")).collect();
-    tracing::info!("metadata quorum: {}", voters.join(", "));
+    let servers: Vec<String> = config.quorum.bootstrap_servers.iter().map(ToString::to_string).collect();
+    tracing::info!("metadata quorum: {}", if voters.is_empty() { servers } else { voters }.join(", "));
     match config.durability {
         Durability::Flush => tracing::info!("durability flush: a record is acknowledged once it is on disk"),
         Durability::PageCache => tracing::info!(

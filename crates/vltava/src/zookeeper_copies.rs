@@ -3,7 +3,7 @@
 //! With Kafka they would be one cluster. Here each would form its own, so the first one listens on a Unix socket named
 //! after the setting, and a later one that names no quorum stops with the lines that make it join.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
-use vltava_broker::config::BrokerConfig;
+use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::{fs, task};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,14 +38,61 @@ pub async fn check(config: &BrokerConfig) -> anyhow::Result<()> {
                  broker would form a separate cluster"
             );
             let quorum = ask(&address).await.with_context(|| format!("{problem}; set controller.quorum.voters"))?;
-            bail!(
-                "{problem}. To join the other broker, add these lines to this broker's settings:\n\n\
-                 process.roles=broker\n{quorum}\n\nTo run a separate cluster, remove zookeeper.connect"
-            );
+            let advice = advice(&quorum, config.node_id.value(), &config.peer.advertised);
+            bail!("{problem}. {advice}To run a separate cluster, remove zookeeper.connect");
         }
         Err(error) => tracing::warn!(%error, "cannot look for other brokers with the same zookeeper.connect"),
     }
     Ok(())
+}
+
+/// How this broker joins the one that has this `quorum` setting. A quorum of one would stop with its only voter, so it grows
+/// to three.
+fn advice(quorum: &str, node_id: i32, address: &HostPort) -> String {
+    let voters = quorum.strip_prefix("controller.quorum.voters=").unwrap_or_default().split(',');
+    let voters: Vec<(i32, &str)> = voters
+        .filter_map(|voter| voter.split_once('@'))
+        .filter_map(|(id, at)| Some((id.trim().parse().ok()?, at)))
+        .collect();
+    match voters[..] {
+        [(first_id, _)] if first_id == node_id => {
+            format!("It has broker.id {node_id} too; give each broker its own broker.id, port and log.dirs. ")
+        }
+        [(first_id, first)] => {
+            let first_port =
+                first.rsplit_once(':').and_then(|(_, port)| port.trim().parse().ok()).unwrap_or(address.port);
+            let (third_id, port) = guess_third((first_id, first_port), (node_id, address.port));
+            let third = HostPort { host: address.host.clone(), port };
+            let voters = BTreeMap::from([
+                (first_id, first.to_owned()),
+                (node_id, address.to_string()),
+                (third_id, third.to_string()),
+            ]);
+            let voters: Vec<String> = voters.iter().map(|(id, address)| format!("{id}@{address}")).collect();
+            format!(
+                "For one cluster that survives the loss of a broker, add this line to the settings of all three \
+                 brokers, and restart broker {first_id}. The entry for broker {third_id} is a guess; correct it if \
+                 needed:\n\ncontroller.quorum.voters={}\n\n",
+                voters.join(",")
+            )
+        }
+        _ => {
+            let role = if voters.iter().any(|(id, _)| *id == node_id) { "" } else { "process.roles=broker\n" };
+            format!("To join the other broker, add these lines to this broker's settings:\n\n{role}{quorum}\n\n")
+        }
+    }
+}
+
+/// The id and port of a third broker. Tutorials count both up in even steps.
+fn guess_third(one: (i32, u16), other: (i32, u16)) -> (i32, u16) {
+    let (low, high) = (one.min(other), one.max(other));
+    let (id, port) = if i64::from(high.0) - i64::from(low.0) == 2 {
+        (low.0 + 1, Some(low.1.midpoint(high.1)))
+    } else {
+        (high.0.saturating_add(1), u16::try_from(2 * i32::from(high.1) - i32::from(low.1)).ok())
+    };
+    let is_free = |port: &u16| *port != low.1 && *port != high.1;
+    (id, port.filter(is_free).unwrap_or(low.1.max(high.1).saturating_add(1)))
 }
 
 /// On Linux an abstract name: it disappears with the process, and has the same scope as `localhost`.
@@ -88,7 +135,20 @@ async fn ask(address: &Path) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::socket_address;
+    use super::{HostPort, advice, socket_address};
+
+    #[test]
+    fn each_copy_is_advised_the_same_three_voters() {
+        let advise = |quorum: &str, node_id, port| advice(quorum, node_id, &HostPort { host: "h".to_owned(), port });
+        let three = "controller.quorum.voters=0@h:9092,1@h:9093,2@h:9094";
+        for (node_id, port) in [(1, 9093), (2, 9094)] {
+            assert!(advise("controller.quorum.voters=0@h:9092", node_id, port).contains(&format!("\n{three}\n")));
+            assert!(advise(three, node_id, port).ends_with(&format!(":\n\n{three}\n\n")));
+        }
+        assert!(advise("controller.quorum.voters=1@h:19092", 2, 29092).contains("3@h:39092"));
+        assert!(advise(three, 3, 9095).contains("process.roles=broker"));
+        assert!(advise("controller.quorum.voters=0@h:9092", 0, 9093).contains("its own broker.id"));
+    }
 
     #[test]
     fn spellings_of_one_ensemble_share_a_socket() {

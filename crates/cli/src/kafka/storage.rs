@@ -32,7 +32,7 @@ const GRAMMAR: Grammar = Grammar {
                 FEATURE,
                 Argument { name: "--standalone", short: "-s", takes_value: false, help: "Has no effect." },
                 Argument { name: "--no-initial-controllers", short: "-N", takes_value: false, help: "Has no effect." },
-                option("--initial-controllers", "-I", "Has no effect: voters are in controller.quorum.voters."),
+                option("--initial-controllers", "-I", "Has no effect: the properties name the first voters."),
             ],
         },
         Command { name: "version-mapping", help: "Not built.", arguments: &[RELEASE] },

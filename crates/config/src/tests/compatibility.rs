@@ -88,7 +88,7 @@ fn a_zookeeper_era_file_starts_one_broker() {
             voter 0@localhost:9094
             warning: host.name and port were removed from Kafka; using listeners=PLAINTEXT://localhost:9094
             warning: inter.broker.protocol.version was removed from Kafka and is ignored
-            warning: zookeeper.connect is ignored: Vltava needs no ZooKeeper, and this broker runs alone. To add brokers to its cluster, give each of them controller.quorum.voters=0@localhost:9094. For a quorum that survives a failure, list three brokers there before their first start"#]],
+            warning: zookeeper.connect is ignored: Vltava needs no ZooKeeper, and this broker runs alone. For a cluster that survives the loss of a broker, give three brokers the same controller.quorum.voters=0@localhost:9094,ID@HOST:PORT,ID@HOST:PORT and restart this one"#]],
     );
 }
 
@@ -109,6 +109,18 @@ fn a_node_forms_a_quorum_only_if_it_is_its_own_bootstrap_server() {
         );
         assert_eq!(read(&properties).unwrap().config.is_voter(), is_alone, "{bind} {server}");
     }
+}
+
+#[test]
+fn bootstrap_servers_may_name_all_controllers() {
+    let read = read(
+        "listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+         controller.listener.names=CONTROLLER
+         controller.quorum.bootstrap.servers=localhost:9093,localhost:9095,localhost:9097",
+    );
+    let config = read.unwrap().config;
+    assert!(config.quorum.voters.is_empty());
+    assert_eq!(config.quorum.bootstrap_servers[0], config.peer.advertised);
 }
 
 #[test]

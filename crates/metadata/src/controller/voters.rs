@@ -72,9 +72,14 @@ impl VoterChange {
             }
             Self::Remove { node_id, directory_id } => {
                 // A voter that came back with an empty disk is no member for a moment, and has no directory then.
-                let is_same = members.get(&node_id).is_none_or(|member| member.directory_id == directory_id);
-                if !is_same || !voters.remove(&node_id) {
+                let other =
+                    members.get(&node_id).filter(|member| !is_directory_of(image, node_id, member, directory_id));
+                if !voters.remove(&node_id) {
                     let message = format!("Node {node_id} with directory {directory_id} is not a voter.");
+                    return Err(error(ErrorCode::VoterNotFound, message));
+                }
+                if let Some(QuorumMember { directory_id: actual, .. }) = other {
+                    let message = format!("Node {node_id} votes with directory {actual}, not {directory_id}.");
                     return Err(error(ErrorCode::VoterNotFound, message));
                 }
                 if voters.is_empty() {
@@ -119,6 +124,12 @@ impl Controller {
     }
 }
 
+/// Operators and Kafka's tool take the id from `meta.properties`, which in a log directory differs from that of the metadata log.
+fn is_directory_of(image: &ClusterImage, node_id: BrokerId, member: &QuorumMember, directory_id: DirectoryId) -> bool {
+    member.directory_id == directory_id
+        || image.broker(node_id).is_some_and(|broker| broker.log_dirs.contains(&directory_id))
+}
+
 /// As in Kafka, a node that cannot be reached or has not caught up is a timeout.
 fn check_learner(
     image: &ClusterImage,
@@ -131,9 +142,7 @@ fn check_learner(
         let message = format!("Node {node_id} is not an observer that has caught up. Start it, and try again.");
         return Err(error(ErrorCode::RequestTimedOut, message));
     };
-    // Kafka's tool takes the id from meta.properties, which in a log directory differs from that of the metadata log.
-    let is_log_dir = image.broker(node_id).is_some_and(|broker| broker.log_dirs.contains(&directory_id));
-    if member.directory_id != directory_id && !is_log_dir {
+    if !is_directory_of(image, node_id, member, directory_id) {
         let message = format!("Node {node_id} runs with directory {}, not {directory_id}.", member.directory_id);
         return Err(error(ErrorCode::RequestTimedOut, message));
     }

@@ -39,7 +39,7 @@ impl UpdateFeatures {
                 continue;
             }
             update
-                .check_change_from(finalized)
+                .check_change(name, finalized)
                 .map_err(str::to_owned)
                 .and_then(|()| check_support(name, update.level, image, nodes))
                 .map_err(|reason| update.refuse(name, &reason))?;
@@ -62,7 +62,7 @@ impl FeatureUpdate {
         ControllerError { code: ErrorCode::InvalidUpdateVersion, message }
     }
 
-    fn check_change_from(self, finalized: i16) -> Result<(), &'static str> {
+    fn check_change(self, name: &str, finalized: i16) -> Result<(), &'static str> {
         if self.level < 0 {
             Err("A feature version cannot be less than 0.")
         } else if self.level > finalized && self.is_downgrade {
@@ -72,6 +72,8 @@ impl FeatureUpdate {
                  unsafe downgrade.")
         } else if self.level == 0 {
             Err("The feature cannot be disabled: the logs may hold data that cannot be read without it.")
+        } else if self.level < finalized && name == super::CONTROLLER_VERSION.name {
+            Err("The feature cannot be downgraded: a release without it would forget the cluster's formation id.")
         } else {
             Ok(())
         }
@@ -140,6 +142,12 @@ mod tests {
         check(1, &request(2, true), current(), Err("to a newer version"));
         check(1, &request(0, true), current(), Err("cannot be disabled"));
         check(1, &request(-1, true), current(), Err("less than 0"));
+    }
+
+    #[test]
+    fn the_controller_version_is_never_downgraded() {
+        let downgrade = FeatureUpdate { level: 1, is_downgrade: true };
+        assert!(downgrade.check_change("controller.version", 2).is_err_and(|reason| reason.contains("formation id")));
     }
 
     #[test]

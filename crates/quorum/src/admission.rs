@@ -1,0 +1,112 @@
+//! Which Raft requests reach this node's Raft. Applies the rules of [`crate::identity`] and [`crate::history`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use vltava_metadata::ClusterImage;
+use vltava_peer::CallError;
+use vltava_peer::raft::Envelope;
+
+use crate::history::{self, REMEDY};
+use crate::identity::Identity;
+use crate::membership::leads_with_current_image;
+use crate::types::{Raft, TypeConfig};
+
+/// A refused leader retries many times a second.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(crate) struct Admission {
+    identity: Arc<Identity>,
+    raft: Raft,
+    images: watch::Receiver<Arc<ClusterImage>>,
+    /// Whether the log was empty when this process started.
+    started_empty: bool,
+    reported_at: Mutex<Option<Instant>>,
+    /// Why this node must stop.
+    stop_reason: watch::Sender<Option<String>>,
+}
+
+impl Admission {
+    pub fn new(
+        identity: Arc<Identity>,
+        raft: Raft,
+        images: watch::Receiver<Arc<ClusterImage>>,
+        stop_reason: watch::Sender<Option<String>>,
+    ) -> Self {
+        let started_empty = identity.log_store.is_pristine();
+        Self { identity, raft, images, started_empty, reported_at: Mutex::new(None), stop_reason }
+    }
+
+    /// Admits a request that may change the vote or the log. The first one binds this node to the sender's cluster.
+    pub async fn admit(&self, envelope: Option<&Envelope>) -> Result<(), CallError> {
+        let envelope = self.identity.check(envelope)?;
+        let formation_id = history::id_from_wire(&envelope.formation_id);
+        let bound = self.identity.log_store.bind(&envelope.cluster_id, formation_id).await;
+        bound.map_err(|error| CallError::Unreachable(error.to_string()))?;
+        // A concurrent request of another formation may have been first.
+        self.identity.check(Some(envelope)).map(drop)
+    }
+
+    /// Like [`Self::admit`], for the entries of a leader that has passed [`Self::check_leader`].
+    pub async fn admit_entries(
+        &self,
+        envelope: &Envelope,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), CallError> {
+        // A deposed leader may hold entries that were never committed. Raft tells it of the newer term.
+        let is_deposed = request.vote.leader_id.term < self.raft.metrics().borrow_watched().current_term;
+        let log_store = &self.identity.log_store;
+        if !is_deposed && let Some(index) = history::contradicted_index(request, |index| log_store.committed(index)) {
+            let sender_id = envelope.sender_id;
+            self.report(format_args!("refused to let node {sender_id} replace committed entry {index}"));
+            return Err(CallError::Refused(format!("this node has committed another entry at index {index}")));
+        }
+        self.admit(Some(envelope)).await
+    }
+
+    /// Checks the envelope of a leader's request, and reports a leader of another formation that expects this node.
+    pub fn check_leader<'a>(&self, envelope: Option<&'a Envelope>) -> Result<&'a Envelope, CallError> {
+        let checked = self.identity.check(envelope);
+        let is_foreign = |envelope: &&Envelope| {
+            let (own, other) = (self.identity.formation_id(), history::id_from_wire(&envelope.formation_id));
+            checked.is_err() && envelope.target_id == self.identity.node_id && !history::may_join(own, other)
+        };
+        if let Some(Envelope { sender_id, target_id, .. }) = envelope.filter(is_foreign) {
+            let conflict = format!("node {sender_id} leads another cluster that has node {target_id} at this address");
+            if self.has_just_formed_alone() {
+                self.stop_reason.send_replace(Some(format!(
+                    "this node has formed a new cluster, but {conflict}. To rejoin that cluster, empty this node's \
+                     directories and list all controllers in controller.quorum.bootstrap.servers. To run a separate \
+                     cluster, use another node id or port"
+                )));
+            } else {
+                self.report(format_args!("{conflict}"));
+            }
+        }
+        checked
+    }
+
+    /// Such a cluster is an accident, and every record that it acknowledges is lost when the node rejoins its own.
+    fn has_just_formed_alone(&self) -> bool {
+        let image = self.images.borrow().clone();
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_unused = leads_with_current_image(&metrics, &image) && image.topics.is_empty();
+        metrics.membership_config.voter_ids().eq([self.identity.node_id])
+            && image.voters.is_empty()
+            && (self.started_empty || is_unused)
+    }
+
+    fn report(&self, conflict: std::fmt::Arguments<'_>) {
+        let mut reported_at = self.reported_at.lock();
+        if reported_at.is_none_or(|reported_at| reported_at.elapsed() >= REPORT_INTERVAL) {
+            *reported_at = Some(Instant::now());
+            tracing::error!("{conflict}; {REMEDY}");
+        }
+    }
+}

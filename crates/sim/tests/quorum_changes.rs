@@ -1,0 +1,19 @@
+//! Changes of voters, lost disks, new addresses and stale settings never replace a committed entry.
+
+use vltava_sim::quorum_changes::{Counts, run};
+use vltava_sim::show_events;
+
+#[test]
+fn the_original_cluster_survives_every_round() {
+    show_events();
+    let mut counts = Counts::new();
+    for seed in 0..12 {
+        for (what, count) in run(seed).unwrap_or_else(|violation| panic!("seed {seed}:\n{violation}")) {
+            *counts.entry(what).or_default() += count;
+        }
+    }
+    for what in ["add-controller", "remove-controller", "lost disk of a voter", "new address", "second cluster emptied"]
+    {
+        assert!(counts.contains_key(what), "no seed has reached {what:?}: {counts:?}");
+    }
+}
