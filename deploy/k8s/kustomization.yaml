@@ -1,3 +1,4 @@
+# Also apply rollout-policy.yaml, once per Kubernetes cluster: without it, an update may stop a second broker.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: vltava

@@ -5,11 +5,13 @@ metadata:
 spec:
   serviceName: vltava-headless
   replicas: 3
-  # All at once: the first start of a quorum needs every voter. Updates still go one pod at a time, each after the one
-  # before it is ready again.
+  # No broker is ready without a quorum, so the pods must start together. rollout-policy.yaml makes updates wait for all.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    # Without this, a pod that is deleted during an update may return with the old template.
+    rollingUpdate:
+      partition: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: vltava

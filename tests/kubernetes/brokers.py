@@ -1,10 +1,12 @@
 """A StatefulSet of brokers, operated with the commands of docs/kubernetes.md."""
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from commands import TIMEOUT, get, kubectl, wait_for
+from commands import TIMEOUT, apply, get, kubectl, wait_for
 
 
 @dataclass
@@ -63,6 +65,17 @@ class Brokers:
 
     def wait_rolled_out(self) -> None:
         self.kubectl("rollout", "status", f"statefulset/{self.name}", f"--timeout={2 * TIMEOUT - 10}s")
+
+
+@contextmanager
+def namespace(name: str) -> Iterator[None]:
+    """Its pods must meet the Pod Security Standard `restricted`."""
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
+    try:
+        yield
+    finally:
+        kubectl("delete", "statefulsets", "--all", "--namespace", name, "--cascade=foreground")
 
 
 def is_ready(pod: dict[str, Any]) -> bool:

@@ -4,11 +4,14 @@ from pathlib import Path
 
 import node
 import pytest
+from commands import kubectl
+from images import DEPLOY
 
 
 @pytest.fixture(scope="session")
 def cluster() -> None:
     node.start(Path(os.environ["VLTAVA_BINARY"]))
+    kubectl("apply", "--filename", DEPLOY / "k8s/rollout-policy.yaml")
 
 
 def pytest_exception_interact(report: pytest.TestReport) -> None:

@@ -84,7 +84,7 @@ def start(binary: Path) -> None:
     wait_for("the API server", lambda: kubectl("get", "--raw", "/readyz"))
 
     common = (f"--kubeconfig={KUBECONFIG}", "--leader-elect=false", "--secure-port=0")
-    spawn("kube-controller-manager", *common, "--node-monitor-grace-period=30m",
+    spawn("kube-controller-manager", *common, "--node-monitor-grace-period=30m", "--use-service-account-credentials",
           f"--root-ca-file={authority.certificate}", f"--flex-volume-plugin-dir={STATE}/volume-plugins")
     spawn("kube-scheduler", *common)
     spawn("kubelet", f"--kubeconfig={KUBECONFIG}", f"--config={write('kubelet.json', KUBELET)}",

@@ -6,14 +6,13 @@ import os
 import ssl
 import subprocess
 import tempfile
-from contextlib import contextmanager
 from pathlib import Path
 
 import chart
 import network
 import pytest
-from brokers import Brokers
-from commands import CommandFailed, apply, get, http, kubectl, run, wait_for
+from brokers import Brokers, namespace
+from commands import CommandFailed, apply, get, http, run, wait_for
 from load import PARTITIONS, Load
 
 from harness import certificates
@@ -27,17 +26,6 @@ SECURED = {
     "external": {"enabled": True},
     "console": {"enabled": True, "hosts": ["console.example"]},
 }
-
-
-@contextmanager
-def namespace(name):
-    """Its pods must meet the Pod Security Standard `restricted`."""
-    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-    apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
-    try:
-        yield
-    finally:
-        kubectl("delete", "statefulsets", "--all", "--namespace", name, "--cascade=foreground")
 
 
 def store_secret(brokers, name, entries):

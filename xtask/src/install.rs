@@ -21,7 +21,7 @@ pub const OLD_KAFKA_PYTHON: &[&str] = &[
 pub const NEWEST_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3"];
 /// Everything that the suite in `tests/deploy` needs from PyPI; the schemas of Kubernetes are in kubernetes-validate.
 pub const DEPLOYMENT: &[&str] =
-    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "kubernetes-validate==1.34.1"];
+    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "kubernetes-validate==1.34.1", "cel-python==0.5.0"];
 pub const OLD_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.6.1"];
 /// Its librdkafka repeats the SCRAM nonce, as all before 2.6.1 do.
 pub const OLD_SCRAM_CONFLUENT: &[&str] = &["confluent-kafka==2.5.3"];

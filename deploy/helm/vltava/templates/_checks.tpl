@@ -42,3 +42,34 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}
 {{- fail (printf "a rolling update cannot change the quorum from (%s) to (%s); see the limits in docs/kubernetes.md" $running $wanted) }}
 {{- end }}
 {{- end }}
+
+{{/*
+Refuses an upgrade that would stop a ready broker while another is unready. The StatefulSet controller replaces pods from the
+highest ordinal down, and waits only for the higher ones. An unready pod is therefore safe if no ready pod is above it. That
+is the state which a bad setting leaves, so the upgrade that corrects the setting passes.
+*/}}
+{{- define "vltava.checkReadiness" -}}
+{{- $name := include "vltava.name" . }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $replacesPods := ne (dig "metadata" "annotations" "vltava/pod-template" "" $running) (include "vltava.pod" . | sha256sum) }}
+{{- if and $running $replacesPods (ne (int .Values.allowUnreadyAtRevision) .Release.Revision) }}
+{{- $unready := list }}
+{{- range until (int (min $running.spec.replicas .Values.replicas)) }}
+{{- $pod := printf "%s-%d" $name . }}
+{{- if not (include "vltava.isReady" (lookup "v1" "Pod" $.Release.Namespace $pod)) }}
+{{- $unready = append $unready $pod }}
+{{- else if $unready }}
+{{- fail (printf "this upgrade would stop %s, and these pods are not ready: %s. Repair them first, or add --set allowUnreadyAtRevision=%d if the upgrade is the repair; see docs/kubernetes.md" $pod (join ", " $unready) $.Release.Revision) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Empty unless the given pod is ready and not terminating. */}}
+{{- define "vltava.isReady" -}}
+{{- if not (dig "metadata" "deletionTimestamp" "" .) }}
+{{- range dig "status" "conditions" list . }}
+{{- if and (eq .type "Ready") (eq .status "True") }}true{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,21 +1,7 @@
 {{- include "vltava.checkValues" . }}
 {{- include "vltava.checkUpgrade" . }}
+{{- include "vltava.checkReadiness" . }}
 {{- $name := include "vltava.name" . }}
-{{- $host := print "$(POD_NAME)." (include "vltava.podDomain" .) }}
-{{- $advertised := printf "INTERNAL://%s:9092,CONTROLLER://%s:9093" $host $host }}
-{{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644" }}
-{{- $annotations = mergeOverwrite $annotations (.Values.podAnnotations | default dict) }}
-{{- /* These two restart the pods when what they read from the ConfigMap changes. */}}
-{{- $_ := set $annotations "vltava/settings" (include "vltava.properties" . | sha256sum) }}
-{{- with .Values.external }}
-{{- if and .enabled (eq .type "NodePort") }}
-{{- $_ := set $annotations "vltava/node-port" (.nodePort | int | toString) }}
-{{- $advertised = printf "%s,EXTERNAL://%s:${directory:/etc/vltava/config:$(POD_NAME).port}" $advertised (.host | default "$(HOST_IP)") }}
-{{- else if .enabled }}
-{{- $advertised = printf "%s,EXTERNAL://$(POD_NAME).%s:9094" $advertised .domain }}
-{{- end }}
-{{- end }}
-{{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,155 +10,22 @@ metadata:
     {{- include "vltava.labels" . | nindent 4 }}
   annotations:
     vltava/quorum: {{ include "vltava.quorum" . | quote }}
+    vltava/pod-template: {{ include "vltava.pod" . | sha256sum | quote }}
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ int .Values.replicas }}
-  # The first start of a quorum needs every voter. Updates still replace one pod at a time.
+  # No broker is ready without a quorum, so the pods must start together.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    # Without this, a pod that is deleted during an update may return with the old template.
+    rollingUpdate:
+      partition: 0
   selector:
     matchLabels:
       {{- include "vltava.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "vltava.selector" . | nindent 8 }}
-      annotations: {{ toJson $annotations }}
-    spec:
-      terminationGracePeriodSeconds: 120
-      automountServiceAccountToken: false
-      # A Service named kafka would otherwise add KAFKA_* variables, which are broker settings.
-      enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
-      {{- if .Values.affinity }}
-      affinity: {{ toJson .Values.affinity }}
-      {{- else }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "vltava.selector" . | nindent 20 }}
-      {{- end }}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              {{- include "vltava.selector" . | nindent 14 }}
-      containers:
-        - name: broker
-          image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [serve, /etc/vltava/config/server.properties]
-          terminationMessagePolicy: FallbackToLogsOnError
-          ports:
-            - name: kafka
-              containerPort: 9092
-            - name: controller
-              containerPort: 9093
-            {{- if .Values.external.enabled }}
-            - name: external
-              containerPort: 9094
-            {{- end }}
-            - name: http
-              containerPort: 9644
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: HOST_IP
-              valueFrom:
-                fieldRef:
-                  fieldPath: status.hostIP
-            - name: KAFKA_NODE_ID
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            - name: KAFKA_ADVERTISED_LISTENERS
-              value: {{ quote $advertised }}
-            # For commands in `kubectl exec`. The certificate need not name localhost.
-            - name: VLTAVA_BOOTSTRAP_SERVER
-              value: {{ $host }}:9092
-          # /livez answers during log recovery, so no probe restarts a broker for that.
-          startupProbe:
-            httpGet:
-              path: /livez
-              port: http
-            periodSeconds: 1
-            failureThreshold: 60
-          livenessProbe:
-            httpGet:
-              path: /livez
-              port: http
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet:
-              path: /readyz
-              port: http
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 2
-          {{- with .Values.resources }}
-          resources: {{ toJson . }}
-          {{- end }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          volumeMounts:
-            - name: data
-              mountPath: /var/lib/vltava
-            - name: config
-              mountPath: /etc/vltava/config
-              readOnly: true
-            {{- range $volume, $secret := $secrets }}
-            {{- if $secret }}
-            - name: {{ $volume }}
-              mountPath: /etc/vltava/{{ $volume }}
-              readOnly: true
-            {{- end }}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap:
-            name: {{ $name }}
-        {{- range $volume, $secret := $secrets }}
-        {{- if $secret }}
-        - name: {{ $volume }}
-          secret:
-            secretName: {{ quote $secret }}
-            defaultMode: 0440
-        {{- end }}
-        {{- end }}
+    {{- include "vltava.pod" . | trim | nindent 4 }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
