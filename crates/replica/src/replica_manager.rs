@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::{Duration, Instant};
 use vltava_host::clock;
 use vltava_host::task::{self, JoinHandle, vital};
@@ -95,6 +95,9 @@ pub struct ReplicaManager {
     previous_broker_epoch: BrokerEpoch,
     assigned: watch::Sender<Arc<ClusterImage>>,
     applied: watch::Sender<Arc<ClusterImage>>,
+    /// Has one permit, which the image task holds while it works. Logs are then on their way between `found`, `partitions` and
+    /// `unwanted`, and may be in none of them. A shutdown takes the permit and closes the semaphore.
+    applying: Semaphore,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -177,6 +180,7 @@ impl ReplicaManager {
             previous_broker_epoch: loaded.previous_broker_epoch,
             assigned: watch::Sender::new(Arc::default()),
             applied: watch::Sender::new(Arc::default()),
+            applying: Semaphore::new(1),
             tasks: Mutex::default(),
             config,
             controller,
@@ -335,6 +339,9 @@ impl ReplicaManager {
     /// Stops replication, flushes and closes all logs, writes checkpoints and then the clean-shutdown markers. Returns
     /// whether the shutdown was clean.
     pub async fn shut_down(self: &Arc<Self>) -> bool {
+        // Aborting a task stops neither the code that is running nor its blocking work.
+        let _permit = self.applying.acquire().await;
+        self.applying.close();
         for task in std::mem::take(&mut *self.tasks.lock()) {
             task.abort();
         }

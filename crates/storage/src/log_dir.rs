@@ -9,7 +9,7 @@ mod siblings;
 mod survey;
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -256,7 +256,36 @@ impl LogDir {
         self.delete_directory(&log.directory, now)
     }
 
-    /// The same for a directory that is not open: a stray one, whose topic is gone or has another id.
+    /// [`LogDir::delete`] for many logs, with one sync of the directory and one write of each checkpoint file. A log that cannot
+    /// be renamed stays and does not hold up the others; the first such error is returned.
+    pub fn delete_all(&self, logs: impl IntoIterator<Item = Log>, now: TimestampMs) -> Result<(), StorageError> {
+        let (mut renamed, mut partitions, mut outcome) = (Vec::new(), BTreeSet::new(), Ok(()));
+        for log in logs {
+            let rename = Segment::keep_all_open(&log.segments).and_then(|()| {
+                log.presence.end();
+                self.rename_without_sync(&log.directory, DELETE_SUFFIX)
+            });
+            match rename {
+                Ok(path) => {
+                    renamed.push((now, path));
+                    partitions.extend(log.directory.file_name().and_then(|name| name.to_str()?.parse().ok()));
+                }
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
+        }
+        if renamed.is_empty() {
+            return outcome;
+        }
+        self.sync()?;
+        self.deleted.lock().extend(renamed);
+        match self.forget_all(&partitions) {
+            // Creating a log of the same name removes its checkpoints first.
+            Err(error) if error.is_full() => outcome,
+            forgotten => forgotten.and(outcome),
+        }
+    }
+
+    /// [`LogDir::delete`] for a directory that is not open: a stray one, whose topic is gone or has another id.
     pub fn delete_directory(&self, directory: &Path, now: TimestampMs) -> Result<(), StorageError> {
         let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let renamed = self.rename_with_uuid(directory, DELETE_SUFFIX)?;
@@ -270,11 +299,16 @@ impl LogDir {
     }
 
     fn rename_with_uuid(&self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
+        let renamed = self.rename_without_sync(directory, suffix)?;
+        self.sync()?;
+        Ok(renamed)
+    }
+
+    fn rename_without_sync(&self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
         let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let renamed = self.path.join(unique_name(name, suffix));
         self.release_from_journal(directory)?;
         fs::rename(directory, &renamed).unless_full(directory)?;
-        self.sync()?;
         Ok(renamed)
     }
 

@@ -31,8 +31,13 @@ impl Controller {
         session.sequence = request.sequence;
         session.hear(request, now_ms);
         session.applied = session.applied.max(request.applied);
-        session.offline = Some(request.offline_partitions.iter().copied().collect());
         session.log_ends.retain(|partition, _| is_awaited(image, *partition, broker_id));
+        let offline: BTreeSet<TopicPartition> = request.offline_partitions.iter().copied().collect();
+        // A replica that recovers while a heartbeat is assembled is both offline and has a log end in it. That end is not new in
+        // the next heartbeat, so the recovery itself must start the election.
+        let mut recovered = session.offline.take().unwrap_or_default();
+        recovered.retain(|partition| !offline.contains(partition) && session.log_ends.contains_key(partition));
+        session.offline = Some(offline);
         // Most are told again and again, for a new controller to hear of them.
         let awaited_ends = request.log_ends.iter().filter(|end| is_awaited(image, end.partition, broker_id));
         let new_ends = awaited_ends.filter(|end| session.log_ends.insert(end.partition, **end) != Some(**end));
@@ -53,7 +58,7 @@ impl Controller {
             set_unfenced(&mut draft, broker_id);
         }
         give_up_failed_logs(&mut draft, request);
-        for partition in new_ends {
+        for &partition in new_ends.union(&recovered) {
             let update = draft.update(partition);
             draft.apply(update);
         }

@@ -97,10 +97,14 @@ impl Partition {
         }
     }
 
+    /// Whether the log is damaged and still served, for lack of another copy.
+    pub(crate) fn is_last_copy(&self) -> bool {
+        matches!(self.status().integrity, Integrity::LastCopy { .. })
+    }
+
     /// There is another copy now of what cannot be read here.
     pub(crate) fn reconsider_damage(&self) {
-        let is_last_copy = matches!(self.status().integrity, Integrity::LastCopy { .. });
-        if is_last_copy && self.damage() == Damage::GiveUp && self.transition(Event::Corrupted) {
+        if self.is_last_copy() && self.damage() == Damage::GiveUp && self.transition(Event::Corrupted) {
             tracing::error!(partition = %self.name, "the log is corrupt, and there is another copy: no longer served");
         }
     }

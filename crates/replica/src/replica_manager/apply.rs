@@ -19,7 +19,7 @@ use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, T
 use super::absent::{Absence, Absent, Remedy, remedy};
 use super::{NotOpened, ReplicaManager};
 use crate::disk::Disk;
-use crate::partition::{Damage, Partition, on_damage};
+use crate::partition::Partition;
 use crate::partition_config::PartitionConfig;
 
 /// How often creating or deleting a log is tried again for which there was no room.
@@ -51,6 +51,7 @@ pub(super) async fn run(manager: Weak<ReplicaManager>) {
     loop {
         let image = images.borrow_and_update().clone();
         let Some(manager) = manager.upgrade() else { return };
+        let Ok(permit) = manager.applying.acquire().await else { return };
         knows_registration = knows_registration || manager.is_registered_in(&image);
         if knows_registration && assigned.offset < image.offset {
             manager.assign(&assigned, &image);
@@ -92,6 +93,7 @@ pub(super) async fn run(manager: Weak<ReplicaManager>) {
         }
         let is_done = manager.deferred().is_empty() && manager.unwanted.lock().is_empty();
         let pause = if is_done { Duration::MAX } else { CREATE_RETRY_PAUSE };
+        drop(permit);
         drop(manager);
         if let Ok(Err(_)) = tokio::time::timeout(pause, images.changed()).await {
             return;
@@ -297,8 +299,7 @@ impl ReplicaManager {
         let id = partition.id();
         let Some(wanted) = image.partition(id.topic_id, id.partition) else { return };
         if self.is_counted_on(wanted) {
-            let complete = wanted.isr.iter().chain(&wanted.eligible_leader_replicas).copied();
-            if on_damage(self.config.node_id, complete.filter(|replica| image.is_live(*replica))) == Damage::Refuse {
+            if self.has_last_copy(image, id) {
                 partition.refuse_damage();
             }
             return;
@@ -605,7 +606,7 @@ fn statuses(partition: &PartitionImage, image: &ClusterImage) -> BTreeMap<Broker
 }
 
 /// Returns the log if there was no room for that, or too many files were open: then it is tried again.
-pub(super) fn remove(unwanted: Unwanted) -> Option<Unwanted> {
+fn remove(unwanted: Unwanted) -> Option<Unwanted> {
     let Unwanted { partition, log, disk, is_stray } = &unwanted;
     let gone = if *is_stray {
         disk.log_dir.set_aside(log.directory()).and_then(|path| {

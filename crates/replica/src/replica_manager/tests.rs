@@ -5,6 +5,8 @@ mod cluster;
 mod compaction;
 mod disks;
 mod flushing;
+mod last_copy;
+mod shutdown;
 mod stalls;
 mod transactions;
 
@@ -1116,5 +1118,7 @@ async fn new_partitions_do_not_wait_until_old_ones_are_removed() {
     let leader = cluster.leader(new).await;
     let log_dir = leader.disk().log_dir.path().to_owned();
     assert!((0..500).any(|index| log_dir.join(format!("old-{index}")).exists()));
-    until("they are removed", || !(0..500).any(|index| log_dir.join(format!("old-{index}")).exists())).await;
+    for index in 0..500 {
+        until("the log is removed", || !log_dir.join(format!("old-{index}")).exists()).await;
+    }
 }

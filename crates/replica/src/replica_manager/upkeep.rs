@@ -6,26 +6,23 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
 use vltava_host::{clock, task};
+use vltava_metadata::ClusterImage;
 use vltava_replication::Durability;
 use vltava_storage::{Log, LogCheckpoint, PartitionName, RecoveryCheckpoint, StorageError};
-use vltava_types::{BrokerEpoch, DirectoryId};
+use vltava_types::{BrokerEpoch, DirectoryId, TopicPartition};
 
 use super::ReplicaManager;
-use super::apply::{Unwanted, remove};
+use super::apply::Unwanted;
 use crate::disk::Disk;
-use crate::partition::{Partition, ReplicaOffline, Surroundings};
+use crate::partition::{Damage, Partition, ReplicaOffline, Surroundings, on_damage};
 
 /// How often followers are looked at, at most and at least.
 const MIN_TICK: Duration = Duration::from_millis(50);
 const MAX_TICK: Duration = Duration::from_millis(500);
 
-/// How many logs are closed, or removed, at the same time.
+/// How many logs are closed at the same time.
 const CLOSE_THREADS: usize = 4;
-
-/// How long a broker that stops goes on removing logs. All else is done by then.
-const REMOVAL_PATIENCE: Duration = Duration::from_secs(5);
 
 /// How often free space is looked at.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +44,7 @@ pub(super) async fn tick(manager: Weak<ReplicaManager>) {
         manager.surroundings.batch_cache.expire(manager.surroundings.now_ms());
         for partition in manager.surroundings.take_restless() {
             partition.on_tick();
-            partition.reconsider_damage();
+            manager.reconsider_damage(&image, &partition);
             if !partition.is_online() {
                 manager.repair(&image, &partition);
             }
@@ -208,6 +205,22 @@ struct Closed {
 }
 
 impl ReplicaManager {
+    /// Takes a damaged last copy offline once there is another copy. A follower does not know the ISR, so the image decides.
+    pub(super) fn reconsider_damage(&self, image: &ClusterImage, partition: &Partition) {
+        if partition.is_last_copy() && !self.has_last_copy(image, partition.id()) {
+            partition.reconsider_damage();
+        }
+    }
+
+    /// Whether the controller counts on this broker's replica, and no other live replica is known to be complete.
+    pub(super) fn has_last_copy(&self, image: &ClusterImage, id: TopicPartition) -> bool {
+        image.partition(id.topic_id, id.partition).is_some_and(|partition| {
+            let complete = partition.isr.iter().chain(&partition.eligible_leader_replicas).copied();
+            let live = complete.filter(|replica| image.is_live(*replica));
+            partition.counts_on(self.config.node_id) && on_damage(self.config.node_id, live) == Damage::Refuse
+        })
+    }
+
     /// Closes everything in the order that a crash in between allows: data, then checkpoints, then the marker (trap 12). At last
     /// it removes what was to be removed.
     pub(super) async fn close_all(self: &Arc<Self>) -> bool {
@@ -228,15 +241,23 @@ impl ReplicaManager {
         };
         closed.extend(task::blocking_each(CLOSE_THREADS, self.partitions(), close).await);
         let manager = Arc::clone(self);
-        let is_clean = task::blocking(move || manager.mark_closed(closed, offsets)).await;
-        let deadline = Instant::now() + REMOVAL_PATIENCE;
-        let remove_in_time = move |unwanted| {
-            if Instant::now() < deadline {
-                remove(unwanted);
+        task::blocking(move || {
+            let is_clean = manager.mark_closed(closed, offsets);
+            manager.delete_all(unwanted);
+            is_clean
+        })
+        .await
+    }
+
+    /// Has no time limit: the next start would keep what is left as stray logs.
+    fn delete_all(&self, mut unwanted: Vec<Unwanted>) {
+        for disk in working_disks(self) {
+            let logs = unwanted.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, disk));
+            if let Err(error) = disk.log_dir.delete_all(logs.map(|unwanted| unwanted.log), clock::now()) {
+                tracing::error!(log_dir = %disk.log_dir.path().display(), %error, "cannot delete all unwanted logs");
+                disk.on_error(&error);
             }
-        };
-        task::blocking_each(CLOSE_THREADS, unwanted, remove_in_time).await;
-        is_clean
+        }
     }
 
     /// Writes the last checkpoints, and the markers of the directories whose logs were all closed. Returns whether all have one.

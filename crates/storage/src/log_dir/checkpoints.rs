@@ -1,7 +1,7 @@
 //! A directory's checkpoint files: offsets of its partitions.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_types::Offset;
@@ -63,6 +63,13 @@ impl LogDir {
         self.cleaned.remove(partition)?;
         self.doubtful.remove(partition)?;
         self.log_start_offsets.remove(partition)
+    }
+
+    /// [`LogDir::forget`] with one write of each file.
+    pub(super) fn forget_all(&self, partitions: &BTreeSet<PartitionName>) -> Result<(), StorageError> {
+        [&*self.recovery_points, &self.high_watermarks, &self.cleaned, &self.doubtful, &self.log_start_offsets]
+            .into_iter()
+            .try_for_each(|checkpoint| checkpoint.remove_all(partitions))
     }
 
     /// For a log that comes from another directory. Durable on return.

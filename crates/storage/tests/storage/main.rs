@@ -3,6 +3,7 @@
 mod appending;
 mod batch;
 mod compacting;
+mod deleting;
 mod doubting;
 mod flushing;
 mod full_disk;

@@ -25,7 +25,7 @@ use vltava_peer::server::{self, Acceptor, PlaneServer, Routes};
 use vltava_peer::{Plane, replica};
 use vltava_protocol::batch::{BatchBuilder, Origin, batches, records};
 use vltava_replication::CutOff;
-use vltava_storage::{LogManager, MetaProperties};
+use vltava_storage::{LogDir, LogManager, MetaProperties, StorageError};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, Offset, PartitionIndex, TimestampMs, TopicId,
     TopicPartition,
@@ -218,17 +218,13 @@ impl Cluster {
         }
         broker.manager.fetchers.stop();
         broker.accepting.abort();
-        let directory = broker.manager.disks[0].log_dir.path().to_owned();
+        let directories: Vec<_> = broker.manager.disks.iter().map(|disk| disk.log_dir.path().to_owned()).collect();
         drop(broker);
-        // The next process waits until the last task has let go of the directory's lock.
-        let opened = || match vltava_storage::LogDir::open(&directory) {
-            Ok(log_dir) => {
-                drop(log_dir);
-                true
-            }
-            Err(_) => false,
-        };
-        until("the directory is let go", opened).await;
+        // The last tasks release the directories one by one. A start would take one that is still locked for failed.
+        for directory in directories.iter().filter(|directory| directory.exists()) {
+            let is_unlocked = || !matches!(LogDir::open(directory), Err(StorageError::Locked { .. }));
+            until("the directory is unlocked", is_unlocked).await;
+        }
     }
 
     pub(super) async fn kill_and_fence(&mut self, id: i32) {
@@ -266,8 +262,12 @@ impl Cluster {
 
     /// The broker tells the controller which replicas do not work.
     pub(super) fn report_offline(&self, id: i32) {
+        self.heartbeat(id, self.broker(id).manager.offline_partitions());
+    }
+
+    /// Sends these offline partitions with the broker's current log ends.
+    pub(super) fn heartbeat(&self, id: i32, offline_partitions: Vec<TopicPartition>) {
         let manager = &self.broker(id).manager;
-        let offline_partitions = manager.offline_partitions();
         let answer = self.quorum.call(&ControllerRequest::Heartbeat(Heartbeat {
             broker_id: BrokerId(id),
             broker_epoch: manager.broker_epoch(),
@@ -398,6 +398,7 @@ impl Cluster {
         self.replica(leader.value(), id).await
     }
 
+    /// Waits until the controller has this ISR, and the leader too unless its images are held back.
     pub(super) async fn until_isr(&self, id: TopicPartition, isr: &[i32]) {
         let wanted: Vec<BrokerId> = isr.iter().copied().map(BrokerId).collect();
         until("the isr is as expected", || {
@@ -406,6 +407,11 @@ impl Cluster {
             isr == wanted
         })
         .await;
+        let offset = self.quorum.image().offset;
+        let leader = self.image_of(id).leader.and_then(|leader| self.brokers.get(&leader));
+        if let Some(leader) = leader.filter(|leader| leader.link.brings_images()) {
+            until("the leader knows the isr", || leader.manager.assigned.borrow().offset >= offset).await;
+        }
     }
 
     /// Every running replica holds the same records, up to the same high watermark.

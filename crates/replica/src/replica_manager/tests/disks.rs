@@ -744,7 +744,7 @@ async fn trap_27_a_log_that_was_moved_is_flushed_for_the_disk_that_it_is_on() {
     assert!(leader.begin_flush(b.log_dir.path()).is_some());
 }
 
-/// Has both wait for the partition's lock, and get it in this order.
+/// Has both wait for the partition's lock. They get it in this order, unless the first is descheduled for a long time.
 async fn one_after_the_other(
     partition: &Partition,
     first: impl FnOnce() + Send + 'static,
@@ -754,7 +754,12 @@ async fn one_after_the_other(
     let tasks = partition.with_log(|_, _| {
         let works: [Box<dyn FnOnce() + Send>; 2] = [Box::new(first), Box::new(second)];
         works.map(|work| {
-            let task = task::spawn(task::blocking(work));
+            let (started, has_started) = mpsc::channel();
+            let task = task::spawn(task::blocking(move || {
+                started.send(()).expect("the test waits");
+                work();
+            }));
+            has_started.recv().expect("the task starts");
             let _ = pause.recv_timeout(Duration::from_millis(200));
             task
         })
@@ -834,7 +839,8 @@ async fn a_move_that_waits_for_another_one_finds_the_log_where_that_has_brought_
             }
         };
         one_after_the_other(&leader, finish(&disks[first]), finish(&disks[second])).await;
-        let path = disks[second].log_dir.path();
+        let last = [first, second].into_iter().find(|index| Arc::ptr_eq(&disks[*index], &leader.disk()));
+        let path = disks[last.expect("the log is on one of the targets")].log_dir.path();
         assert_eq!(places_of(&cluster, 1), [path.file_name().expect("a name").to_string_lossy()]);
         for disk in disks.iter().filter(|disk| disk.log_dir.path() != path) {
             let points = fs::read_to_string(disk.log_dir.path().join("recovery-point-offset-checkpoint"));

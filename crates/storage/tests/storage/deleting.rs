@@ -1,0 +1,49 @@
+//! Deleting many logs at once.
+
+use std::sync::Arc;
+
+use vltava_host::fs;
+use vltava_storage::{Log, LogDir, PartitionName};
+use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId};
+
+use crate::batch::{append, config};
+
+#[test]
+fn a_log_that_cannot_be_renamed_keeps_no_other_from_being_deleted() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let log_dir = LogDir::open(directory.path()).expect("opened");
+    let create = |index| {
+        let name = PartitionName::new("orders", PartitionIndex(index));
+        let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
+        append(&mut log, 2, 1);
+        log.close().expect("closed");
+        log_dir.doubt(&name).expect("written");
+        log_dir.checkpoint_high_watermarks([(&name, log.checkpoint_at(Offset(2)))]).expect("written");
+        log_dir.checkpoint_log_start_offsets([(&name, log.checkpoint_at(Offset(1)))]).expect("written");
+        let recovery_point = log.recovery_checkpoint().expect("not checkpointed yet");
+        log_dir.checkpoint_recovery_points([(name, recovery_point)].into()).expect("written");
+        log
+    };
+    let logs: Vec<Log> = (0..3).map(create).collect();
+    fs::remove_dir_all(logs[1].directory()).expect("removed");
+
+    let error = log_dir.delete_all(logs, TimestampMs(0)).expect_err("one directory is missing");
+    assert!(error.to_string().contains("orders-1"), "{error}");
+    for (file, offset) in [
+        ("recovery-point-offset-checkpoint", 2),
+        ("replication-offset-checkpoint", 2),
+        ("log-start-offset-checkpoint", 1),
+        ("vltava-doubtful-replicas", 1),
+    ] {
+        let contents = fs::read_to_string(directory.path().join(file)).expect("the file");
+        assert_eq!(contents, format!("0\n1\norders 1 {offset}\n"), "{file}");
+    }
+
+    let directories = || {
+        let paths = fs::read_dir(directory.path()).expect("a directory").map(|entry| entry.expect("an entry").path());
+        paths.filter(|path| path.is_dir()).map(|path| path.to_string_lossy().ends_with("-delete")).collect::<Vec<_>>()
+    };
+    assert_eq!(directories(), [true, true]);
+    log_dir.remove_deleted(TimestampMs(0), 0).expect("removed");
+    assert!(directories().is_empty());
+}
