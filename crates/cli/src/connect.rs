@@ -61,6 +61,10 @@ impl Target {
         Admin::with_security(&self.bootstrap, self.options.clone(), self.security.clone(), self.limit)
     }
 
+    pub(crate) const fn security(&self) -> &Security {
+        &self.security
+    }
+
     #[must_use]
     pub fn is_secured(&self) -> bool {
         self.security.protocol() != SecurityProtocol::Plaintext
@@ -75,6 +79,7 @@ impl Target {
             ClientError::Closed if !self.security.protocol().uses_sasl() => {
                 "if the listener needs TLS or SASL, give the client's settings with --command-config"
             }
+            ClientError::TimedOut => "it may hang, or a firewall may drop its packets; check the address",
             _ => "is one running? try `vltava serve`",
         };
         format!("no broker answered at {} ({error}); {advice}", self.bootstrap)

@@ -20,5 +20,6 @@ mod performance;
 mod progress;
 pub mod properties;
 pub mod text_file;
+mod watchdog;
 mod writer;
 pub mod zookeeper;

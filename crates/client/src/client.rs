@@ -1,5 +1,7 @@
 //! Requests to whichever broker they concern.
 
+mod selection;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,6 +42,8 @@ pub struct Client {
     /// Where to begin when any broker will do. Moves on with each failure: a broker that is cut off from the others
     /// answers too, but with what was true before.
     first_asked: usize,
+    /// Asked before all others when any broker will do, until it fails. See [`Client::select`].
+    selected: Option<Box<Connection>>,
 }
 
 /// Where a batch went.
@@ -78,7 +82,13 @@ impl Client {
             leaders: BTreeMap::new(),
             connections: BTreeMap::new(),
             first_asked: 0,
+            selected: None,
         }
+    }
+
+    pub(crate) fn fork(&self) -> Self {
+        let client = Self::with_security(&self.bootstrap.join(","), self.options.clone(), self.security.clone());
+        Self { brokers: self.brokers.clone(), first_asked: self.first_asked, ..client }
     }
 
     /// Asks any broker about `topics`, or about all if `None`, and remembers leaders and addresses.
@@ -93,6 +103,11 @@ impl Client {
             allow_auto_topic_creation: create_missing,
         });
         let response = self.call_any(METADATA_VERSION, &request).await?;
+        self.remember(&response);
+        Ok(response)
+    }
+
+    fn remember(&mut self, response: &MetadataResponse) {
         self.brokers = response.brokers.iter().map(|b| (b.node_id, format!("{}:{}", b.host, b.port))).collect();
         let known = &self.brokers;
         self.connections.retain(|broker, _| known.contains_key(broker));
@@ -102,7 +117,6 @@ impl Client {
                 self.leaders.insert((name.to_string(), partition.partition_index), partition.leader_id);
             }
         }
-        Ok(response)
     }
 
     /// Sends a request to any broker: first those known, then the bootstrap addresses, in turn.
@@ -112,6 +126,15 @@ impl Client {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let mut last_error = ClientError::NoBroker;
+        if let Some(mut connection) = self.selected.take() {
+            match connection.call(version, request).await {
+                Ok(response) => {
+                    self.selected = Some(connection);
+                    return Ok(response);
+                }
+                Err(error) => last_error = self.note_failure(error)?,
+            }
+        }
         for broker in self.in_turn(self.brokers.keys().copied()) {
             match self.call_broker(broker, version, request).await {
                 Ok(response) => return Ok(response),
@@ -356,6 +379,7 @@ impl Client {
 
     /// Where any broker will do, the next request goes to another one.
     pub fn ask_another(&mut self) {
+        self.selected = None;
         self.first_asked += 1;
     }
 

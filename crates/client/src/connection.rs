@@ -10,6 +10,7 @@ use vltava_protocol::messages::{
     ResponseHeader, StrBytes, encode_request, response_header_version_for,
 };
 use vltava_security::sasl;
+use vltava_security::tls::CertificateInfo;
 
 use crate::transport::Transport;
 use crate::{ClientError, Security, login};
@@ -93,6 +94,12 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         self.log_in_if_due().await?;
         self.exchange(version, request).await
+    }
+
+    /// The certificates that the broker presented, its own first. Empty without TLS.
+    #[must_use]
+    pub fn peer_certificates(&self) -> Vec<CertificateInfo> {
+        self.transport.peer_certificates()
     }
 
     pub(crate) fn is_login_due(&self) -> bool {

@@ -41,6 +41,12 @@ impl Security {
         })
     }
 
+    /// The certificates of this client's key store and trust store.
+    #[must_use]
+    pub fn certificates(&self) -> Vec<tls::CertificateInfo> {
+        self.tls.as_ref().map(tls::Connector::certificates).unwrap_or_default()
+    }
+
     #[must_use]
     pub const fn protocol(&self) -> SecurityProtocol {
         match (&self.tls, &self.sasl) {

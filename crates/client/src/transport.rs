@@ -5,7 +5,7 @@ use std::io;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use vltava_host::net::TcpStream;
-use vltava_security::tls::{ClientStream, Connector, HandshakeError};
+use vltava_security::tls::{CertificateInfo, ClientStream, Connector, HandshakeError};
 
 use crate::ClientError;
 
@@ -45,6 +45,13 @@ impl Transport {
             Self::Tls(stream) => stream.read_buf(received).await.map_err(tls_failure)?,
         };
         if count == 0 { Err(ClientError::Closed) } else { Ok(()) }
+    }
+
+    pub(crate) fn peer_certificates(&self) -> Vec<CertificateInfo> {
+        match self {
+            Self::Plain(_) => vec![],
+            Self::Tls(stream) => CertificateInfo::of_server(stream),
+        }
     }
 
     /// Whether a broker that expects TLS has answered a plaintext request with these bytes: a TLS alert.

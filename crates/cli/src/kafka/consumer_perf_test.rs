@@ -43,6 +43,21 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     if let Some(code) = options.help_or_version(console, purpose)? {
         return Ok(code);
     }
+    let (consumer, _) = measure(options, console).await?;
+    consumer.close().await.map_err(failed)?;
+    Ok(0)
+}
+
+/// As [`run`], but leaves the consumer open. Also returns whether all records were read.
+pub async fn measure_with(arguments: &[String], console: &mut Console<'_>) -> Result<(Consumer, bool), Failure> {
+    measure(Options::parse(OPTIONS, arguments)?, console).await
+}
+
+fn failed(error: ConsumeError) -> Failure {
+    Failure::Message(error.to_string())
+}
+
+async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consumer, bool), Failure> {
     options.require(&["bootstrap-server"])?;
     deprecated(&options, console, "messages", "num-records")?;
     deprecated(&options, console, "consumer.config", "command-config")?;
@@ -65,7 +80,6 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let wait = if options.has("timeout") { timeout } else { connect::DEFAULT_TIMEOUT };
     connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
     let mut consumer = Consumer::with_security(config, protocol, security);
-    let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match (options.value("topic")?, options.value("include")?) {
         (Some(topic), None) => consumer.subscribe([topic]).map_err(failed)?,
         (None, Some(pattern)) => {
@@ -113,8 +127,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         let row = figures.row(&ConsumerFigures::default(), elapsed_ms, rebalance_ms);
         console.line(format_args!("{}, {}, {row}", date_time(started_at.0), date_time(ended_at.0)))?;
     }
-    consumer.close().await.map_err(failed)?;
-    Ok(0)
+    Ok((consumer, figures.records >= wanted))
 }
 
 /// What was told last.

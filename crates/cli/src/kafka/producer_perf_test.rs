@@ -16,6 +16,7 @@ use super::client_settings::{pairs, warn_of_unused};
 use super::line_reader::separator_pattern;
 use crate::console::Console;
 use crate::performance::{ProducerFigures, throttle_ms};
+use crate::watchdog::Watchdog;
 use crate::writer::{WriteError, Writer};
 use crate::{connect, text_file};
 
@@ -70,6 +71,11 @@ type Report = (u64, u64, Result<(), ProduceError>);
 const RECORDS_A_TURN: u64 = 64;
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
+    run_watched(arguments, &Watchdog::default(), console).await
+}
+
+/// As [`run`], and tells `watchdog` of everything that waits for the cluster.
+pub async fn run_watched(arguments: &[String], watchdog: &Watchdog, console: &mut Console<'_>) -> Result<u8, Failure> {
     if arguments.iter().any(|word| word == "-h" || word == "--help") {
         console.line(USAGE)?;
         return Ok(0);
@@ -85,9 +91,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         console.line(format_args!("Number of messages read: {}", payloads.len()))?;
     }
     connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
-    let mut producer = Writer::start(config, transaction, security).await.map_err(failed)?;
-    let outcome = measure(&arguments, &mut producer, console).await;
-    producer.close().await;
+    let mut producer = watchdog.pending(Writer::start(config, transaction, security)).await.map_err(failed)?;
+    let outcome = measure(&arguments, &mut producer, watchdog, console).await;
+    watchdog.pending(producer.close()).await;
     outcome.map(|()| 0)
 }
 
@@ -95,10 +101,15 @@ fn failed(error: TransactionError) -> Failure {
     Failure::Message(error.to_string())
 }
 
-async fn measure(arguments: &Arguments, producer: &mut Writer, console: &mut Console<'_>) -> Result<(), Failure> {
+async fn measure(
+    arguments: &Arguments,
+    producer: &mut Writer,
+    watchdog: &Watchdog,
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
     let Arguments { topic, records, warmup_records, throughput, interval_ms, payload, .. } = arguments;
     // The metadata is no part of what is measured.
-    producer.partition_count(topic).await.map_err(|error| Failure::Message(error.to_string()))?;
+    watchdog.pending(producer.partition_count(topic)).await.map_err(|error| Failure::Message(error.to_string()))?;
     let started = Instant::now();
     let now_ms = move || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut figures = ProducerFigures::new("", *records, *interval_ms, 0);
@@ -144,7 +155,9 @@ async fn measure(arguments: &Arguments, producer: &mut Writer, console: &mut Con
         };
         let (bytes, begun, reports) = (value.len() as u64, Instant::now(), reports.clone());
         let record = ProducerRecord { topic: topic.clone(), value: Some(value), ..ProducerRecord::default() };
+        let pending = watchdog.begin();
         let sending = producer.produce(record, move |outcome| {
+            drop(pending);
             let latency_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
             // Bounded by the producer's buffer: the loop that fills it also counts.
             let _ = reports.send((bytes, latency_ms, outcome.map(|_| ())));
@@ -155,7 +168,7 @@ async fn measure(arguments: &Arguments, producer: &mut Writer, console: &mut Con
             Err(WriteError::Transaction(error)) => return Err(failed(error)),
         }
         if arguments.transaction_ms.is_some_and(|duration_ms| now_ms() - committed_ms >= duration_ms) {
-            producer.commit().await.map_err(failed)?;
+            watchdog.pending(producer.commit()).await.map_err(failed)?;
             committed_ms = now_ms();
         }
         sent += 1;
@@ -167,7 +180,7 @@ async fn measure(arguments: &Arguments, producer: &mut Writer, console: &mut Con
             wait => tokio::time::sleep(Duration::from_millis(wait)).await,
         }
     }
-    let flushed = producer.commit();
+    let flushed = watchdog.pending(producer.commit());
     tokio::pin!(flushed);
     loop {
         tokio::select! {

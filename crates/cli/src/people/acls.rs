@@ -9,6 +9,7 @@ use vltava_acl::{
     AclBinding, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType, Permission, ResourceType, WILDCARD,
 };
 
+use super::failures::Failures;
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::acl_names;
@@ -100,7 +101,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List(List { principal, resources, common }) => {
             let filter = AclFilter { principal, pattern_type: PatternFilter::Match, ..AclFilter::default() };
-            show(find(&resources.filters(&filter), &common).await?, &common, console)
+            show(find(&resources.filters(&filter), &common, console).await?, &common, console)
         }
         Command::Allow(arguments) => add(&arguments, Permission::Allow, console).await,
         Command::Deny(arguments) => add(&arguments, Permission::Deny, console).await,
@@ -129,11 +130,14 @@ async fn add(arguments: &Add, permission: Permission, console: &mut Console<'_>)
         }
     }
     acls.iter().try_for_each(AclBinding::validate)?;
-    let results = arguments.common.admin().await?.create_acls(&acls).await.map_err(cannot("create ACLs"))?;
-    for (acl, result) in acls.iter().zip(results) {
-        result.map_err(|error| cannot(format!("create {acl}"))(error.into()))?;
+    let results = arguments.common.admin(console).await?.create_acls(&acls).await.map_err(cannot("create ACLs"))?;
+    let mut failures = Failures::to("create");
+    let created = acls.into_iter().zip(results).filter_map(|(acl, result)| failures.check(&acl, result).map(|()| acl));
+    let created: Vec<AclBinding> = created.collect();
+    if !created.is_empty() {
+        show(created, &arguments.common, console)?;
     }
-    show(acls, &arguments.common, console)
+    failures.finish()
 }
 
 async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
@@ -146,22 +150,38 @@ async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
         (false, false) => PatternFilter::Any,
     };
     let filters = resources.filters(&AclFilter { pattern_type, principal, host, operation, ..AclFilter::default() });
-    let acls = if dry_run {
-        find(&filters, &common).await?
+    let mut admin = common.admin(console).await?;
+    let mut matches = vec![];
+    if dry_run {
+        for filter in &filters {
+            matches.push(Ok(admin.describe_acls(filter).await.map_err(cannot("list ACLs"))?));
+        }
     } else {
-        let deleted = common.admin().await?.delete_acls(&filters).await.map_err(cannot("delete ACLs"))?;
-        deleted
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| cannot("delete ACLs")(error.into()))?
-            .concat()
-    };
-    ensure!(!acls.is_empty(), "no ACL matches; see `vltava acls list`");
-    show(acls, &common, console)
+        matches = admin.delete_acls(&filters).await.map_err(cannot("delete ACLs"))?;
+    }
+    let mut failures = Failures::to("delete the ACLs of");
+    let (mut acls, mut unmatched) = (vec![], vec![]);
+    for (filter, matched) in filters.iter().zip(matches) {
+        let subject = filter.resource_name.as_deref().or(filter.principal.as_deref()).unwrap_or_default();
+        match failures.check(subject, matched) {
+            Some(matched) if matched.is_empty() => unmatched.push(subject),
+            matched => acls.extend(matched.into_iter().flatten()),
+        }
+    }
+    let unmatched =
+        (!unmatched.is_empty()).then(|| format!("no ACL matches {}; see `vltava acls list`", unmatched.join(", ")));
+    if let Some(unmatched) = unmatched {
+        ensure!(!acls.is_empty() || !failures.is_empty(), unmatched);
+        console.complain(format_args!("warning: {unmatched}"))?;
+    }
+    if !acls.is_empty() {
+        show(acls, &common, console)?;
+    }
+    failures.finish()
 }
 
-async fn find(filters: &[AclFilter], common: &Common) -> anyhow::Result<Vec<AclBinding>> {
-    let mut admin = common.admin().await?;
+async fn find(filters: &[AclFilter], common: &Common, console: &mut Console<'_>) -> anyhow::Result<Vec<AclBinding>> {
+    let mut admin = common.admin(console).await?;
     let mut acls = vec![];
     for filter in filters {
         acls.extend(admin.describe_acls(filter).await.map_err(cannot("list ACLs"))?);

@@ -50,7 +50,7 @@ pub async fn brokers(arguments: BrokersArguments, console: &mut Console<'_>) -> 
 
 /// The brokers that are registered, living or not.
 async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
-    let cluster = common.admin().await?.describe_cluster(true).await.map_err(cannot("list brokers"))?;
+    let cluster = common.admin(console).await?.describe_cluster(true).await.map_err(cannot("list brokers"))?;
     let mut report = Report::new(&["broker", "host", "port", "rack", "state"])
         .with_alarm(|name, value| name == "state" && *value != json!("live"));
     for broker in &cluster.brokers {
@@ -73,7 +73,8 @@ pub struct QuorumArguments {
 
 /// The nodes of the metadata quorum.
 pub async fn quorum(arguments: QuorumArguments, console: &mut Console<'_>) -> Outcome {
-    let answer = arguments.common.admin().await?.describe_quorum().await.map_err(cannot("describe the quorum"))?;
+    let answer =
+        arguments.common.admin(console).await?.describe_quorum().await.map_err(cannot("describe the quorum"))?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     let Some(quorum) = partition else { anyhow::bail!("the broker's answer says nothing of the metadata quorum") };
     arguments.common.show(&members(quorum, clock::now().value()), console)

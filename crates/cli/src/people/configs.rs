@@ -87,7 +87,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Describe { common, entity, all } => {
             let resource = (entity.resource_type(), entity.name().to_owned());
             let what = || cannot(format!("describe {}", entity.entity));
-            let results = common.admin().await?.describe_configs(entity.broker(), &[resource]).await.map_err(what())?;
+            let results =
+                common.admin(console).await?.describe_configs(entity.broker(), &[resource]).await.map_err(what())?;
             let mut entries = vec![];
             for result in results {
                 ApiError::check(result.error_code, result.error_message.as_ref())
@@ -99,14 +100,14 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Set { common, entity, configs } => {
             let set = |(name, value)| ConfigChange { name, value: Some(value) };
             let changes: Vec<ConfigChange> = configs.into_iter().map(set).collect();
-            let outcome = entity.alter(&changes, &mut common.admin().await?).await;
+            let outcome = entity.alter(&changes, &mut common.admin(console).await?).await;
             outcome.map_err(cannot(format!("set configs of {}", entity.entity)))?;
             Ok(console.complain(format_args!("set {} of {}", list(&changes), entity.entity))?)
         }
         Command::Unset { common, entity, names } => {
             let unset = |name| ConfigChange { name, value: None };
             let changes: Vec<ConfigChange> = names.into_iter().map(unset).collect();
-            let outcome = entity.alter(&changes, &mut common.admin().await?).await;
+            let outcome = entity.alter(&changes, &mut common.admin(console).await?).await;
             outcome.map_err(cannot(format!("unset configs of {}", entity.entity)))?;
             Ok(console.complain(format_args!("unset {} of {}", list(&changes), entity.entity))?)
         }

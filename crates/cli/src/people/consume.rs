@@ -10,10 +10,12 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-use vltava_client::{Consumer, ConsumerRecord, Start, TopicPartition};
+use tokio::time::{Instant, timeout, timeout_at};
+use vltava_client::{ConsumeError, Consumer, ConsumerRecord, Start, TopicPartition};
 use vltava_types::Offset;
 
 use super::report::Format;
+use super::stall::{CLOSE_LIMIT, Transfer};
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::performance::date_time;
@@ -72,9 +74,11 @@ pub async fn run(arguments: Consume, console: &mut Console<'_>) -> Outcome {
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the consumer");
     }
-    // Says in plain words if there is no cluster.
-    drop(arguments.common.admin_with(&arguments.settings).await?);
-    let count = consumer.partition_count(&arguments.topic).await?;
+    let Consume { common, topic, partition, .. } = &arguments;
+    let transfer = Transfer { common, settings: &arguments.settings, topic, partition: *partition, is_write: false };
+    let deadline = Instant::now() + common.limit();
+    transfer.check_cluster(console).await?;
+    let count = look_up(&transfer, deadline, consumer.partition_count(topic)).await?;
     let count = count.with_context(|| format!("topic {} does not exist", arguments.topic))?;
     let ends = match arguments.group {
         Some(_) => {
@@ -93,21 +97,82 @@ pub async fn run(arguments: Consume, console: &mut Console<'_>) -> Outcome {
             let assigned: Vec<_> = assigned.collect();
             let ends = match arguments.follow {
                 true => None,
-                false => Some(consumer.offsets(&arguments.topic, -1).await?),
+                false => Some(look_up(&transfer, deadline, consumer.offsets(topic, -1)).await?),
             };
             consumer.assign(assigned.iter().map(|partition| (partition.clone(), arguments.from)));
             ends.map(|ends| ends.into_iter().filter(|(partition, _)| assigned.contains(partition)).collect())
         }
     };
-    let outcome = show(&arguments, &mut consumer, ends, console).await;
-    consumer.close().await?;
-    outcome
+    let timer = ProgressTimer { transfer: &transfer, deadline, has_started: false, has_warned: false };
+    let outcome = show(&arguments, &mut consumer, ends, timer, console).await;
+    let closed = timeout(if outcome.is_ok() { common.limit() } else { CLOSE_LIMIT }, consumer.close()).await;
+    outcome?;
+    Ok(closed.ok().with_context(|| format!("cannot commit the offsets within {} s", common.limit().as_secs()))??)
+}
+
+/// The answer to one request before the first record.
+async fn look_up<T>(
+    transfer: &Transfer<'_>,
+    deadline: Instant,
+    request: impl Future<Output = Result<T, ConsumeError>>,
+) -> anyhow::Result<T> {
+    match timeout_at(deadline, request).await {
+        Ok(Err(ConsumeError::Client(error))) if error.is_retriable() => {
+            let cause = transfer.cause().await.filter(|cause| !cause.is_empty());
+            bail!("cannot read {}: {}", transfer.topic, cause.unwrap_or_else(|| error.to_string()))
+        }
+        Ok(outcome) => Ok(outcome?),
+        Err(_) => Err(transfer.timed_out(transfer.common.limit()).await),
+    }
+}
+
+/// Decides what happens when the consumer has made no progress for `--timeout`.
+struct ProgressTimer<'a> {
+    transfer: &'a Transfer<'a>,
+    deadline: Instant,
+    has_started: bool,
+    /// Of the present outage.
+    has_warned: bool,
+}
+
+impl ProgressTimer<'_> {
+    fn on_progress(&mut self) {
+        (self.has_started, self.has_warned) = (true, false);
+        self.deadline = Instant::now() + self.transfer.common.limit();
+    }
+
+    /// A command that runs until Ctrl-C outlasts an outage once it has started. It also waits while nothing is wrong with
+    /// the cluster, because a group's rebalance may take longer than the timeout.
+    async fn on_no_progress(&mut self, is_endless: bool, console: &mut Console<'_>) -> Outcome {
+        let limit = self.transfer.common.limit();
+        if Instant::now() < self.deadline || self.has_warned {
+            return Ok(());
+        }
+        if !is_endless {
+            return Err(self.transfer.timed_out(limit).await);
+        }
+        if let Some(cause) = self.transfer.cause().await {
+            let error = self.transfer.error(limit, &cause);
+            anyhow::ensure!(self.has_started, error);
+            console.complain(format_args!("warning: {error}; still trying"))?;
+            self.has_warned = true;
+        }
+        self.deadline = Instant::now() + limit;
+        Ok(())
+    }
+}
+
+/// Whether the last fetch of every partition succeeded. A member of a group may have no partition.
+fn is_fetching(consumer: &Consumer) -> bool {
+    let has_work = consumer.assignment().next().is_some() || consumer.generation_id().is_some();
+    has_work && consumer.assignment().all(|partition| consumer.current_lag(partition).is_some())
 }
 
 async fn show(
     arguments: &Consume,
     consumer: &mut Consumer,
     ends: Option<BTreeMap<TopicPartition, Offset>>,
+    mut timer: ProgressTimer<'_>,
     console: &mut Console<'_>,
 ) -> Outcome {
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -119,11 +184,15 @@ async fn show(
         ends.as_ref().is_some_and(|ends| ends.iter().all(is_there))
     };
     while arguments.max.is_none_or(|max| shown < max) && !is_at_end(consumer) {
+        let positions = consumer.positions();
         let records = tokio::select! {
             biased;
             _ = interrupt.recv() => return Ok(()),
             records = consumer.poll(Duration::from_millis(200)) => records?,
         };
+        // Positions also advance over aborted records. A follower that has nothing to read is not waiting for the cluster.
+        let has_moved = positions.iter().any(|(partition, before)| consumer.position(partition) > Some(*before));
+        let has_progressed = !records.is_empty() || has_moved || (ends.is_none() && is_fetching(consumer));
         let mut text = String::new();
         for record in records {
             let partition = TopicPartition::new(&*record.topic, record.partition);
@@ -144,6 +213,11 @@ async fn show(
         }
         console.text(text)?;
         console.out.flush()?;
+        if has_progressed {
+            timer.on_progress();
+        } else if !is_at_end(consumer) {
+            timer.on_no_progress(ends.is_none(), console).await?;
+        }
     }
     Ok(())
 }

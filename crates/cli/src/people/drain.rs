@@ -8,13 +8,14 @@ mod plan;
 use std::collections::BTreeSet;
 
 use clap::Args;
+use tokio::time::Instant;
 use vltava_client::Admin;
+use vltava_client::admin::Partition;
 
-use super::moves::{Assignment, POLL_INTERVAL, begin, report};
+use super::moves::{Assignment, Execution, Move, Operation, names, report};
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
-use crate::progress::Progress;
-use plan::{Target, plan};
+use plan::{NoPlace, Target, plan};
 
 #[derive(Debug, Args)]
 pub struct DrainArguments {
@@ -31,38 +32,53 @@ pub struct DrainArguments {
     at_a_time: u16,
 }
 
+/// The brokers that are to go.
+struct Drain<'a>(&'a BTreeSet<i32>);
+
 pub async fn run(arguments: DrainArguments, console: &mut Console<'_>) -> Outcome {
+    let began = Instant::now();
     let leaving: BTreeSet<i32> = arguments.brokers.iter().copied().collect();
-    let mut admin = arguments.common.admin().await?;
-    let mut assignment = Assignment::read(&mut admin).await?;
+    let mut admin = arguments.common.admin(console).await?;
+    let assignment = Assignment::read(&mut admin).await?;
     assignment.check_registered(&leaving)?;
+    // Refuses before anything is moved.
+    let moves = Drain(&leaving).plan(&assignment)?;
     if arguments.dry_run {
-        return arguments
-            .common
-            .show(&report(&plan(&assignment.hosted, &leaving, &targets(&assignment, &leaving))?), console);
+        return arguments.common.show(&report(&moves), console);
     }
-    let mut progress: Option<Progress> = None;
-    loop {
-        // Refuses before anything is moved; later, topics may have been created on the brokers meanwhile.
-        let moves = plan(&assignment.hosted, &leaving, &targets(&assignment, &leaving))?;
-        let under_way = assignment.hosted.values().filter(|hosted| hosted.is_leaving(&leaving)).count();
-        let left = moves.len() + under_way;
-        let progress = progress.get_or_insert_with(|| Progress::new("partitions moved", left as u64));
-        progress.show_left(left as u64, console)?;
-        if left == 0 {
-            break;
-        }
-        let free = usize::from(arguments.at_a_time).saturating_sub(under_way);
-        begin(&mut admin, moves.into_iter().take(free)).await?;
-        tokio::time::sleep(POLL_INTERVAL).await;
-        assignment = Assignment::read(&mut admin).await?;
-    }
-    if let Some(progress) = progress {
-        progress.finish(console)?;
-    }
+    let execution = Execution::new(&arguments.common, Drain(&leaving), moves, &assignment, arguments.at_a_time);
+    execution.run(&mut admin, began, console).await?;
+    let left = Drain(&leaving).plan(&Assignment::read(&mut admin).await?)?;
+    let left = names(left.iter().map(|m| &m.partition));
+    anyhow::ensure!(left.is_empty(), "replicas of {left} were put there meanwhile; run the command again");
     let ids = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     console.complain(format_args!("no replica is left on {ids}"))?;
     tell_what_is_next(&mut admin, &leaving, console).await
+}
+
+impl Drain<'_> {
+    fn plan(&self, assignment: &Assignment) -> Result<Vec<Move>, NoPlace> {
+        plan(&assignment.hosted, self.0, &targets(assignment, self.0))
+    }
+}
+
+impl Operation for Drain<'_> {
+    /// Topics may be created on the brokers meanwhile. While too few brokers are live, the previous plan waits for them.
+    fn replan(&self, assignment: &Assignment) -> Option<Vec<Move>> {
+        self.plan(assignment).ok()
+    }
+
+    fn awaited(&self, assignment: &Assignment) -> BTreeSet<Partition> {
+        assignment.adding.keys().filter(|partition| assignment.hosted[*partition].is_leaving(self.0)).cloned().collect()
+    }
+
+    async fn prepare(&mut self, _: &mut Admin, _: &Assignment, _: &[Move]) -> Outcome {
+        Ok(())
+    }
+
+    async fn clean_up(&mut self, _: &mut Admin, _: &mut Console<'_>) -> Outcome {
+        Ok(())
+    }
 }
 
 /// A drained broker may still vote, and new topics may still be put on it.

@@ -57,7 +57,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
 }
 
 async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
-    let features = common.admin().await?.describe_features(None).await.map_err(cannot("describe features"))?;
+    let features = common.admin(console).await?.describe_features(None).await.map_err(cannot("describe features"))?;
     let mut report = Report::new(&["feature", "finalized", "min_supported", "max_supported"]);
     for (name, levels) in features.by_name {
         report.push(vec![json!(name), json!(levels.finalized), json!(levels.min), json!(levels.max)]);
@@ -68,7 +68,7 @@ async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 async fn update(arguments: Update, upgrade_type: UpgradeType, console: &mut Console<'_>) -> Outcome {
     let mut levels: BTreeMap<String, i16> = arguments.levels.iter().cloned().collect();
     ensure!(levels.len() == arguments.levels.len(), "a feature is named more than once");
-    let mut admin = arguments.common.admin().await?;
+    let mut admin = arguments.common.admin(console).await?;
     let before = admin.describe_features(None).await.map_err(cannot("describe features"))?.by_name;
     if levels.is_empty() {
         levels = before.iter().map(|(name, levels)| (name.clone(), levels.max)).collect();

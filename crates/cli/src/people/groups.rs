@@ -10,6 +10,7 @@ use vltava_client::admin::{EARLIEST, LATEST, Partition};
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_types::Offset;
 
+use super::failures::Failures;
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
@@ -85,11 +86,11 @@ pub(super) fn place(text: &str) -> Result<Place, String> {
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List { common } => {
-            let groups = common.admin().await?.list_groups(&[], &[]).await.map_err(cannot("list groups"))?;
+            let groups = common.admin(console).await?.list_groups(&[], &[]).await.map_err(cannot("list groups"))?;
             common.show(&list(&groups), console)
         }
         Command::Describe { common, group } => {
-            let mut admin = common.admin().await?;
+            let mut admin = common.admin(console).await?;
             let what = || cannot(format!("describe {group}"));
             let described = Group::describe(&mut admin, &group).await.map_err(what())?;
             let rows = group_offsets::collect(&group, &described, &mut admin).await.map_err(what())?;
@@ -100,7 +101,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             common.show(&offsets(&rows, &lags), console)
         }
         Command::Members { common, group } => {
-            let described = Group::describe(&mut common.admin().await?, &group).await;
+            let described = Group::describe(&mut common.admin(console).await?, &group).await;
             let described = described.map_err(cannot(format!("describe {group}")))?;
             common.show(&members(&described), console)
         }
@@ -108,12 +109,14 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             reset(&common, &group, &topics, to, execute, console).await
         }
         Command::Delete { common, groups } => {
-            let mut admin = common.admin().await?;
+            let mut admin = common.admin(console).await?;
+            let mut failures = Failures::to("delete");
             for group in groups {
-                admin.delete_group(&group).await.map_err(cannot(format!("delete {group}")))?;
-                console.complain(format_args!("deleted {group}"))?;
+                if failures.check(&group, admin.delete_group(&group).await).is_some() {
+                    console.complain(format_args!("deleted {group}"))?;
+                }
             }
-            Ok(())
+            failures.finish()
         }
     }
 }
@@ -126,7 +129,7 @@ async fn reset(
     execute: bool,
     console: &mut Console<'_>,
 ) -> Outcome {
-    let mut admin = common.admin().await?;
+    let mut admin = common.admin(console).await?;
     let what = || cannot(format!("reset the offsets of {group}"));
     let committed = admin.committed_offsets(group).await.map_err(what())?;
     let partitions: Vec<Partition> = match topics {

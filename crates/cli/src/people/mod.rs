@@ -2,9 +2,12 @@
 
 mod acls;
 mod brokers;
+mod common;
 mod configs;
 mod consume;
+mod doctor;
 mod drain;
+mod failures;
 mod features;
 pub(crate) mod groups;
 mod moves;
@@ -14,6 +17,7 @@ mod produce;
 mod quotas;
 mod rebalance;
 pub mod report;
+mod stall;
 pub(crate) mod streams;
 mod topics;
 mod transactions;
@@ -21,20 +25,16 @@ mod users;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
-use anyhow::Context as _;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use vltava_client::admin::{ByPartition, Partition};
-use vltava_client::{Admin, AdminError, ApiError, ClientError, Settings};
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 
-use crate::connect::{self, Target, local_cluster};
 use crate::console::Console;
 use crate::install_links::{self, InstallLinks};
-use report::{Format, Report};
-
-const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
-const DEFAULT_BOOTSTRAP_SERVER: &str = "localhost:9092";
+pub use common::Common;
+use failures::Failures;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -80,6 +80,8 @@ pub enum Command {
     Quorum(brokers::QuorumArguments),
     /// List, drain or rebalance the brokers of a cluster.
     Brokers(brokers::BrokersArguments),
+    /// Examine the cluster, and list what is wrong or at risk with the commands that fix it.
+    Doctor(doctor::Arguments),
     /// Show the log directories of brokers and what lies in them.
     LogDirs(partitions::LogDirsArguments),
     /// Show the producers that partitions remember.
@@ -88,25 +90,6 @@ pub enum Command {
     Offsets(partitions::OffsetsArguments),
     /// Make links by the names of Kafka's tools (kafka-topics.sh and so on) in a directory.
     InstallLinks(InstallLinks),
-}
-
-/// Where the cluster is, and how to show what it says.
-#[derive(Debug, Args)]
-pub struct Common {
-    /// Brokers to begin with, host:port, separated by commas [default: those of --command-config, or localhost:9092].
-    #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
-    #[arg(alias = "broker-list")]
-    bootstrap_server: Option<String>,
-    /// A properties file with settings of the client, such as TLS and SASL [default: that of a `vltava cluster --secure`
-    /// running in this directory].
-    #[arg(long, env = "VLTAVA_COMMAND_CONFIG", value_name = "FILE")]
-    command_config: Option<String>,
-    /// Give up after so many seconds.
-    #[arg(long, default_value_t = 10, value_name = "SECONDS")]
-    timeout: u64,
-    /// How to show results.
-    #[arg(short, long, value_enum, default_value_t)]
-    output: Format,
 }
 
 /// Why a command failed, for people.
@@ -131,6 +114,10 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Features(arguments) => features::run(arguments, console).await,
         Command::Quorum(arguments) => brokers::quorum(arguments, console).await,
         Command::Brokers(arguments) => brokers::brokers(arguments, console).await,
+        Command::Doctor(arguments) => match doctor::run(&arguments, console).await {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         Command::LogDirs(arguments) => partitions::log_dirs(arguments, console).await,
         Command::Producers(arguments) => partitions::producers(arguments, console).await,
         Command::Offsets(arguments) => partitions::offsets(arguments, console).await,
@@ -140,59 +127,11 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Ok(()) => 0,
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::BrokenPipe) => 0,
         Err(error) => {
-            let _ = console.complain(format_args!("vltava: {error:#}"));
+            for line in format!("{error:#}").lines() {
+                let _ = console.complain(format_args!("vltava: {line}"));
+            }
             1
         }
-    }
-}
-
-impl Common {
-    async fn admin(&self) -> anyhow::Result<Admin> {
-        self.admin_with(&[]).await
-    }
-
-    /// A client that has reached the cluster, with these `NAME=VALUE` pairs among its settings.
-    async fn admin_with(&self, pairs: &[String]) -> anyhow::Result<Admin> {
-        let mut settings = self.settings(pairs)?;
-        settings.insert("default.api.timeout.ms".to_owned(), (self.timeout.saturating_mul(1000)).to_string());
-        let mut target = Target::from_settings(&settings[BOOTSTRAP_SERVERS], &settings)?;
-        target.options.connect_timeout = target.options.connect_timeout.min(Duration::from_secs(3));
-        let mut admin = target.client();
-        // A broker that is starting is waited for a moment; people do not want to wait for one that is not there.
-        let mut reached = admin.reach_within(target.limit.min(Duration::from_secs(3))).await;
-        if target.is_secured() && matches!(reached, Err(ClientError::TimedOut)) {
-            // A login can take longer: brokers delay failures, and tokens come from another server.
-            reached = admin.reach(|_| ()).await;
-        }
-        reached.map_err(|error| anyhow::anyhow!(target.explain(&error)))?;
-        Ok(admin)
-    }
-
-    /// Settings of a producer or consumer: those of the file, then these `NAME=VALUE` pairs.
-    fn client_settings(&self, pairs: &[String]) -> anyhow::Result<Settings> {
-        Ok(self.settings(pairs)?.into_iter().collect())
-    }
-
-    /// The settings of the file, then `--bootstrap-server`, then the pairs. They always have `bootstrap.servers`.
-    fn settings(&self, pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
-        let mut settings = self.config_file().as_deref().map(connect::read_settings).transpose()?.unwrap_or_default();
-        let bootstrap = self.bootstrap_server.clone().or_else(|| settings.remove(BOOTSTRAP_SERVERS));
-        settings.insert(BOOTSTRAP_SERVERS.to_owned(), bootstrap.unwrap_or_else(|| DEFAULT_BOOTSTRAP_SERVER.to_owned()));
-        for pair in pairs {
-            let (name, value) = pair.split_once('=').with_context(|| format!("{pair:?} is not written NAME=VALUE"))?;
-            settings.insert(name.to_owned(), value.to_owned());
-        }
-        Ok(settings)
-    }
-
-    fn config_file(&self) -> Option<String> {
-        let named = self.command_config.clone().filter(|file| !file.is_empty());
-        named.or_else(|| local_cluster::client_properties(self.bootstrap_server.as_deref()))
-    }
-
-    fn show(&self, report: &Report, console: &mut Console<'_>) -> Outcome {
-        let text = report.show(self.output, console.colours);
-        Ok(console.text(text)?)
     }
 }
 
@@ -201,26 +140,43 @@ fn cannot(what: impl std::fmt::Display) -> impl FnOnce(AdminError) -> anyhow::Er
     move |error| anyhow::anyhow!("cannot {what}: {error}")
 }
 
-/// All partitions of these topics, or of all topics if none is named.
-async fn partitions(admin: &mut Admin, topics: &[String]) -> anyhow::Result<Vec<Partition>> {
-    let wanted = (!topics.is_empty()).then_some(topics);
-    let mut partitions = vec![];
-    for topic in admin.topics(wanted).await.map_err(cannot("list topics"))? {
-        let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
-        ApiError::check(topic.error_code, None).map_err(|error| cannot(format!("look up {name}"))(error.into()))?;
-        partitions.extend(topic.partitions.iter().map(|partition| (name.clone(), partition.partition_index)));
-    }
-    partitions.sort();
-    Ok(partitions)
+/// These topics, or all if none is named. Those that cannot be looked up are added to `failures`.
+async fn find_topics(
+    admin: &mut Admin,
+    names: &[String],
+    failures: &mut Failures,
+) -> anyhow::Result<Vec<MetadataResponseTopic>> {
+    let mut topics = admin.topics((!names.is_empty()).then_some(names)).await.map_err(cannot("list topics"))?;
+    topics.retain(|topic| failures.check(topic_name(topic), ApiError::check(topic.error_code, None)).is_some());
+    Ok(topics)
 }
 
-/// All outcomes, or the first failure.
+fn topic_name(topic: &MetadataResponseTopic) -> &str {
+    topic.name.as_deref().unwrap_or_default()
+}
+
+/// The partitions of these topics in order, each with whether it has a leader.
+fn partitions_of(topics: &[MetadataResponseTopic]) -> BTreeMap<Partition, bool> {
+    let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)));
+    partitions.map(|(topic, p)| ((topic_name(topic).to_owned(), p.partition_index), p.leader_id >= 0)).collect()
+}
+
+/// All partitions of these topics, or of all topics if none is named. The error names every topic that is missing.
+async fn partitions(admin: &mut Admin, topics: &[String]) -> anyhow::Result<Vec<Partition>> {
+    let mut failures = Failures::to("look up");
+    let topics = find_topics(admin, topics, &mut failures).await?;
+    failures.finish()?;
+    Ok(partitions_of(&topics).into_keys().collect())
+}
+
+/// All outcomes, or an error that names every failure.
 fn all<T>(outcomes: ByPartition<T>) -> anyhow::Result<BTreeMap<Partition, T>> {
-    let each = outcomes.into_iter().map(|((topic, index), outcome)| match outcome {
-        Ok(value) => Ok(((topic, index), value)),
-        Err(error) => Err(anyhow::anyhow!("{topic}-{index}: {error}")),
+    let mut failures = Failures::to("look up");
+    let values = outcomes.into_iter().filter_map(|(partition, outcome)| {
+        failures.check(moves::name(&partition), outcome).map(|value| (partition, value))
     });
-    each.collect()
+    let values = values.collect();
+    failures.finish().map(|()| values)
 }
 
 /// `NAME=VALUE`.

@@ -1,26 +1,34 @@
-//! What `brokers drain` and `brokers rebalance` share: reading the cluster's assignment, and starting reassignments.
+//! What `brokers drain` and `brokers rebalance` share: the cluster's assignment, and the moves that change it.
+
+mod execution;
+mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde_json::json;
 use vltava_client::Admin;
 use vltava_client::admin::Partition;
+use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use vltava_types::ErrorCode;
+use vltava_types::TopicId;
 
+use super::failures::brokers;
 use super::report::Report;
-use super::{Outcome, cannot};
-
-/// The pause between two checks of the reassignments in progress.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+use super::{Outcome, cannot, topic_name};
+pub use execution::{Execution, Operation};
+pub use tracker::{name, names};
 
 /// The registered brokers, and the replicas of every partition.
+#[derive(Default)]
 pub struct Assignment {
     pub brokers: Vec<DescribeClusterBroker>,
     pub hosted: BTreeMap<Partition, Hosted>,
-    /// The partitions that are being reassigned, with the replicas that they gain.
+    /// The partitions that are being reassigned, with the replicas that they gain. All are in `hosted`.
     pub adding: BTreeMap<Partition, Vec<i32>>,
+    pub leaderless: BTreeSet<Partition>,
+    /// Only for partitions that have any.
+    offline_replicas: BTreeMap<Partition, Vec<i32>>,
+    topic_ids: BTreeMap<String, TopicId>,
 }
 
 /// Where a partition is, including its reassignment in progress.
@@ -42,36 +50,51 @@ pub struct Move {
 impl Assignment {
     /// Also restarts the client's time limit, which bounds one round of a long command and not the whole command.
     pub async fn read(admin: &mut Admin) -> anyhow::Result<Self> {
-        admin.reach(|_| ()).await.map_err(|error| cannot("reach the cluster")(error.into()))?;
+        admin.restart_time_limit();
         let brokers = admin.describe_cluster(true).await.map_err(cannot("list brokers"))?.brokers;
+        let mut assignment = Self { brokers, ..Self::default() };
         // Listed first: a reassignment that completes in between then counts as in progress for one more round.
         let moving = admin.list_reassignments(None).await.map_err(cannot("list moves"))?;
-        let mut hosted = BTreeMap::new();
         for topic in admin.topics(None).await.map_err(cannot("list topics"))? {
-            let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
+            let name = topic_name(&topic).to_owned();
+            assignment.topic_ids.insert(name.clone(), TopicId::from_wire(topic.topic_id));
             for partition in topic.partitions {
-                let replicas = Hosted { replicas: partition.replica_nodes, removing: vec![] };
-                hosted.insert((name.clone(), partition.partition_index), replicas);
+                let key = (name.clone(), partition.partition_index);
+                if partition.leader_id < 0 {
+                    assignment.leaderless.insert(key.clone());
+                }
+                if !partition.offline_replicas.is_empty() {
+                    assignment.offline_replicas.insert(key.clone(), partition.offline_replicas);
+                }
+                assignment.hosted.insert(key, Hosted { replicas: partition.replica_nodes, removing: vec![] });
             }
         }
-        let mut adding = BTreeMap::new();
         for topic in moving {
             for partition in topic.partitions {
                 let key = (topic.name.to_string(), partition.partition_index);
-                adding.insert(key.clone(), partition.adding_replicas);
-                hosted.insert(key, Hosted { replicas: partition.replicas, removing: partition.removing_replicas });
+                assignment.adding.insert(key.clone(), partition.adding_replicas);
+                let hosted = Hosted { replicas: partition.replicas, removing: partition.removing_replicas };
+                assignment.hosted.insert(key, hosted);
             }
         }
-        Ok(Self { brokers, hosted, adding })
+        Ok(assignment)
     }
 
     /// Fails unless all of `ids` are registered.
     pub fn check_registered(&self, ids: &BTreeSet<i32>) -> Outcome {
-        for id in ids {
-            let is_known = self.brokers.iter().any(|broker| broker.broker_id == *id);
-            anyhow::ensure!(is_known, "there is no broker {id} in this cluster; see `vltava brokers`");
-        }
+        let unknown: Vec<&i32> = ids.iter().filter(|id| !self.brokers.iter().any(|b| b.broker_id == **id)).collect();
+        let verb = if unknown.len() == 1 { "is" } else { "are" };
+        anyhow::ensure!(
+            unknown.is_empty(),
+            "there {verb} no {} in this cluster; see `vltava brokers`",
+            brokers(unknown)
+        );
         Ok(())
+    }
+
+    /// Whether the partition gains a replica that it is to keep. A cancelled move gains none.
+    pub fn is_copying(&self, partition: &Partition) -> bool {
+        self.adding.get(partition).into_iter().flatten().any(|id| !self.hosted[partition].removing.contains(id))
     }
 
     pub fn is_live(&self, id: i32) -> bool {
@@ -96,22 +119,6 @@ impl Move {
     pub fn added(&self) -> impl Iterator<Item = i32> {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
     }
-}
-
-/// Starts reassignments. A partition that was deleted meanwhile is skipped.
-pub async fn begin(admin: &mut Admin, moves: impl IntoIterator<Item = Move>) -> Outcome {
-    let moves: BTreeMap<Partition, Option<Vec<i32>>> = moves.into_iter().map(|m| (m.partition, Some(m.to))).collect();
-    if moves.is_empty() {
-        return Ok(());
-    }
-    let outcomes = admin.alter_reassignments(&moves, false).await.map_err(cannot("move partitions"))?;
-    for ((topic, index), outcome) in outcomes {
-        match outcome {
-            Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}
-            outcome => outcome.map_err(|error| cannot(format!("move {topic}-{index}"))(error.into()))?,
-        }
-    }
-    Ok(())
 }
 
 /// What `--dry-run` shows.

@@ -1,15 +1,18 @@
 //! `vltava offsets`, `producers`, `log-dirs`, `elect` and `reassign`: what there is to know and do about partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand, ValueEnum};
+use futures::future::join_all;
 use serde_json::{Value, json};
 use vltava_client::ApiError;
 use vltava_client::admin::{EARLIEST, ElectionType, LATEST, Partition};
 use vltava_types::ErrorCode;
 
+use super::failures::{Failures, together};
+use super::moves::name;
 use super::report::Report;
-use super::{Common, Outcome, cannot};
+use super::{Common, Outcome, cannot, find_topics, partitions_of};
 use crate::console::Console;
 
 #[derive(Debug, Args)]
@@ -22,15 +25,19 @@ pub struct OffsetsArguments {
 
 /// The first and the next offset of each partition.
 pub async fn offsets(arguments: OffsetsArguments, console: &mut Console<'_>) -> Outcome {
-    let mut admin = arguments.common.admin().await?;
-    let partitions = super::partitions(&mut admin, &arguments.topics).await?;
-    let at = |place: i64| partitions.iter().map(|partition| (partition.clone(), place)).collect::<BTreeMap<_, _>>();
+    let mut admin = arguments.common.admin(console).await?;
+    let mut failures = Failures::to("look up");
+    let partitions = partitions_of(&find_topics(&mut admin, &arguments.topics, &mut failures).await?);
+    // To wait for a partition without a leader would use up the time of the others.
+    let online = || partitions.iter().filter(|(_, has_leader)| **has_leader).map(|(partition, _)| partition.clone());
+    let at = |place: i64| online().map(|partition| (partition, place)).collect::<BTreeMap<_, _>>();
     let starts = admin.list_offsets(&at(EARLIEST)).await.map_err(cannot("list offsets"))?;
     let ends = admin.list_offsets(&at(LATEST)).await.map_err(cannot("list offsets"))?;
     let columns = ["topic", "partition", "log_start_offset", "log_end_offset", "records", "error"];
     let mut report = Report::new(&columns).with_alarm(|name, value| name == "error" && !value.is_null());
-    for partition in partitions {
-        let (start, end) = (&starts[&partition], &ends[&partition]);
+    let offline = Err(ApiError { code: ErrorCode::LeaderNotAvailable, message: None });
+    for partition in partitions.keys() {
+        let (start, end) = (starts.get(partition).unwrap_or(&offline), ends.get(partition).unwrap_or(&offline));
         let error = start.as_ref().err().or(end.as_ref().err()).map(|error| error.code.name());
         let (start, end) = (start.as_ref().ok(), end.as_ref().ok());
         let records = start.zip(end).map(|(start, end)| end - start);
@@ -43,7 +50,7 @@ pub async fn offsets(arguments: OffsetsArguments, console: &mut Console<'_>) -> 
             json!(error),
         ]);
     }
-    arguments.common.show(&report, console)
+    arguments.common.show_partial(&report, failures, console)
 }
 
 #[derive(Debug, Args)]
@@ -58,15 +65,24 @@ pub struct ProducersArguments {
 
 /// The producers that leaders remember, to tell repeated batches from new ones.
 pub async fn producers(arguments: ProducersArguments, console: &mut Console<'_>) -> Outcome {
-    let mut admin = arguments.common.admin().await?;
-    let mut partitions = super::partitions(&mut admin, std::slice::from_ref(&arguments.topic)).await?;
-    partitions.retain(|(_, index)| arguments.partition.is_none_or(|wanted| wanted == *index));
-    let producers = admin.describe_producers(&partitions).await.map_err(cannot("describe producers"))?;
+    let mut admin = arguments.common.admin(console).await?;
+    let mut failures = Failures::to("look up");
+    let mut partitions =
+        partitions_of(&find_topics(&mut admin, std::slice::from_ref(&arguments.topic), &mut failures).await?);
+    partitions.retain(|(_, index), _| arguments.partition.is_none_or(|wanted| wanted == *index));
+    if let Some(index) = arguments.partition.filter(|_| partitions.is_empty() && failures.is_empty()) {
+        failures.add(format_args!("{}-{index}", arguments.topic), "there is no such partition");
+    }
+    let mut online = vec![];
+    for (partition, has_leader) in partitions {
+        if has_leader { online.push(partition) } else { failures.add(name(&partition), "there is no leader") }
+    }
+    let producers = admin.describe_producers(&online).await.map_err(cannot("describe producers"))?;
     let columns =
         ["topic", "partition", "producer_id", "producer_epoch", "last_sequence", "last_timestamp", "transaction_start"];
     let mut report = Report::new(&columns);
-    for ((topic, partition), producers) in super::all(producers)? {
-        for producer in producers {
+    for ((topic, partition), producers) in producers {
+        for producer in failures.check(format_args!("{topic}-{partition}"), producers).unwrap_or_default() {
             let start = producer.current_txn_start_offset;
             report.push(vec![
                 json!(topic),
@@ -79,7 +95,7 @@ pub async fn producers(arguments: ProducersArguments, console: &mut Console<'_>)
             ]);
         }
     }
-    arguments.common.show(&report, console)
+    arguments.common.show_partial(&report, failures, console)
 }
 
 #[derive(Debug, Args)]
@@ -96,13 +112,28 @@ pub struct LogDirsArguments {
 
 /// The size of each replica, and where it lies.
 pub async fn log_dirs(arguments: LogDirsArguments, console: &mut Console<'_>) -> Outcome {
-    let mut admin = arguments.common.admin().await?;
-    let cluster = admin.describe_cluster(false).await.map_err(cannot("list brokers"))?;
+    let mut admin = arguments.common.admin(console).await?;
+    let cluster = admin.describe_cluster(true).await.map_err(cannot("list brokers"))?;
     let columns = ["broker", "log_dir", "topic", "partition", "bytes", "offset_lag", "error"];
     let mut report = Report::new(&columns).with_alarm(|name, value| name == "error" && !value.is_null());
-    let asked = cluster.brokers.iter().map(|broker| broker.broker_id);
-    for broker in asked.filter(|id| arguments.broker.is_empty() || arguments.broker.contains(id)) {
-        for directory in admin.describe_log_dirs(broker).await.map_err(cannot(format!("ask broker {broker}")))? {
+    let mut failures = Failures::to("describe");
+    if !arguments.topic.is_empty() {
+        find_topics(&mut admin, &arguments.topic, &mut failures).await?;
+    }
+    let live = cluster.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id);
+    let mut asked: BTreeSet<i32> = live.collect();
+    for id in arguments.broker.iter().filter(|id| !asked.contains(*id)) {
+        let is_registered = cluster.brokers.iter().any(|broker| broker.broker_id == *id);
+        failures
+            .add(format_args!("broker {id}"), if is_registered { "it is fenced" } else { "there is no such broker" });
+    }
+    asked.retain(|id| arguments.broker.is_empty() || arguments.broker.contains(id));
+    let answers = join_all(asked.into_iter().map(|broker| {
+        let mut admin = admin.fork();
+        async move { (broker, admin.describe_log_dirs(broker).await) }
+    }));
+    for (broker, directories) in answers.await {
+        for directory in failures.check(format_args!("broker {broker}"), directories).unwrap_or_default() {
             let path = directory.log_dir.as_str();
             if let Err(error) = ApiError::check(directory.error_code, None) {
                 let error = json!(error.code.name());
@@ -133,7 +164,7 @@ pub async fn log_dirs(arguments: LogDirsArguments, console: &mut Console<'_>) ->
             }
         }
     }
-    arguments.common.show(&report, console)
+    arguments.common.show_partial(&report, failures, console)
 }
 
 #[derive(Debug, Args)]
@@ -155,13 +186,21 @@ enum Election {
 
 /// Holds elections.
 pub async fn elect(arguments: ElectArguments, console: &mut Console<'_>) -> Outcome {
-    let mut admin = arguments.common.admin().await?;
+    let mut admin = arguments.common.admin(console).await?;
     let mut wanted: Vec<Partition> = vec![];
+    let mut failures = Failures::to("look up");
     for name in &arguments.partitions {
         match name.rsplit_once(':').and_then(|(topic, index)| Some((topic, index.parse().ok()?))) {
             Some((topic, index)) => wanted.push((topic.to_owned(), index)),
-            None => wanted.extend(super::partitions(&mut admin, std::slice::from_ref(name)).await?),
+            None => {
+                let topics = find_topics(&mut admin, std::slice::from_ref(name), &mut failures).await?;
+                wanted.extend(partitions_of(&topics).into_keys());
+            }
         }
+    }
+    // An empty list would ask for elections in all partitions.
+    if wanted.is_empty() && !arguments.partitions.is_empty() {
+        return failures.finish();
     }
     let election = match arguments.election {
         Election::Preferred => ElectionType::Preferred,
@@ -184,8 +223,8 @@ pub async fn elect(arguments: ElectArguments, console: &mut Console<'_>) -> Outc
         report.push(vec![json!(topic), json!(partition), json!(word)]);
     }
     arguments.common.show(&report, console)?;
-    anyhow::ensure!(failed == 0, "{failed} of {} elections failed", outcomes.len());
-    Ok(())
+    let elections = (failed > 0).then(|| anyhow::anyhow!("{failed} of {} elections failed", outcomes.len()));
+    together([failures.finish(), elections.map_or(Ok(()), Err)])
 }
 
 #[derive(Debug, Subcommand)]
@@ -223,7 +262,7 @@ pub async fn reassign(command: ReassignCommand, console: &mut Console<'_>) -> Ou
     let name = format!("{}-{}", partition.0, partition.1);
     let what = if replicas.is_some() { format!("move {name}") } else { format!("cancel the move of {name}") };
     let moves = BTreeMap::from([(partition, replicas)]);
-    let outcomes = common.admin().await?.alter_reassignments(&moves, true).await.map_err(cannot(&what))?;
+    let outcomes = common.admin(console).await?.alter_reassignments(&moves, true).await.map_err(cannot(&what))?;
     for outcome in outcomes.into_values() {
         outcome.map_err(|error| cannot(&what)(error.into()))?;
     }
@@ -235,7 +274,7 @@ pub async fn reassign(command: ReassignCommand, console: &mut Console<'_>) -> Ou
 }
 
 async fn list_moves(common: &Common, console: &mut Console<'_>) -> Outcome {
-    let topics = common.admin().await?.list_reassignments(None).await.map_err(cannot("list moves"))?;
+    let topics = common.admin(console).await?.list_reassignments(None).await.map_err(cannot("list moves"))?;
     let mut report = Report::new(&["topic", "partition", "replicas", "adding", "removing"]);
     for topic in topics {
         for partition in topic.partitions {

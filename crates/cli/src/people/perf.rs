@@ -1,10 +1,14 @@
 //! `vltava perf`: how fast the cluster takes and gives records.
 
 use clap::{Args, Subcommand};
+use tokio::time::timeout;
 
-use super::{BOOTSTRAP_SERVERS, Common, Outcome};
+use super::common::BOOTSTRAP_SERVERS;
+use super::stall::{CLOSE_LIMIT, Transfer};
+use super::{Common, Outcome};
 use crate::console::Console;
 use crate::kafka::{consumer_perf_test, producer_perf_test};
+use crate::watchdog::Watchdog;
 
 #[derive(Debug, Subcommand)]
 pub enum Perf {
@@ -50,7 +54,7 @@ pub struct PerfConsume {
 }
 
 pub async fn run(command: Perf, console: &mut Console<'_>) -> Outcome {
-    let (mut words, common, settings) = match &command {
+    let (mut words, common, settings, topic) = match &command {
         Perf::Produce(arguments) => {
             let mut words = vec![
                 format!("--topic={}", arguments.topic),
@@ -59,23 +63,43 @@ pub async fn run(command: Perf, console: &mut Console<'_>) -> Outcome {
                 format!("--throughput={}", arguments.rate.map_or("-1".to_owned(), |rate| rate.to_string())),
             ];
             words.extend(arguments.transaction_ms.map(|ms| format!("--transaction-duration-ms={ms}")));
-            (words, &arguments.common, &arguments.settings)
+            (words, &arguments.common, &arguments.settings, &arguments.topic)
         }
         Perf::Consume(arguments) => {
             let words = vec![format!("--topic={}", arguments.topic), format!("--num-records={}", arguments.records)];
-            (words, &arguments.common, &arguments.settings)
+            (words, &arguments.common, &arguments.settings, &arguments.topic)
         }
     };
-    // Says in plain words if there is no cluster.
-    drop(common.admin_with(settings).await?);
+    let transfer = Transfer { common, settings, topic, partition: None, is_write: matches!(command, Perf::Produce(_)) };
+    let waited = transfer.check_cluster(console).await?;
     words.push(format!("--bootstrap-server={}", common.settings(&[])?[BOOTSTRAP_SERVERS]));
     words.extend(common.config_file().map(|file| format!("--command-config={file}")));
     for setting in settings {
         words.extend(["--command-property".to_owned(), setting.clone()]);
     }
-    match command {
-        Perf::Produce(_) => producer_perf_test::run(&words, console).await?,
-        Perf::Consume(_) => consumer_perf_test::run(&words, console).await?,
-    };
-    Ok(())
+    if transfer.is_write {
+        for (name, value) in transfer.producer_timeouts(&common.client_settings(settings)?) {
+            words.extend(["--command-property".to_owned(), format!("{name}={value}")]);
+        }
+        let watchdog = Watchdog::default();
+        return match transfer
+            .watch(&watchdog, waited, producer_perf_test::run_watched(&words, &watchdog, console))
+            .await
+        {
+            Ok(outcome) => Ok(outcome.map(drop)?),
+            Err(stalled) => Err(transfer.timed_out(stalled).await),
+        };
+    }
+    let seconds = common.limit().as_secs().saturating_sub(waited.as_secs());
+    words.push(format!("--timeout={}", seconds * 1000));
+    let (consumer, is_complete) = consumer_perf_test::measure_with(&words, console).await?;
+    // A topic with fewer records than were asked for is no failure.
+    if !is_complete && let Some(cause) = transfer.cause().await {
+        let _ = timeout(CLOSE_LIMIT, consumer.close()).await;
+        return Err(transfer.error(common.limit(), &cause));
+    }
+    match timeout(common.limit(), consumer.close()).await {
+        Ok(closed) => Ok(closed?),
+        Err(_) => Err(transfer.timed_out(common.limit()).await),
+    }
 }

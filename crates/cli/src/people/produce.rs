@@ -1,19 +1,24 @@
 //! `vltava produce`: writes values from the command line, or lines of standard input.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use vltava_client::{ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
 use vltava_protocol::batch::RecordHeader;
 
+use super::failures::together;
 use super::report::Report;
+use super::stall::{CLOSE_LIMIT, Transfer};
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::input;
 use crate::text_file::UTF8_BOM;
+use crate::watchdog::Watchdog;
 use crate::writer::Writer;
 
 #[derive(Debug, Args)]
@@ -58,15 +63,28 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
     if let Some(id) = &arguments.transactional_id {
         settings.set("transactional.id", id);
     }
+    let Produce { common, topic, partition, .. } = &arguments;
+    let transfer = Transfer { common, settings: &arguments.settings, topic, partition: *partition, is_write: true };
+    for (name, value) in transfer.producer_timeouts(&settings) {
+        settings.set(name, value);
+    }
     let security = Security::from_settings(&mut settings)?;
     let config = ProducerConfig::from_settings(&mut settings)?;
     let transaction = TransactionConfig::from_settings(&mut settings)?;
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the producer");
     }
-    // Says in plain words if there is no cluster.
-    drop(arguments.common.admin_with(&arguments.settings).await?);
-    let mut producer = Writer::start(config, transaction, security).await?;
+    let mut waited = transfer.check_cluster(console).await?;
+    let watchdog = Watchdog::default();
+    let is_transactional = transaction.is_some();
+    let starting = Writer::start(config, transaction, security);
+    let mut producer = match transfer.watch(&watchdog, waited, watchdog.pending(starting)).await {
+        Ok(producer) => producer?,
+        Err(stalled) => return Err(transfer.timed_out(stalled).await),
+    };
+    if is_transactional {
+        waited = Duration::ZERO;
+    }
     let (outcomes, mut told) = mpsc::unbounded_channel();
     let mut written: BTreeMap<i32, Written> = BTreeMap::new();
     let mut lines = arguments.values.is_empty().then(|| input::lines(None));
@@ -84,8 +102,9 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
             }
             let place = move || format!("{unit} {number}");
             let record = record(&arguments, &headers, value).with_context(place)?;
-            let outcomes = outcomes.clone();
+            let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
             let taken = producer.produce(record, move |outcome| {
+                drop(pending);
                 // Bounded by the producer's buffer.
                 let _ = outcomes.send(outcome.with_context(place));
             });
@@ -96,15 +115,25 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
                 count(&mut written, outcome)?;
             }
         }
-        anyhow::Ok(producer.commit().await?)
+        anyhow::Ok(watchdog.pending(producer.commit()).await?)
     };
-    let sent = send_all.await;
-    if let (Writer::Transactional(_), Err(error)) = (&producer, &sent) {
-        producer.close().await;
+    let sent = match transfer.watch(&watchdog, waited, send_all).await {
+        Ok(sent) => sent,
+        Err(stalled) => {
+            if is_transactional {
+                let _ = timeout(CLOSE_LIMIT, producer.close()).await;
+            }
+            return Err(transfer.timed_out(stalled).await);
+        }
+    };
+    // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
+    let closed = transfer.watch(&watchdog, Duration::ZERO, watchdog.pending(producer.close())).await;
+    if let (true, Err(error)) = (is_transactional, &sent) {
         bail!("the transaction failed: {error:#}");
     }
-    // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
-    producer.close().await;
+    if let Err(stalled) = closed {
+        return together([Err(transfer.timed_out(stalled).await), sent]);
+    }
     let acknowledged = std::iter::from_fn(|| told.try_recv().ok()).try_for_each(|outcome| count(&mut written, outcome));
     if let (Err(_), Err(error)) = (&sent, &acknowledged) {
         console.complain(format_args!("vltava: {error:#}"))?;

@@ -62,22 +62,23 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List(common) => {
             let mut report = report();
-            for (entity, quotas) in all(&mut common.admin().await?).await? {
+            for (entity, quotas) in all(&mut common.admin(console).await?).await? {
                 quotas.iter().for_each(|(key, limit)| report.push(row(&entity, key, Some(*limit))));
             }
             common.show(&report, console)
         }
         Command::Set { quotas, entity, common } => {
             let changes: Vec<_> = quotas.into_iter().map(|(key, limit)| (key, Some(limit))).collect();
-            common.show(&alter(&mut common.admin().await?, &entity.parts(), &changes).await?, console)
+            common.show(&alter(&mut common.admin(console).await?, &entity.parts(), &changes).await?, console)
         }
         Command::Unset { mut quotas, entity, common } => {
-            let (mut admin, entity) = (common.admin().await?, entity.parts());
+            let (mut admin, entity) = (common.admin(console).await?, entity.parts());
             let current = all(&mut admin).await?.remove(&entity).unwrap_or_default();
             ensure!(!current.is_empty(), "this entity has no quotas; see `vltava quotas list`");
-            for key in &quotas {
-                ensure!(current.contains_key(key), "{key} is not set for this entity");
-            }
+            let unset: Vec<&str> =
+                quotas.iter().map(String::as_str).filter(|key| !current.contains_key(*key)).collect();
+            let verb = if unset.len() == 1 { "is" } else { "are" };
+            ensure!(unset.is_empty(), "{} {verb} not set for this entity; nothing is changed", unset.join(", "));
             if quotas.is_empty() {
                 quotas.extend(current.into_keys());
             }

@@ -9,14 +9,14 @@ mod throttle;
 use std::collections::BTreeSet;
 
 use clap::Args;
+use tokio::time::Instant;
 use vltava_client::Admin;
 use vltava_client::admin::ElectionType;
 use vltava_types::ErrorCode;
 
-use super::moves::{self, Assignment, Move, POLL_INTERVAL};
+use super::moves::{self, Assignment, Execution, names};
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
-use crate::progress::Progress;
 use plan::{Broker, State, plan};
 use throttle::Throttle;
 
@@ -39,11 +39,12 @@ pub struct RebalanceArguments {
 }
 
 pub async fn run(arguments: RebalanceArguments, console: &mut Console<'_>) -> Outcome {
-    let mut admin = arguments.common.admin().await?;
+    let began = Instant::now();
+    let mut admin = arguments.common.admin(console).await?;
     let assignment = Assignment::read(&mut admin).await?;
     let mut excluded: BTreeSet<i32> = arguments.exclude.iter().copied().collect();
     assignment.check_registered(&excluded)?;
-    let mut throttle = Throttle::read(&mut admin, &assignment, arguments.throttle).await?;
+    let throttle = Throttle::read(&mut admin, &assignment, arguments.throttle).await?;
     for id in draining(&assignment, &throttle) {
         console.complain(format_args!("broker {id} is left out: another command is moving replicas off it"))?;
         excluded.insert(id);
@@ -52,12 +53,19 @@ pub async fn run(arguments: RebalanceArguments, console: &mut Console<'_>) -> Ou
     for Broker { id, .. } in brokers.iter().filter(|broker| broker.state == State::Fenced) {
         console.complain(format_args!("broker {id} is fenced: it gets no replicas, and its partitions stay"))?;
     }
-    let moves = plan(&assignment.hosted, &brokers);
+    let mut movable = assignment.hosted.clone();
+    movable.retain(|partition, _| !assignment.leaderless.contains(partition));
+    if !assignment.leaderless.is_empty() {
+        let leaderless = names(&assignment.leaderless);
+        console
+            .complain(format_args!("partitions without a leader are left out: {leaderless}; see `vltava doctor`"))?;
+    }
+    let moves = plan(&movable, &brokers);
     if arguments.dry_run {
         return arguments.common.show(&moves::report(&moves), console);
     }
-    execute(&mut admin, moves, &mut throttle, arguments.at_a_time.into(), console).await?;
-    throttle::remove(&mut admin).await?;
+    let execution = Execution::new(&arguments.common, throttle, moves, &assignment, arguments.at_a_time);
+    execution.run(&mut admin, began, console).await?;
     elect_preferred_leaders(&mut admin, console).await?;
     Ok(console.complain("the rebalance is complete, and no replication throttle is left")?)
 }
@@ -81,45 +89,9 @@ fn brokers(assignment: &Assignment, excluded: &BTreeSet<i32>) -> Vec<Broker> {
     brokers.collect()
 }
 
-/// Starts the moves, `at_a_time` at once, and returns when no reassignment is in progress.
-async fn execute(
-    admin: &mut Admin,
-    mut pending: Vec<Move>,
-    throttle: &mut Throttle,
-    at_a_time: usize,
-    console: &mut Console<'_>,
-) -> Outcome {
-    let mut progress = Progress::new("partitions moved", pending.len() as u64);
-    let mut reported = BTreeSet::new();
-    loop {
-        let assignment = Assignment::read(admin).await?;
-        // A partition that was deleted or reassigned since the plan is left as it is.
-        pending.retain(|m| assignment.hosted.get(&m.partition).is_some_and(|hosted| hosted.destination() == m.from));
-        let left = pending.len() + assignment.adding.len();
-        progress.show_left(left as u64, console)?;
-        if left == 0 {
-            return Ok(progress.finish(console)?);
-        }
-        let awaited = pending.iter().flat_map(|m| &m.to).chain(assignment.adding.values().flatten());
-        for id in awaited.filter(|id| !assignment.is_live(**id) && reported.insert(**id)) {
-            console.complain(format_args!(
-                "waiting for broker {id}, which is fenced; if it is gone, cancel its moves with `vltava reassign \
-                 cancel` and run this command again"
-            ))?;
-        }
-        let can_start = |m: &mut Move| {
-            !assignment.adding.contains_key(&m.partition) && m.to.iter().all(|id| assignment.is_live(*id))
-        };
-        let free = at_a_time.saturating_sub(assignment.adding.len());
-        let batch: Vec<Move> = pending.extract_if(.., can_start).take(free).collect();
-        throttle.extend(admin, &assignment, &batch).await?;
-        moves::begin(admin, batch).await?;
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 /// A reassignment changes the preferred leader, but keeps a leader that is still a replica.
 async fn elect_preferred_leaders(admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
+    admin.restart_time_limit();
     let outcomes = admin.elect_leaders(ElectionType::Preferred, None).await.map_err(cannot("elect leaders"))?;
     let mut unavailable = 0;
     for ((topic, index), outcome) in outcomes {

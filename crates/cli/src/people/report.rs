@@ -46,6 +46,10 @@ impl Report {
         self.rows.push(row);
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     #[must_use]
     pub fn show(&self, format: Format, colours: bool) -> String {
         match format {

@@ -8,6 +8,7 @@ use vltava_client::admin::Partition;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
+use super::failures::Failures;
 use super::groups::{Place, offsets_at, place};
 use super::report::Report;
 use super::{Common, Outcome, cannot};
@@ -45,7 +46,7 @@ pub(crate) struct Reset {
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let Command::Reset { common, application_id: id, input_topics, to, execute } = command;
-    let mut admin = common.admin().await?;
+    let mut admin = common.admin(console).await?;
     let reset = Reset::plan(&mut admin, &id, (!input_topics.is_empty()).then_some(&input_topics), to).await?;
     let is_empty = reset.offsets.is_empty() && reset.internal_topics.is_empty();
     anyhow::ensure!(!is_empty, "{id} has no offsets and no internal topics; is that its application.id?");
@@ -110,7 +111,15 @@ impl Reset {
         }
         if !self.internal_topics.is_empty() {
             let failed = cannot("delete the internal topics (repeat the reset before you start the application)");
-            admin.delete_topics(&self.internal_topics).await.map_err(failed)?;
+            let mut failures = Failures::to("delete");
+            for (topic, outcome) in admin.delete_each_topic(&self.internal_topics).await.map_err(failed)? {
+                // Somebody else may have deleted it since the plan.
+                if !outcome.as_ref().is_err_and(|error| error.code == ErrorCode::UnknownTopicOrPartition) {
+                    failures.check(topic, outcome);
+                }
+            }
+            let advice = "repeat the reset before you start the application";
+            failures.finish().map_err(|error| anyhow::anyhow!("{error}\nthe rest is done; {advice}"))?;
         }
         Ok(())
     }

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use vltava_client::ApiError;
 use vltava_protocol::make;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 
+use super::failures::Failures;
 use super::report::Report;
-use super::{Common, Outcome, cannot, pair};
+use super::{Common, Outcome, cannot, find_topics, pair};
 use crate::console::Console;
 
 #[derive(Debug, Subcommand)]
@@ -71,37 +71,39 @@ pub struct Create {
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List { common, internal } => {
-            let topics = common.admin().await?.topics(None).await.map_err(cannot("list topics"))?;
+            let topics = common.admin(console).await?.topics(None).await.map_err(cannot("list topics"))?;
             let shown: Vec<_> = topics.into_iter().filter(|topic| internal || !topic.is_internal).collect();
             common.show(&list(&shown), console)
         }
         Command::Describe { common, topics } => {
-            let wanted = (!topics.is_empty()).then_some(&topics[..]);
-            let found = common.admin().await?.topics(wanted).await.map_err(cannot("describe topics"))?;
-            for topic in &found {
-                let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
-                ApiError::check(topic.error_code, None)
-                    .map_err(|error| cannot(format!("describe {name}"))(error.into()))?;
-            }
-            common.show(&describe(&found), console)
+            let mut failures = Failures::to("describe");
+            let found = find_topics(&mut common.admin(console).await?, &topics, &mut failures).await?;
+            common.show_partial(&describe(&found), failures, console)
         }
         Command::Create(arguments) => create(arguments, console).await,
         Command::Grow { common, topic, partitions } => {
             let wanted =
                 make!(CreatePartitionsTopic { name: topic.as_str().into(), count: partitions, assignments: None });
-            let grown = common.admin().await?.create_partitions(vec![wanted]).await;
+            let grown = common.admin(console).await?.create_partitions(vec![wanted]).await;
             grown.map_err(cannot(format!("grow {topic}")))?;
             Ok(console.complain(format_args!("{topic} has {partitions} partitions now"))?)
         }
         Command::Delete { common, topics } => {
-            common.admin().await?.delete_topics(&topics).await.map_err(cannot("delete all of these topics"))?;
-            Ok(console.complain(format_args!("deleted {}", topics.join(", ")))?)
+            let outcomes = common.admin(console).await?.delete_each_topic(&topics).await;
+            let mut failures = Failures::to("delete");
+            for (topic, outcome) in outcomes.map_err(cannot(format!("delete {}", topics.join(", "))))? {
+                if failures.check(&topic, outcome).is_some() {
+                    console.complain(format_args!("deleted {topic}"))?;
+                }
+            }
+            failures.finish()
         }
     }
 }
 
 async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
-    let mut admin = arguments.common.admin().await?;
+    let mut admin = arguments.common.admin(console).await?;
+    let mut failures = Failures::to("create");
     for name in &arguments.topics {
         let config = |(name, value): &(String, String)| {
             make!(CreatableTopicConfig { name: name.as_str().into(), value: Some(value.as_str().into()) })
@@ -119,10 +121,10 @@ async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
             {
                 console.complain(format_args!("{name} is there already"))?;
             }
-            Err(error) => return Err(cannot(format!("create {name}"))(error)),
+            Err(error) => failures.add(name, error),
         }
     }
-    Ok(())
+    failures.finish()
 }
 
 fn list(topics: &[MetadataResponseTopic]) -> Report {

@@ -45,7 +45,7 @@ pub enum Command {
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let (Command::List { common, .. } | Command::Describe { common, .. } | Command::Abort { common, .. }) = &command;
-    let admin = &mut common.admin().await?;
+    let admin = &mut common.admin(console).await?;
     let report = match &command {
         Command::List { open, .. } => list(admin, *open).await?,
         Command::Describe { transactional_id, .. } => describe(admin, transactional_id).await?,

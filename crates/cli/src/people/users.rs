@@ -8,6 +8,7 @@ use vltava_client::admin::{ScramChange, ScramIterations};
 use vltava_security::sasl::{ScramMechanism, scram};
 use vltava_types::ErrorCode;
 
+use super::failures::Failures;
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
@@ -55,7 +56,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
 }
 
 async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
-    let users = common.admin().await?.describe_scram_credentials(&[]).await.map_err(cannot("list users"))?;
+    let users = common.admin(console).await?.describe_scram_credentials(&[]).await.map_err(cannot("list users"))?;
     let mut report = Report::new(&["user", "mechanism", "iterations"]);
     for (user, credentials) in users {
         for (mechanism, iterations) in credentials? {
@@ -68,13 +69,18 @@ async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 async fn set(arguments: &Set, console: &mut Console<'_>) -> Outcome {
     let Set { password_file, iterations, user } = arguments;
     let password = password::read(password_file.as_deref(), console).await?;
-    let mut admin = user.common.admin().await?;
+    let mut admin = user.common.admin(console).await?;
     let mut report = Report::new(&["user", "mechanism", "result"]);
+    let mut failures = Failures::to("set");
     for mechanism in ScramMechanism::ALL.into_iter().filter(|mechanism| user.selects(*mechanism)) {
         let change = ScramChange::Set { mechanism, password: &password, iterations: *iterations };
-        let what = format!("set the {} password of {}", mechanism.name(), user.name);
-        admin.alter_scram_credentials(&user.name, &[change]).await.map_err(cannot(what))?;
-        report.push(vec![json!(user.name), json!(mechanism.name()), json!("set")]);
+        let outcome = admin.alter_scram_credentials(&user.name, &[change]).await;
+        if failures.check(user.credential(mechanism), outcome).is_some() {
+            report.push(vec![json!(user.name), json!(mechanism.name()), json!("set")]);
+        }
+    }
+    if !failures.is_empty() {
+        return user.common.show_partial(&report, failures, console);
     }
     // Only for the warning, so a failure does not fail the command.
     let stored = user.credentials(&mut admin).await.unwrap_or_default();
@@ -85,7 +91,7 @@ async fn set(arguments: &Set, console: &mut Console<'_>) -> Outcome {
 }
 
 async fn delete(user: &User, console: &mut Console<'_>) -> Outcome {
-    let mut admin = user.common.admin().await?;
+    let mut admin = user.common.admin(console).await?;
     let mut stored = user.credentials(&mut admin).await?;
     stored.retain(|mechanism, _| user.selects(*mechanism));
     ensure!(
@@ -95,15 +101,21 @@ async fn delete(user: &User, console: &mut Console<'_>) -> Outcome {
         user.mechanism.map_or("SCRAM", |it| it.name())
     );
     let mut report = Report::new(&["user", "mechanism", "result"]);
+    let mut failures = Failures::to("delete");
     for mechanism in stored.into_keys() {
-        let what = format!("delete the {} credential of {}", mechanism.name(), user.name);
-        admin.alter_scram_credentials(&user.name, &[ScramChange::Delete(mechanism)]).await.map_err(cannot(what))?;
-        report.push(vec![json!(user.name), json!(mechanism.name()), json!("deleted")]);
+        let outcome = admin.alter_scram_credentials(&user.name, &[ScramChange::Delete(mechanism)]).await;
+        if failures.check(user.credential(mechanism), outcome).is_some() {
+            report.push(vec![json!(user.name), json!(mechanism.name()), json!("deleted")]);
+        }
     }
-    user.common.show(&report, console)
+    user.common.show_partial(&report, failures, console)
 }
 
 impl User {
+    fn credential(&self, mechanism: ScramMechanism) -> String {
+        format!("the {} password of {}", mechanism.name(), self.name)
+    }
+
     fn selects(&self, mechanism: ScramMechanism) -> bool {
         self.mechanism.is_none_or(|selected| selected == mechanism)
     }

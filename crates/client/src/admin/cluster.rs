@@ -8,7 +8,6 @@ use vltava_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogD
 use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use vltava_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use vltava_protocol::messages::elect_leaders_request::TopicPartitions;
 use vltava_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use vltava_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
@@ -16,8 +15,8 @@ use vltava_protocol::messages::list_partition_reassignments_response::OngoingTop
 use vltava_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, ApiVersionsRequest, ApiVersionsResponse,
     DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeLogDirsRequest,
-    DescribeQuorumRequest, DescribeQuorumResponse, ElectLeadersRequest, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
+    DescribeQuorumResponse, ElectLeadersRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+    ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
 };
 
 use super::{Admin, AdminError, ApiError, ByPartition, Partition, To, by_topic};
@@ -211,11 +210,7 @@ impl Admin {
 
     /// The metadata quorum: its leader, its voters and who follows it.
     pub async fn describe_quorum(&mut self) -> Result<DescribeQuorumResponse, AdminError> {
-        let topic = make!(TopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![make!(PartitionData { partition_index: 0 })],
-        });
-        let request = make!(DescribeQuorumRequest { topics: vec![topic] });
+        let request = super::quorum::request();
         self.call(To::Any, DESCRIBE_QUORUM_VERSION, &request, |response| {
             ApiError::check(response.error_code, response.error_message.as_ref())?;
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);

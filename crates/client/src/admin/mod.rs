@@ -8,6 +8,7 @@ mod cluster;
 mod features;
 mod groups;
 mod offsets;
+mod quorum;
 mod quotas;
 mod topics;
 mod transactions;
@@ -20,6 +21,7 @@ pub use groups::{BrokerAddress, Committed};
 pub use offsets::{
     ByPartition, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
+pub use quorum::{QuorumState, silent_voters};
 pub use quotas::{QuotaEntity, QuotaMatch};
 pub use transactions::{ListedTransaction, TransactionFilter};
 pub use users::{ScramChange, ScramIterations};
@@ -151,6 +153,25 @@ impl Admin {
         self.reach_before(Instant::now() + wait, |_| ()).await
     }
 
+    /// As [`Admin::reach_within`], but `wait` applies only to brokers that refuse or close connections. A silent broker
+    /// has the whole time limit, and the next one is asked meanwhile.
+    pub async fn reach_any(&mut self, wait: Duration) -> Result<(), ClientError> {
+        self.restart_time_limit();
+        let give_up = self.deadline.min(Instant::now() + wait);
+        self.backoff = MIN_BACKOFF;
+        loop {
+            match self.client.discover(self.deadline).await {
+                Err(error) if error.is_retriable() && self.pause_before(give_up).await => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Gives the requests that follow the whole time limit, for work of many rounds.
+    pub fn restart_time_limit(&mut self) {
+        self.deadline = Instant::now() + self.limit;
+    }
+
     async fn reach_before(&mut self, deadline: Instant, on_wait: impl FnOnce(&ClientError)) -> Result<(), ClientError> {
         let mut on_wait = Some(on_wait);
         self.backoff = MIN_BACKOFF;
@@ -175,15 +196,26 @@ impl Admin {
         }
     }
 
+    /// A client of the same brokers with the same deadline, for requests in parallel. It opens its own connections.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        Self { client: self.client.fork(), backoff: MIN_BACKOFF, ..*self }
+    }
+
     /// The client, for requests to leaders.
     pub fn client(&mut self) -> &mut Client {
         &mut self.client
     }
 
+    /// What is left of the time limit.
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
     /// The time that is left, as requests carry it.
     fn timeout_ms(&self) -> i32 {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        i32::try_from(left.as_millis()).unwrap_or(i32::MAX).max(1)
+        i32::try_from(self.time_left().as_millis()).unwrap_or(i32::MAX).max(1)
     }
 
     /// Sends a request until its answer passes `check`, its failure is final, or the time is up.

@@ -1,6 +1,6 @@
 //! Topics: listed, described, created, grown and deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_protocol::make;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -15,6 +15,7 @@ use vltava_protocol::messages::{
 };
 
 use super::{Admin, AdminError, ApiError, To};
+use crate::ClientError;
 
 const METADATA_VERSION: i16 = 12;
 const DESCRIBE_TOPIC_PARTITIONS_VERSION: i16 = 0;
@@ -90,14 +91,51 @@ impl Admin {
 
     /// Deletes topics by name; the first that is refused is the error.
     pub async fn delete_topics(&mut self, names: &[String]) -> Result<(), AdminError> {
-        let timeout_ms = self.timeout_ms();
-        let named = |name: &String| make!(DeleteTopicState { name: Some(name.as_str().into()) });
-        let request = make!(DeleteTopicsRequest { topics: names.iter().map(named).collect(), timeout_ms });
+        let request = self.deletion(names);
         self.call(To::Any, DELETE_TOPICS_VERSION, &request, |response| {
             first_failure(response.responses.iter().map(|topic| (topic.error_code, topic.error_message.as_ref())))
         })
         .await?;
         Ok(())
+    }
+
+    /// Deletes topics by name. Each has an outcome of its own.
+    pub async fn delete_each_topic(
+        &mut self,
+        names: &[String],
+    ) -> Result<BTreeMap<String, Result<(), ApiError>>, AdminError> {
+        let mut outcomes = BTreeMap::new();
+        let mut left: BTreeSet<String> = names.iter().cloned().collect();
+        while !left.is_empty() {
+            let request = self.deletion(&std::mem::take(&mut left));
+            let response = match self.call(To::Any, DELETE_TOPICS_VERSION, &request, |_| Ok(())).await {
+                Ok(response) => response,
+                Err(error) if outcomes.is_empty() => return Err(error),
+                // The topics of a failed retry keep their earlier errors.
+                Err(_) => break,
+            };
+            for topic in response.responses {
+                let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
+                let outcome = ApiError::check(topic.error_code, topic.error_message.as_ref());
+                if outcome.as_ref().is_err_and(ApiError::is_transient) {
+                    left.insert(name.clone());
+                }
+                outcomes.insert(name, outcome);
+            }
+            if !left.is_empty() && !self.pause().await {
+                break;
+            }
+        }
+        if names.iter().all(|name| outcomes.contains_key(name)) {
+            Ok(outcomes)
+        } else {
+            Err(ClientError::Incomplete.into())
+        }
+    }
+
+    fn deletion<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> DeleteTopicsRequest {
+        let named = |name: &String| make!(DeleteTopicState { name: Some(name.as_str().into()) });
+        make!(DeleteTopicsRequest { topics: names.into_iter().map(named).collect(), timeout_ms: self.timeout_ms() })
     }
 }
 

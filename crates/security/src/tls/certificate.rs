@@ -7,6 +7,8 @@ use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
+use super::ClientStream;
+
 /// A certificate that is in use, for metrics and logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
@@ -35,6 +37,13 @@ impl StoreKind {
 }
 
 impl CertificateInfo {
+    /// The certificates that the server presented from its key store, its own first.
+    #[must_use]
+    pub fn of_server<S>(stream: &ClientStream<S>) -> Vec<Self> {
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        chain.iter().filter_map(|der| Self::read(StoreKind::KeyStore, der)).collect()
+    }
+
     pub(super) fn read(store: StoreKind, der: &[u8]) -> Option<Self> {
         let certificate = parse(der)?;
         let expires_at = TimestampMs(certificate.validity().not_after.timestamp().saturating_mul(1000));

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{ConfigChange, ConfigResourceType, Partition};
 use vltava_client::{Admin, AdminError};
+use vltava_types::ErrorCode;
 
 use super::Moves;
 use super::document::Target;
 
-const LEADER_RATE: &str = "leader.replication.throttled.rate";
-const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
+pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+pub const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
@@ -29,7 +30,7 @@ pub(super) async fn set(
 pub async fn limit(rate: i64, ends: &Ends, admin: &mut Admin) -> Result<(), AdminError> {
     for (topic, (leaders, followers)) in throttled(ends) {
         let changes = [set_to(LEADER_REPLICAS, &leaders), set_to(FOLLOWER_REPLICAS, &followers)];
-        admin.alter_configs(None, ConfigResourceType::Topic, topic, &changes).await?;
+        unless_deleted(admin.alter_configs(None, ConfigResourceType::Topic, topic, &changes).await)?;
     }
     let brokers: BTreeSet<i32> =
         ends.values().flat_map(|(sources, destinations)| sources.union(destinations).copied()).collect();
@@ -50,12 +51,22 @@ pub async fn clear_rates(brokers: BTreeSet<i32>, admin: &mut Admin) -> Result<()
     alter_brokers(brokers, &[unset(LEADER_RATE), unset(FOLLOWER_RATE)], admin).await
 }
 
+/// A topic that fails, such as a deleted one, does not keep the others throttled. Returns the first failure.
 pub async fn clear_topics(topics: BTreeSet<String>, admin: &mut Admin) -> Result<(), AdminError> {
+    let mut outcome = Ok(());
     for topic in topics {
         let changes = [unset(LEADER_REPLICAS), unset(FOLLOWER_REPLICAS)];
-        admin.alter_configs(None, ConfigResourceType::Topic, &topic, &changes).await?;
+        outcome = outcome.and(admin.alter_configs(None, ConfigResourceType::Topic, &topic, &changes).await);
     }
-    Ok(())
+    outcome
+}
+
+/// A deleted topic has no throttle, and needs none.
+pub fn unless_deleted(outcome: Result<(), AdminError>) -> Result<(), AdminError> {
+    match outcome {
+        Err(AdminError::Api(error)) if error.code == ErrorCode::UnknownTopicOrPartition => Ok(()),
+        outcome => outcome,
+    }
 }
 
 async fn alter_brokers(brokers: BTreeSet<i32>, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {

@@ -40,7 +40,7 @@ pub struct Arguments {
 
 pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> Outcome {
     let questions = questions(arguments)?;
-    let mut admin = arguments.common.admin().await?;
+    let mut admin = arguments.common.admin(console).await?;
     let rules = match applying_acls(&mut admin, &arguments.resources).await {
         Ok(acls) => Some((authorizer(&mut admin, arguments.broker).await?, acls)),
         Err(AdminError::Api(error)) if error.code == ErrorCode::SecurityDisabled => None,

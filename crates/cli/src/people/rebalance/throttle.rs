@@ -6,8 +6,9 @@ use vltava_client::admin::{ConfigResourceType, Partition};
 use vltava_client::{Admin, ApiError};
 use vltava_types::ErrorCode;
 
+use crate::console::Console;
 use crate::kafka::reassign_partitions::throttles::{self, Ends, FOLLOWER_REPLICAS, LEADER_REPLICAS};
-use crate::people::moves::{Assignment, Move};
+use crate::people::moves::{Assignment, Move, Operation, names};
 use crate::people::{Outcome, cannot};
 
 pub struct Throttle {
@@ -32,9 +33,20 @@ impl Throttle {
     pub fn covers(&self, partition: &Partition) -> bool {
         self.partitions.contains(partition)
     }
+}
+
+impl Operation for Throttle {
+    fn replan(&self, _: &Assignment) -> Option<Vec<Move>> {
+        None
+    }
+
+    /// All of them, because the rebalance removes their throttles too.
+    fn awaited(&self, assignment: &Assignment) -> BTreeSet<Partition> {
+        assignment.adding.keys().cloned().collect()
+    }
 
     /// Throttles `batch` before it starts. The configs list only the moves in progress, so that they stay short.
-    pub async fn extend(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> Outcome {
+    async fn prepare(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> Outcome {
         if self.is_rate_set && batch.is_empty() {
             return Ok(());
         }
@@ -51,19 +63,27 @@ impl Throttle {
         self.is_rate_set = true;
         Ok(())
     }
-}
 
-/// Removes the replication throttles of all brokers and topics, including those that an interrupted run has left.
-pub async fn remove(admin: &mut Admin) -> Outcome {
-    let assignment = Assignment::read(admin).await?;
-    let brokers = assignment.brokers.iter().map(|broker| broker.broker_id).collect();
-    throttles::clear_rates(brokers, admin).await.map_err(cannot("remove the throttle"))?;
-    for topic in throttled_replicas(admin, &assignment).await?.into_keys() {
-        // Each topic has the whole time limit.
-        admin.reach(|_| ()).await.map_err(|error| cannot("remove the throttle")(error.into()))?;
-        throttles::clear_topics(BTreeSet::from([topic]), admin).await.map_err(cannot("remove the throttle"))?;
+    /// Removes the replication throttles of all brokers and topics, including those that an interrupted run has left.
+    /// They stay while a throttled move can still copy, which would otherwise take all the bandwidth.
+    async fn clean_up(&mut self, admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
+        let assignment = Assignment::read(admin).await?;
+        let current = Self::read(admin, &assignment, self.bytes_per_second).await?;
+        let copying =
+            assignment.adding.keys().filter(|partition| current.covers(partition) && assignment.is_copying(partition));
+        let copying = names(copying);
+        if !copying.is_empty() {
+            return Ok(console.complain(format_args!("the throttle stays for the moves in progress: {copying}"))?);
+        }
+        let brokers = assignment.brokers.iter().map(|broker| broker.broker_id).collect();
+        throttles::clear_rates(brokers, admin).await.map_err(cannot("remove the throttle"))?;
+        for topic in throttled_replicas(admin, &assignment).await?.into_keys() {
+            admin.restart_time_limit();
+            let outcome = throttles::clear_topics(BTreeSet::from([topic]), admin).await;
+            throttles::unless_deleted(outcome).map_err(cannot("remove the throttle"))?;
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// The topics that have throttled replicas, with these as `partition:broker,...`.

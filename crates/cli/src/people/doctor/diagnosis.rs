@@ -1,0 +1,57 @@
+//! From facts to findings. Reads no clock and no socket.
+
+mod maintenance;
+mod nodes;
+mod partitions;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::facts::{Cause, Check, Facts};
+use super::finding::{Finding, Severity};
+use crate::people::failures::some_of;
+
+/// Worst first. Empty only if every check ran and found nothing.
+pub fn diagnose(facts: &Facts) -> Vec<Finding> {
+    let checks = [
+        connection,
+        nodes::quorum,
+        nodes::brokers,
+        nodes::disks,
+        partitions::replication,
+        partitions::transactions,
+        partitions::reassignments,
+        maintenance::certificates,
+        maintenance::throttles,
+        maintenance::upgrade,
+        gaps,
+    ];
+    let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(facts)).collect();
+    findings.sort_by_key(|finding| (finding.severity, finding.check));
+    findings
+}
+
+fn connection(facts: &Facts) -> Vec<Finding> {
+    let fix = "Start a broker with `vltava serve FILE`, or correct --bootstrap-server and --command-config.";
+    facts.connection_failure.iter().map(|failure| Finding::critical(Check::Connection, failure, fix)).collect()
+}
+
+/// One finding for each check and cause.
+fn gaps(facts: &Facts) -> Vec<Finding> {
+    let mut subjects: BTreeMap<(Check, &Cause), BTreeSet<&str>> = BTreeMap::new();
+    for gap in &facts.gaps {
+        subjects.entry((gap.check, &gap.cause)).or_default().insert(&gap.subject);
+    }
+    let findings = subjects.into_iter().map(|((check, cause), subjects)| {
+        let scope = if subjects.contains("") { String::new() } else { format!(" for {}", some_of(subjects)) };
+        let (why, fix) = match cause {
+            Cause::Denied(permission) => ("permission denied", format!("Run the doctor as a user with {permission}.")),
+            Cause::TimedOut => ("no answer in time", "Run the doctor with a longer --timeout.".to_owned()),
+            Cause::Outage(outage) => (*outage, "Fix the problems above, and run the doctor again.".to_owned()),
+            Cause::Failed(error) => (error.as_str(), "Run the doctor again.".to_owned()),
+        };
+        Finding::new(Severity::Unknown, check, format!("not checked{scope}: {why}"), fix)
+    });
+    findings.collect()
+}

@@ -1,0 +1,160 @@
+use expect_test::{Expect, expect};
+use vltava_client::admin::FeatureLevels;
+use vltava_security::tls::{CertificateInfo, StoreKind};
+use vltava_types::TimestampMs;
+
+use super::diagnose;
+use crate::people::doctor::facts::{
+    Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
+};
+
+const GIB: i64 = 1 << 30;
+const DAY_MS: i64 = 86_400_000;
+
+/// Diagnoses three healthy brokers with the partition t-0, after `change`.
+fn check(change: impl FnOnce(&mut Facts), expected: Expect) {
+    let directory = Directory { path: "/data".to_owned(), space: Some((50 * GIB, 100 * GIB)), ..Directory::default() };
+    let broker = Broker { directories: Some(vec![directory]), reserve_bytes: 64 << 20, ..Broker::default() };
+    let state = PartitionState { leader: Some(1), replicas: vec![1, 2, 3], isr: vec![1, 2, 3], ..Default::default() };
+    let config = TopicConfig { min_insync_replicas: 2, deletable_segment_bytes: Some(GIB), throttles: vec![] };
+    let mut facts = Facts {
+        quorum: Quorum::Available(voters(3)),
+        brokers: (1..=3).map(|id| (id, Broker { address: format!("b{id}:9092"), ..broker.clone() })).collect(),
+        partitions: [(("t".to_owned(), 0), state)].into(),
+        topics: [("t".to_owned(), config)].into(),
+        knows_reassignments: true,
+        ..Facts::default()
+    };
+    change(&mut facts);
+    let lines = diagnose(&facts).into_iter().map(|finding| {
+        let command = finding.command.map(|words| format!("  $ {}\n", words.join(" "))).unwrap_or_default();
+        format!("{} {}: {}\n{command}", finding.severity.name(), finding.check.name(), finding.problem)
+    });
+    expected.assert_eq(&lines.collect::<String>());
+}
+
+fn voters(count: i32) -> Vec<Voter> {
+    (1..=count).map(|id| Voter { id, directory_id: format!("d{id}"), is_leader: id == 1, ..Voter::default() }).collect()
+}
+
+fn broker(facts: &mut Facts, id: i32) -> &mut Broker {
+    facts.brokers.get_mut(&id).unwrap()
+}
+
+fn directory(facts: &mut Facts, id: i32) -> &mut Directory {
+    &mut broker(facts, id).directories.as_mut().unwrap()[0]
+}
+
+fn partition(facts: &mut Facts) -> &mut PartitionState {
+    facts.partitions.values_mut().next().unwrap()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_findings() {
+    check(|_| (), expect![""]);
+    let single_node = |facts: &mut Facts| {
+        facts.quorum = Quorum::Available(voters(1));
+        facts.brokers.retain(|id, _| *id == 1);
+        *partition(facts) = PartitionState { leader: Some(1), replicas: vec![1], isr: vec![1], ..Default::default() };
+    };
+    check(single_node, expect![""]);
+}
+
+#[test]
+fn the_number_and_health_of_voters() {
+    check(|facts| facts.quorum = Quorum::Available(voters(1)), expect![[""]]);
+    check(|facts| facts.quorum = Quorum::Available(voters(2)), expect![[""]]);
+    let mut four = voters(4);
+    (four[1].is_down, four[2].lag, four[3].lag) = (true, 5_000, 3);
+    check(|facts| facts.quorum = Quorum::Available(four), expect![[""]]);
+}
+
+#[test]
+fn the_worst_comes_first_and_unknowns_last() {
+    let change = |facts: &mut Facts| {
+        facts.add_gap(Check::Quorum, "", Cause::Denied("Describe on the cluster"));
+        facts.add_gap(Check::Disks, "broker 1", Cause::TimedOut);
+        facts.add_gap(Check::Disks, "broker 2", Cause::TimedOut);
+        broker(facts, 3).is_fenced = true;
+        broker(facts, 2).address_failure = Some("connection refused".to_owned());
+        partition(facts).isr = vec![1];
+    };
+    check(change, expect![[""]]);
+}
+
+#[test]
+fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
+    check(|facts| partition(facts).leader = None, expect![[""]]);
+    let change = |facts: &mut Facts| {
+        partition(facts).leader = None;
+        broker(facts, 3).is_fenced = true;
+    };
+    check(change, expect![[""]]);
+}
+
+#[test]
+fn a_move_in_progress_explains_a_missing_replica_and_a_throttle() {
+    let throttled = |facts: &mut Facts| {
+        partition(facts).isr = vec![1, 2];
+        facts.topics.get_mut("t").unwrap().throttles = vec!["leader.replication.throttled.replicas".to_owned()];
+        broker(facts, 1).throttles = vec!["leader.replication.throttled.rate".to_owned()];
+    };
+    check(throttled, expect![[""]]);
+    let moving = |facts: &mut Facts| {
+        throttled(facts);
+        (partition(facts).adding, partition(facts).is_reassigning) = (vec![3], true);
+    };
+    check(moving, expect![""]);
+}
+
+#[test]
+fn disks_are_offline_full_or_nearly_full() {
+    let change = |facts: &mut Facts| {
+        directory(facts, 1).space = Some((5 * GIB, 100 * GIB));
+        directory(facts, 1).largest_replicas.insert("t".to_owned(), 80 * GIB);
+        directory(facts, 2).space = Some((1 << 20, 100 * GIB));
+        directory(facts, 2).largest_replicas.insert("t".to_owned(), GIB);
+        directory(facts, 3).is_offline = true;
+    };
+    check(change, expect![[""]]);
+}
+
+#[test]
+fn certificates_are_reported_as_they_near_their_end() {
+    let change = |facts: &mut Facts| {
+        for (id, days) in [(1, 90), (2, 10), (3, 1)] {
+            let (subject, expires_at) = (format!("CN=b{id}"), TimestampMs(days * DAY_MS));
+            broker(facts, id).certificates = vec![CertificateInfo { store: StoreKind::KeyStore, subject, expires_at }];
+        }
+    };
+    check(change, expect![[""]]);
+}
+
+#[test]
+fn only_a_transaction_without_a_coordinator_is_aborted_in_its_partition() {
+    let open = |index, owner: Option<(&str, &str)>| Transaction {
+        partition: ("t".to_owned(), index),
+        producer_id: 7,
+        start_offset: 40,
+        age_ms: 1_000_000,
+        owner: owner.map(|(id, state)| (id.to_owned(), state.to_owned())),
+    };
+    let ongoing = Some(("a", "Ongoing"));
+    let transactions = vec![open(0, ongoing), open(1, ongoing), open(2, Some(("b", "PrepareCommit"))), open(3, None)];
+    check(|facts| facts.transactions = transactions, expect![[""]]);
+}
+
+#[test]
+fn an_upgrade_is_incomplete_and_then_not_finalized() {
+    let supporting = |levels: [i16; 3]| {
+        move |facts: &mut Facts| {
+            for (id, max) in (1..).zip(levels) {
+                broker(facts, id).features =
+                    Some([("f".to_owned(), FeatureLevels { min: 0, max, finalized: 1 })].into());
+            }
+        }
+    };
+    check(supporting([1, 1, 1]), expect![""]);
+    check(supporting([2, 1, 2]), expect![[""]]);
+    check(supporting([2, 2, 2]), expect![[""]]);
+}

@@ -1,0 +1,102 @@
+//! Selects the broker for requests that any broker may answer, so that a broker that hangs does not use up a time limit.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, timeout_at};
+use vltava_protocol::make;
+use vltava_protocol::messages::{MetadataRequest, RequestResponsePair};
+
+use super::{Client, METADATA_VERSION};
+use crate::{ClientError, Connection};
+
+/// How long a broker may be silent before the next one is asked as well.
+const ASK_NEXT_AFTER: Duration = Duration::from_secs(1);
+
+/// How long the other brokers get to give a better answer than one that was not accepted.
+const SECOND_OPINION: Duration = Duration::from_millis(500);
+
+enum Candidate {
+    Connected(Box<Connection>),
+    Address(String),
+}
+
+impl Client {
+    /// Learns the brokers' addresses from the first broker that answers.
+    pub(crate) async fn discover(&mut self, deadline: Instant) -> Result<(), ClientError> {
+        let request = make!(MetadataRequest { topics: Some(vec![]), allow_auto_topic_creation: false });
+        let response = self.select(METADATA_VERSION, &request, deadline, |_| true).await?;
+        // Successive commands then ask the same broker first, and so see each other's changes.
+        self.selected = None;
+        self.remember(&response);
+        Ok(())
+    }
+
+    /// Asks the selected broker, the known brokers and the bootstrap addresses in turn, without abandoning a slow one.
+    /// Returns the first accepted response, or else the first response, and selects its broker. The request must be
+    /// safe to repeat.
+    pub(crate) async fn select<R: RequestResponsePair>(
+        &mut self,
+        version: i16,
+        request: &R,
+        mut deadline: Instant,
+        is_accepted: impl Fn(&R::Response) -> bool,
+    ) -> Result<R::Response, ClientError> {
+        let mut candidates = self.candidates().into_iter();
+        let mut asked = FuturesUnordered::new();
+        let mut best = Err(ClientError::NoBroker);
+        loop {
+            let count = if best.is_ok() { usize::MAX } else { 1 };
+            for candidate in candidates.by_ref().take(count) {
+                asked.push(self.ask(candidate, version, request));
+            }
+            match timeout_at(deadline.min(Instant::now() + ASK_NEXT_AFTER), asked.next()).await {
+                Ok(Some(Ok((connection, response)))) if is_accepted(&response) => {
+                    best = Ok((connection, response));
+                    break;
+                }
+                Ok(Some(Ok(answer))) if best.is_err() => {
+                    deadline = deadline.min(Instant::now() + SECOND_OPINION);
+                    best = Ok(answer);
+                }
+                Ok(Some(Err(error @ ClientError::Authentication(_)))) if best.is_err() => return Err(error),
+                Ok(Some(Err(error))) => best = best.or(Err(error)),
+                Ok(Some(Ok(_))) => {}
+                Ok(None) => break,
+                Err(_) if Instant::now() < deadline => {}
+                Err(_) => {
+                    best = best.or(Err(ClientError::TimedOut));
+                    break;
+                }
+            }
+        }
+        drop(asked);
+        let (connection, response) = best?;
+        self.selected = Some(Box::new(connection));
+        Ok(response)
+    }
+
+    fn candidates(&mut self) -> Vec<Candidate> {
+        let mut addresses = self.in_turn(self.brokers.values().cloned());
+        let bootstrap = self.bootstrap.iter().filter(|address| !address.is_empty() && !addresses.contains(address));
+        let bootstrap = self.in_turn(bootstrap.cloned());
+        addresses.extend(bootstrap);
+        let selected = self.selected.take().map(Candidate::Connected);
+        selected.into_iter().chain(addresses.into_iter().map(Candidate::Address)).collect()
+    }
+
+    async fn ask<R: RequestResponsePair>(
+        &self,
+        candidate: Candidate,
+        version: i16,
+        request: &R,
+    ) -> Result<(Connection, R::Response), ClientError> {
+        let mut connection = match candidate {
+            Candidate::Connected(connection) => *connection,
+            Candidate::Address(address) => self.connect(&address).await?,
+        };
+        let response = connection.call(version, request).await?;
+        Ok((connection, response))
+    }
+}

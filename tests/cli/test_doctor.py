@@ -1,0 +1,166 @@
+"""`vltava doctor` finds each problem in a real cluster, and its advice makes the finding go away."""
+
+import os
+import shlex
+import socket
+import subprocess
+import tarfile
+from pathlib import Path
+
+from confluent_kafka import Producer
+from harness import certificates
+from harness.processes import Cluster, binary, wait_for
+from harness.secure import SecureCluster, key_store
+from upgrade import fixture
+
+from shell import DEADLINE, Shell, running
+
+
+def findings(shell, options=""):
+    """Without a warning about this machine's own disk."""
+    rows = shell.rows(f"doctor {options}", code=None)
+    return [row for row in rows if "is nearly full" not in row["problem"]]
+
+
+def find(shell, text, options=""):
+    return wait_for(text, lambda: [row for row in findings(shell, options) if text in row["problem"]])[0]
+
+
+def follow(finding, directory=None):
+    program, *arguments = shlex.split(finding["command"])
+    assert program == "vltava"
+    done = subprocess.run([binary(), *arguments], capture_output=True, text=True, timeout=DEADLINE, cwd=directory)
+    assert done.returncode == 0, done
+
+
+def wait_healthy(shell):
+    wait_for("no findings", lambda: findings(shell) == [])
+
+
+def test_throttles_transactions_and_disks(tmp_path):
+    with running(Cluster(tmp_path, 1)) as cluster:
+        shell = Shell(cluster.bootstrap)
+        shell.run("topics create t")
+        assert findings(shell) == []
+        disk = os.statvfs(tmp_path)
+        if disk.f_bavail > disk.f_blocks / 8:
+            assert shell.run("doctor").stdout == "No problem found. All checks ran.\n"
+
+        shell.run("configs set topic t follower.replication.throttled.replicas=*")
+        for broker in ("1", "default"):
+            shell.run(f"configs set broker {broker} leader.replication.throttled.rate=5")
+        assert "$ vltava configs unset topic t follower" in shell.run("doctor", code=3).stdout
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "-it's stuck"})
+        producer.init_transactions(DEADLINE)
+        producer.begin_transaction()
+        producer.produce("t", b"x")
+        assert producer.flush(DEADLINE) == 0
+        assert [row["check"] for row in findings(shell)] == ["throttles"] * 3
+        found = findings(shell, "--max-transaction-age 0")
+        assert [row["check"] for row in found] == ["transactions"] + ["throttles"] * 3
+        for finding in found:
+            follow(finding)
+        wait_for("no findings", lambda: findings(shell, "--max-transaction-age 0") == [])
+
+        broker = cluster.broker(1)
+        broker.stop()
+        (tmp_path / "file").touch()
+        broker.settings |= {"log.dirs": f"{broker.data},{tmp_path}/file/data",
+                            "vltava.disk.reserve.bytes": str(1 << 60)}
+        broker.process = None
+        cluster.start()
+        assert find(shell, "file/data of broker 1 is offline")["severity"] == "critical"
+        follow(find(shell, "is full and refuses writes"))
+        shell.run("doctor", code=1)
+
+
+def test_voters_brokers_and_partitions(tmp_path):
+    with running(Cluster(tmp_path, 4)) as cluster:
+        shell = Shell(cluster.bootstrap)
+        for topic, assignment in {"alone": "4", "pair": "1:4", "triple": "1:2:4", "moved": "1"}.items():
+            shell.create(topic, assignment)
+        shell.run("produce alone x")
+        cluster.broker(4).kill()
+        down = find(shell, "voter 4 is down")
+        shell.run("reassign move moved 0 --replicas 4")
+        find(shell, "under-replicated: triple-0")
+        found = findings(shell)
+        assert [(row["severity"], row["check"]) for row in found] == [
+            *[("critical", "partitions")] * 2, *[("warning", "quorum")] * 2, ("warning", "brokers"),
+            ("warning", "partitions"), ("warning", "reassignments")], found
+        assert "without a leader: alone-0" in found[0]["problem"] and "acks=all writes: pair-0" in found[1]["problem"]
+        assert found[0]["fix"].startswith("Start broker 4") and found[3]["command"] == down["command"]
+        follow(down)
+        follow(found[-1])
+
+        cluster.broker(4).wipe()
+        cluster.start()
+        follow(wait_for("the advice to elect", lambda: [row for row in findings(shell) if "LOSES" in row["fix"]])[0])
+        wait_healthy(shell)
+
+        for topic in ("alone", "pair", "triple"):
+            shell.run(f"topics delete {topic}")
+        cluster.broker(4).stop()
+        follow(find(shell, "broker 4 is fenced"))
+        wait_healthy(shell)
+
+
+def test_a_single_voter_grows_to_three(tmp_path):
+    cluster = Cluster(tmp_path)
+    first = cluster.broker(1).settings["controller.quorum.voters"].split(",")[0]
+    cluster.broker(1).settings["controller.quorum.voters"] = first
+    for broker in cluster.brokers[1:]:
+        del broker.settings["controller.quorum.voters"]
+        broker.settings["controller.quorum.bootstrap.servers"] = first.partition("@")[2]
+    with running(cluster):
+        shell = Shell(cluster.bootstrap)
+        follow(find(shell, "node 1 is the only voter"), cluster.broker(2).directory)
+        follow(find(shell, "the quorum has 2 voters"), cluster.broker(3).directory)
+        wait_healthy(shell)
+
+
+def test_advertised_addresses_that_lead_nowhere_or_elsewhere(tmp_path):
+    cluster = Cluster(tmp_path)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        cluster.broker(2).settings["advertised.listeners"] = f"PLAINTEXT://127.0.0.1:{closed.getsockname()[1]}"
+        cluster.broker(3).settings["advertised.listeners"] = f"PLAINTEXT://localhost:{cluster.broker(1).port}"
+        with running(cluster):
+            found = findings(Shell(cluster.broker(1).address))
+    assert [row["check"] for row in found if row["severity"] == "critical"] == ["addresses"] * 2
+    assert "refused" in found[0]["problem"] and "another broker" in found[1]["problem"]
+    assert {"severity": "unknown", "check": "disks"}.items() <= found[2].items()
+    assert "not checked for broker 2, broker 3" in found[2]["problem"]
+
+
+def test_certificates_and_permissions(tmp_path):
+    cluster = SecureCluster(tmp_path, authorizer=True)
+    store = key_store(cluster.broker(1))
+    renewed = store.read_bytes()
+    store.write_bytes(certificates.shared().issue("expiring", subject="/CN=node-1", days=2).key_store().read_bytes())
+    with running(cluster):
+        admin, bob = (Shell(cluster.bootstrap, "--command-config", str(cluster.access(user).write(tmp_path / user)))
+                      for user in ("admin", "bob"))
+        assert find(admin, "certificate CN=node-1 of broker 1 expires in 47 h")["severity"] == "critical"
+        store.write_bytes(renewed)
+        wait_healthy(admin)
+
+        admin.run("topics create secret")
+        unchecked = bob.rows("doctor", code=4)
+        assert {row["check"] for row in unchecked} == {"quorum", "disks", "partitions", "transactions", "reassignments",
+                                                       "throttles"}
+        assert all("permission denied" in row["problem"] for row in unchecked)
+        admin.run("acls allow bob describe,describe-configs --cluster")
+        assert find(bob, "not checked for secret")["fix"].endswith("Describe on all topics.")
+        admin.run("acls allow bob read,describe-configs --topic *")
+        wait_healthy(bob)
+
+
+def test_an_upgrade_that_is_not_finalized(tmp_path):
+    with tarfile.open(Path(fixture.__file__).with_name("d515edb.tar.gz")) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
+    with running(fixture.single_broker(tmp_path / "stopped")) as cluster:
+        shell = Shell(cluster.bootstrap)
+        follow(find(shell, "an upgrade is not finalized"))
+        wait_healthy(shell)

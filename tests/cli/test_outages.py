@@ -1,0 +1,175 @@
+"""Every command keeps its timeout and names the cause once, when the quorum is lost or nobody answers."""
+
+import functools
+import json
+import re
+import socket
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness.processes import Cluster, binary, free_ports, wait_for
+from harness.secure import SecureCluster
+
+from shell import DEADLINE, Shell, running
+
+LOST = "the metadata quorum is lost"
+DESCRIBE_QUORUM = 55
+
+#: The command lines of the commands that need arguments. Any other command runs without.
+ARGUMENTS = {
+    "topics create": ["new other"], "topics grow": ["t --partitions 9"], "topics delete": ["doomed other"],
+    "produce": ["t x", "t", "t x --transactional-id id", "absent x"],
+    "consume": ["t", "t --follow", "t --group reader"],
+    "perf produce": ["t", "t --transaction-ms 10"], "perf consume": ["t"],
+    "groups describe": ["g"], "groups members": ["g"], "groups reset": ["g --topic t --to earliest --execute"],
+    "groups delete": ["g h"], "streams reset": ["application"],
+    "transactions describe": ["id"], "transactions abort": ["id"],
+    "configs describe": ["topic t"], "configs set": ["topic t retention.ms=1"],
+    "configs unset": ["topic t retention.ms"],
+    "users set": ["alice"], "users delete": ["alice"],
+    "acls allow": ["alice read --topic t"], "acls deny": ["alice read --topic t"], "acls delete": ["--topic t"],
+    "acls explain": ["alice --topic t"],
+    "quotas set": ["--user alice producer_byte_rate=1"], "quotas unset": ["--user alice"],
+    "reassign move": ["t 0 --replicas 1,2"], "reassign cancel": ["t 0"], "elect": ["preferred"],
+    "features downgrade": ["transaction.version=1"], "brokers drain": ["3"], "producers": ["t"],
+}
+
+#: The commands that one broker answers from its own metadata.
+VIEWS = {"topics list", "topics describe", "configs describe topic t", "users list", "acls explain alice --topic t",
+         "quotas list", "reassign list", "features", "features list", "brokers", "brokers list"}
+
+
+def command_lines(path: tuple[str, ...] = ()) -> list[str]:
+    """Every command that connects to a cluster, as `--help` lists them."""
+    text = subprocess.run([binary(), *path, "--help"], capture_output=True, text=True, check=True).stdout
+    listed = re.search(r"^Commands:\n((?: .*\n)+)", text, re.MULTILINE)
+    names = re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []
+    name = " ".join(path)
+    connects = re.search(r"^ +(-b, )?--bootstrap-server", text, re.MULTILINE)
+    own = [f"{name} {arguments}".strip() for arguments in ARGUMENTS.get(name, [""])] if connects else []
+    return own + [line for child in names if child != "help" for line in command_lines((*path, child))]
+
+
+@functools.cache
+def all_lines() -> list[str]:
+    lines = command_lines()
+    assert VIEWS <= set(lines) and all(any(line.startswith(name) for line in lines) for name in ARGUMENTS)
+    return lines
+
+
+def run_all(shell: Shell, lines: list[str]) -> dict[str, subprocess.CompletedProcess]:
+    with ThreadPoolExecutor(len(lines)) as pool:
+        return dict(zip(lines, pool.map(lambda line: shell.run(line, code=None), lines), strict=True))
+
+
+@pytest.fixture
+def silent_server():
+    """The kernel accepts connections for it, and nobody reads them."""
+    with socket.create_server(("127.0.0.1", 0), backlog=1024) as server:
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_a_server_that_never_answers(silent_server):
+    for line, done in run_all(Shell(silent_server, "--timeout", "1"), all_lines()).items():
+        said = done.stdout if line == "doctor" else done.stderr
+        cause = f"no broker answered at {silent_server} (no answer in time)"
+        assert (done.returncode, said.count(cause)) == (1, 1), done
+
+
+def test_a_lost_quorum(tmp_path):
+    with running(Cluster(tmp_path)) as cluster:
+        shell = Shell(cluster.bootstrap)
+        shell.create("t", "1:2,2:3,3:1")
+        shell.create("doomed", "1")
+        shell.run("produce t x")
+        healthy = shell.run("brokers --output json")
+        assert healthy.stderr == ""
+        survivor = cluster.broker(cluster.controller())
+        with (shell.background("produce t --timeout 4") as writer,
+              shell.background("consume t --follow --timeout 4") as reader):
+            assert reader.stdout.readline().endswith(" x\n")
+            writer.stdin.write("before\n")
+            writer.stdin.flush()
+            assert reader.stdout.readline().endswith(" before\n")
+            for broker in cluster.others(survivor):
+                broker.kill()
+            wait_for("the loss to show", lambda: LOST in shell.run("brokers", code=None).stderr)
+            writer.stdin.write("after\n")
+            writer.stdin.flush()
+
+            results = run_all(Shell(cluster.bootstrap, "--timeout", "6", "--output", "json"), all_lines())
+
+            assert writer.wait(DEADLINE) == 1, "it gives up while its input is still open"
+            assert "cannot write to t: no acknowledgement for 4 s" in writer.stderr.read()
+            assert "still trying" in reader.stderr.readline() and reader.poll() is None
+    for line, done in results.items():
+        assert (done.stdout if line == "doctor" else done.stderr).count(LOST) == 1, done
+        assert done.returncode in (0, 1) and len(done.stderr.splitlines()) <= 3, done
+        if done.returncode == 0 or line == "doctor":
+            assert isinstance(json.loads(done.stdout), list), done
+    assert VIEWS <= {line for line, done in results.items() if done.returncode == 0}
+    changes = ("produce", "consume", "perf", "topics create", "topics delete", "configs set",
+               "brokers re", "brokers dr")
+    assert [line for line, done in results.items() if line.startswith(changes) and done.returncode == 0] == []
+    assert json.loads(results["brokers"].stdout)[0].keys() == json.loads(healthy.stdout)[0].keys()
+    assert json.loads(results["doctor"].stdout)[0]["check"] == "quorum" and results["doctor"].returncode == 1
+
+
+def test_one_broker_that_hangs_is_passed_over_and_a_stall_has_a_cause(tmp_path):
+    with running(Cluster(tmp_path, 2, separate_controller=True, auto_create_topics_enable="false")) as cluster:
+        shell = Shell(cluster.bootstrap)
+        shell.create("alone", "1")
+        shell.create("pair", "2:1")
+        shell.run("configs set topic pair min.insync.replicas=2")
+        cluster.broker(1).pause()
+        wait_for("broker 1 to be fenced", lambda: shell.rows("brokers")[0]["state"] == "fenced")
+        causes = {
+            "produce alone x": "there is no leader for alone-0",
+            "consume alone": "there is no leader for alone-0",
+            "consume alone --follow": "there is no leader for alone-0",
+            "produce pair x": "fewer than min.insync.replicas=2 are in sync for pair-0",
+            "perf produce pair": "fewer than min.insync.replicas=2 are in sync for pair-0",
+            "produce absent x": "the topic does not exist",
+            "producers alone": "alone-0: there is no leader",
+        }
+        for line, done in run_all(Shell(cluster.broker(2).address, "--timeout", "3"), list(causes)).items():
+            assert (done.returncode, done.stderr.count(causes[line]), done.stderr.count("\n")) == (1, 1, 1), done
+        assert [row["error"] for row in shell.rows("offsets alone pair")] == ["LEADER_NOT_AVAILABLE", None]
+
+
+def test_a_user_who_may_not_describe_the_quorum_sees_no_warning(tmp_path):
+    with running(SecureCluster(tmp_path, protocol="SASL_PLAINTEXT", authorizer=True)) as cluster:
+        shell = Shell(cluster.bootstrap, "--command-config", str(cluster.access("bob").write(tmp_path / "bob")))
+        assert "CLUSTER_AUTHORIZATION_FAILED" in shell.run("quorum", code=1).stderr
+        assert shell.run("brokers --timeout 600").stderr == ""
+
+
+def relay(client: socket.socket, port: int) -> None:
+    """Closes the connection at DescribeQuorum, as a Kafka with ZooKeeper does."""
+    with client, socket.create_connection(("127.0.0.1", port)) as broker:
+        while length := client.recv(4, socket.MSG_WAITALL):
+            request = client.recv(int.from_bytes(length, "big"), socket.MSG_WAITALL)
+            if int.from_bytes(request[:2], "big") == DESCRIBE_QUORUM:
+                return
+            broker.sendall(length + request)
+            length = broker.recv(4, socket.MSG_WAITALL)
+            client.sendall(length + broker.recv(int.from_bytes(length, "big"), socket.MSG_WAITALL))
+
+
+def test_a_broker_without_describe_quorum_causes_no_warning(tmp_path):
+    def serve(port):
+        try:
+            while True:
+                threading.Thread(target=relay, args=(proxy.accept()[0], port), daemon=True).start()
+        except OSError:
+            pass
+
+    with socket.create_server(("127.0.0.1", free_ports(1)[0])) as proxy:
+        address = f"127.0.0.1:{proxy.getsockname()[1]}"
+        with running(Cluster(tmp_path, 1, advertised_listeners=f"PLAINTEXT://{address}")) as cluster:
+            threading.Thread(target=serve, args=(cluster.broker(1).port,), daemon=True).start()
+            done = Shell(address).run("brokers --timeout 600")
+        proxy.shutdown(socket.SHUT_RDWR)
+    assert done.stderr == "" and "live" in done.stdout
