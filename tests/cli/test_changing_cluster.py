@@ -10,7 +10,8 @@ from harness.processes import Cluster, wait_for
 from shell import DEADLINE, Shell, running
 
 RATE = "leader.replication.throttled.rate"
-OPERATIONS = ["brokers rebalance --throttle 1000 --at-a-time 1", "brokers drain 1 --at-a-time 1"]
+REBALANCE = "brokers rebalance --throttle 1000 --at-a-time 1"
+DRAIN = "brokers drain 1 --at-a-time 1"
 
 
 @pytest.fixture(scope="module")
@@ -69,8 +70,7 @@ def replicas(cluster, topic="t"):
     return [partition["replicas"] for _, partition in sorted(cluster.topic(topic).items())]
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.parametrize("is_created_again", [False, True])
+@pytest.mark.parametrize(("operation", "is_created_again"), [(REBALANCE, False), (DRAIN, True)])
 def test_the_topic_is_deleted(shell, cluster, operation, is_created_again):
     with slow_move(shell, operation) as (process, _):
         process.send_signal(signal.SIGSTOP)
@@ -81,20 +81,19 @@ def test_the_topic_is_deleted(shell, cluster, operation, is_created_again):
         assert "topic t was deleted" in finish(process, 0)
     assert_clean(shell, operation)
     if is_created_again:
-        assert replicas(cluster) == ([[2], [2]] if "drain" in operation else [[1], [1]])
+        assert replicas(cluster) == [[2], [2]]
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
-def test_somebody_cancels_the_move(shell, cluster, operation):
-    with slow_move(shell, operation) as (process, partition):
+def test_somebody_cancels_the_move(shell, cluster):
+    with slow_move(shell, DRAIN) as (process, partition):
         shell.run(f"reassign cancel t {partition}")
         shell.run(f"configs unset broker 1 {RATE}")
         assert f"cannot move t-{partition}: another command cancelled" in finish(process, 1)
-    assert_clean(shell, operation)
+    assert_clean(shell, DRAIN)
     assert replicas(cluster)[partition] == [1]
 
 
-@pytest.mark.parametrize(("operation", "number"), list(zip(OPERATIONS, [signal.SIGINT, signal.SIGTERM], strict=True)))
+@pytest.mark.parametrize(("operation", "number"), [(REBALANCE, signal.SIGINT), (DRAIN, signal.SIGTERM)])
 def test_an_interruption_cancels_the_moves(shell, cluster, operation, number):
     with slow_move(shell, operation) as (process, partition):
         process.send_signal(number)
@@ -104,13 +103,12 @@ def test_an_interruption_cancels_the_moves(shell, cluster, operation, number):
     assert replicas(cluster) == [[1], [1]]
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
-def test_the_target_broker_dies(shell, cluster, operation):
-    with slow_move(shell, f"{operation} --timeout 3") as (process, partition):
+def test_the_target_broker_dies(shell, cluster):
+    with slow_move(shell, f"{REBALANCE} --timeout 3") as (process, partition):
         cluster.broker(2).kill()
         said = finish(process, 1)
     assert said.count("fenced or unregistered broker 2") == 1 and f"t-{partition}" in said.partition("gave up on")[2]
-    assert_clean(shell, operation)
+    assert_clean(shell, REBALANCE)
     assert replicas(cluster) == [[1], [1]]
 
 

@@ -40,6 +40,23 @@ ARGUMENTS = {
 VIEWS = {"topics list", "topics describe", "configs describe topic t", "users list", "acls explain alice --topic t",
          "quotas list", "reassign list", "features", "features list", "brokers", "brokers list"}
 
+#: Kafka's tools that connect to a cluster. Their timeouts come from a file of client settings.
+KAFKA_TOOLS = {
+    "kafka-topics": "--create --topic newer", "kafka-consumer-groups": "--list", "kafka-groups": "--list",
+    "kafka-configs": "--alter --topic t --add-config retention.ms=1", "kafka-reassign-partitions": "--list",
+    "kafka-leader-election": "--election-type preferred --all-topic-partitions", "kafka-get-offsets": "",
+    "kafka-metadata-quorum": "describe --status", "kafka-delete-records": "--offset-json-file {offsets}",
+    "kafka-log-dirs": "--describe", "kafka-broker-api-versions": "", "kafka-acls": "--list",
+    "kafka-transactions": "list", "kafka-features": "describe", "kafka-cluster cluster-id": "",
+    "kafka-streams-application-reset": "--application-id application --input-topics t",
+    "kafka-console-producer": "--topic t --max-block-ms 2000 --request-timeout-ms 1000",
+    "kafka-console-consumer": "--topic t --timeout-ms 2000",
+    "kafka-producer-perf-test": "--topic t --num-records 1 --record-size 1 --throughput -1",
+    "kafka-consumer-perf-test": "--topic t --num-records 1 --timeout 2000",
+}
+OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens",
+                     "kafka-share-groups", "kafka-streams-groups"}
+
 
 def command_lines(path: tuple[str, ...] = ()) -> list[str]:
     """Every command that connects to a cluster, as `--help` lists them."""
@@ -64,6 +81,28 @@ def run_all(shell: Shell, lines: list[str]) -> dict[str, subprocess.CompletedPro
         return dict(zip(lines, pool.map(lambda line: shell.run(line, code=None), lines), strict=True))
 
 
+def run_kafka_tools(bootstrap: str, directory) -> list[subprocess.CompletedProcess]:
+    """Fails unless each ends long before its default timeout of a minute."""
+    subprocess.run([binary(), "install-links", directory / "bin"], check=True, capture_output=True)
+    linked = {link.stem for link in (directory / "bin").glob("kafka-*")}
+    assert linked - OTHER_KAFKA_TOOLS == {tool.split()[0] for tool in KAFKA_TOOLS}
+    settings, offsets = directory / "client.properties", directory / "offsets.json"
+    settings.write_text("default.api.timeout.ms=2000\nmax.block.ms=2000\nrequest.timeout.ms=1000\n"
+                        "delivery.timeout.ms=2000\n")
+    offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": "t", "partition": 0, "offset": 0}]}))
+
+    def run(tool):
+        option = "--config-file" if "streams" in tool else "--command-config"
+        words = [*tool.split(), "--bootstrap-server", bootstrap, option, settings]
+        words += KAFKA_TOOLS[tool].format(offsets=offsets).split()
+        done = subprocess.run([binary(), *words], capture_output=True, text=True, timeout=DEADLINE, input="x\n")
+        assert not re.search("usage:|Option +Description", done.stdout + done.stderr), done
+        return done
+
+    with ThreadPoolExecutor(len(KAFKA_TOOLS)) as pool:
+        return list(pool.map(run, KAFKA_TOOLS))
+
+
 @pytest.fixture
 def silent_server():
     """The kernel accepts connections for it, and nobody reads them."""
@@ -76,6 +115,11 @@ def test_a_server_that_never_answers(silent_server):
         said = done.stdout if line == "doctor" else done.stderr
         cause = f"no broker answered at {silent_server} (no answer in time)"
         assert (done.returncode, said.count(cause)) == (1, 1), done
+
+
+def test_kafkas_tools_and_a_server_that_never_answers(silent_server, tmp_path):
+    for done in run_kafka_tools(silent_server, tmp_path):
+        assert re.search("Timed out|[Tt]imeout|after 2000 ms", done.stdout + done.stderr), done
 
 
 def test_a_lost_quorum(tmp_path):
@@ -101,6 +145,9 @@ def test_a_lost_quorum(tmp_path):
 
             results = run_all(Shell(cluster.bootstrap, "--timeout", "6", "--output", "json"), all_lines())
 
+            for done in run_kafka_tools(cluster.bootstrap, tmp_path):
+                assert LOST not in done.stdout + done.stderr, done
+
             assert writer.wait(DEADLINE) == 1, "it gives up while its input is still open"
             assert "cannot write to t: no acknowledgement for 4 s" in writer.stderr.read()
             assert "still trying" in reader.stderr.readline() and reader.poll() is None
@@ -125,6 +172,7 @@ def test_one_broker_that_hangs_is_passed_over_and_a_stall_has_a_cause(tmp_path):
         shell.run("configs set topic pair min.insync.replicas=2")
         cluster.broker(1).pause()
         wait_for("broker 1 to be fenced", lambda: shell.rows("brokers")[0]["state"] == "fenced")
+        assert [row["topic"] for row in shell.rows("topics list")] == ["alone", "pair"]
         causes = {
             "produce alone x": "there is no leader for alone-0",
             "consume alone": "there is no leader for alone-0",

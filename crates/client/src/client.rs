@@ -21,6 +21,7 @@ use vltava_types::{Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
+use selection::Selection;
 
 /// The versions sent: the newest in which topics go by name.
 const METADATA_VERSION: i16 = 12;
@@ -42,8 +43,7 @@ pub struct Client {
     /// Where to begin when any broker will do. Moves on with each failure: a broker that is cut off from the others
     /// answers too, but with what was true before.
     first_asked: usize,
-    /// Asked before all others when any broker will do, until it fails. See [`Client::select`].
-    selected: Option<Box<Connection>>,
+    selection: Selection,
 }
 
 /// Where a batch went.
@@ -82,7 +82,7 @@ impl Client {
             leaders: BTreeMap::new(),
             connections: BTreeMap::new(),
             first_asked: 0,
-            selected: None,
+            selection: Selection::default(),
         }
     }
 
@@ -126,10 +126,10 @@ impl Client {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let mut last_error = ClientError::NoBroker;
-        if let Some(mut connection) = self.selected.take() {
+        if let Some(mut connection) = self.selection.connection.take() {
             match connection.call(version, request).await {
                 Ok(response) => {
-                    self.selected = Some(connection);
+                    self.selection.connection = Some(connection);
                     return Ok(response);
                 }
                 Err(error) => last_error = self.note_failure(error)?,
@@ -379,7 +379,7 @@ impl Client {
 
     /// Where any broker will do, the next request goes to another one.
     pub fn ask_another(&mut self) {
-        self.selected = None;
+        self.selection = Selection::default();
         self.first_asked += 1;
     }
 

@@ -92,16 +92,27 @@ fn text(findings: &[Finding], connection: &[String], colours: bool) -> String {
     }
     // Names come from the cluster's clients, and must not move the cursor of a terminal.
     let plain = |text: &str| text.replace(char::is_control, "\u{fffd}");
-    let mut text = String::new();
+    // One outage prevents many checks. They share an entry.
+    let mut entries: Vec<(&Finding, String)> = vec![];
     for finding in findings {
+        let is_alike = |other: &Finding| {
+            other.severity == Severity::Unknown && other.problem == finding.problem && other.fix == finding.fix
+        };
+        match entries.iter_mut().find(|(other, _)| is_alike(other)) {
+            Some((_, checks)) => checks.extend([", ", finding.check.name()]),
+            None => entries.push((finding, finding.check.name().to_owned())),
+        }
+    }
+    let mut text = String::new();
+    for (finding, checks) in entries {
         let style = match finding.severity {
             _ if !colours => Style::new(),
             Severity::Critical => AnsiColor::Red.on_default().bold(),
             Severity::Warning => AnsiColor::Yellow.on_default().bold(),
             Severity::Unknown => Style::new().bold(),
         };
-        let (severity, check) = (finding.severity.name(), finding.check.name());
-        let _ = writeln!(text, "{style}{severity:<8}{style:#}  {check}: {}", plain(&finding.problem));
+        let severity = finding.severity.name();
+        let _ = writeln!(text, "{style}{severity:<8}{style:#}  {checks}: {}", plain(&finding.problem));
         let _ = writeln!(text, "          {}", plain(&finding.fix));
         if let Some(command) = command_line(finding, connection) {
             let _ = writeln!(text, "          $ {}", plain(&command));

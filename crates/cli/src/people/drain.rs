@@ -76,7 +76,7 @@ impl Operation for Drain<'_> {
         Ok(())
     }
 
-    async fn clean_up(&mut self, _: &mut Admin, _: &mut Console<'_>) -> Outcome {
+    async fn clean_up(&mut self, _: &mut Admin, _: &[Partition], _: &mut Console<'_>) -> Outcome {
         Ok(())
     }
 }

@@ -90,7 +90,7 @@ pub async fn run(command: Perf, console: &mut Console<'_>) -> Outcome {
             Err(stalled) => Err(transfer.timed_out(stalled).await),
         };
     }
-    let seconds = common.limit().as_secs().saturating_sub(waited.as_secs());
+    let seconds = common.limit().as_secs().saturating_sub(waited.as_secs()).max(1);
     words.push(format!("--timeout={}", seconds * 1000));
     let (consumer, is_complete) = consumer_perf_test::measure_with(&words, console).await?;
     // A topic with fewer records than were asked for is no failure.

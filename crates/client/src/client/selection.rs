@@ -11,24 +11,42 @@ use vltava_protocol::messages::{MetadataRequest, RequestResponsePair};
 use super::{Client, METADATA_VERSION};
 use crate::{ClientError, Connection};
 
-/// How long a broker may be silent before the next one is asked as well.
+/// How long a broker may be silent before the next one is asked as well. A short time limit shortens it.
 const ASK_NEXT_AFTER: Duration = Duration::from_secs(1);
 
 /// How long the other brokers get to give a better answer than one that was not accepted.
 const SECOND_OPINION: Duration = Duration::from_millis(500);
+
+/// The broker that is asked first when any broker will do.
+#[derive(Default)]
+pub(super) struct Selection {
+    /// Used until it fails.
+    pub(super) connection: Option<Box<Connection>>,
+    /// The connection that answered [`Client::discover`]. It is used if the next selection finds no broker.
+    fallback: Option<Box<Connection>>,
+    /// The address that last answered after others had been silent.
+    first_address: Option<String>,
+}
 
 enum Candidate {
     Connected(Box<Connection>),
     Address(String),
 }
 
+struct Answer<T> {
+    /// `None` for a connection that was open already.
+    address: Option<String>,
+    connection: Box<Connection>,
+    response: T,
+}
+
 impl Client {
-    /// Learns the brokers' addresses from the first broker that answers.
+    /// Learns the brokers' addresses from the first broker that answers. It is not selected, so that successive commands
+    /// ask the same broker and see each other's changes.
     pub(crate) async fn discover(&mut self, deadline: Instant) -> Result<(), ClientError> {
         let request = make!(MetadataRequest { topics: Some(vec![]), allow_auto_topic_creation: false });
         let response = self.select(METADATA_VERSION, &request, deadline, |_| true).await?;
-        // Successive commands then ask the same broker first, and so see each other's changes.
-        self.selected = None;
+        self.selection.fallback = self.selection.connection.take();
         self.remember(&response);
         Ok(())
     }
@@ -43,17 +61,19 @@ impl Client {
         mut deadline: Instant,
         is_accepted: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response, ClientError> {
+        let began = Instant::now();
+        let ask_next_after = ASK_NEXT_AFTER.min(deadline.saturating_duration_since(began) / 4);
         let mut candidates = self.candidates().into_iter();
         let mut asked = FuturesUnordered::new();
-        let mut best = Err(ClientError::NoBroker);
+        let mut best: Result<Answer<R::Response>, ClientError> = Err(ClientError::NoBroker);
         loop {
             let count = if best.is_ok() { usize::MAX } else { 1 };
             for candidate in candidates.by_ref().take(count) {
                 asked.push(self.ask(candidate, version, request));
             }
-            match timeout_at(deadline.min(Instant::now() + ASK_NEXT_AFTER), asked.next()).await {
-                Ok(Some(Ok((connection, response)))) if is_accepted(&response) => {
-                    best = Ok((connection, response));
+            match timeout_at(deadline.min(Instant::now() + ask_next_after), asked.next()).await {
+                Ok(Some(Ok(answer))) if is_accepted(&answer.response) => {
+                    best = Ok(answer);
                     break;
                 }
                 Ok(Some(Ok(answer))) if best.is_err() => {
@@ -72,8 +92,12 @@ impl Client {
             }
         }
         drop(asked);
-        let (connection, response) = best?;
-        self.selected = Some(Box::new(connection));
+        self.selection.connection = self.selection.fallback.take();
+        let Answer { address, connection, response } = best?;
+        self.selection.connection = Some(connection);
+        if address.is_some() && began.elapsed() >= ask_next_after {
+            self.selection.first_address = address;
+        }
         Ok(response)
     }
 
@@ -82,7 +106,8 @@ impl Client {
         let bootstrap = self.bootstrap.iter().filter(|address| !address.is_empty() && !addresses.contains(address));
         let bootstrap = self.in_turn(bootstrap.cloned());
         addresses.extend(bootstrap);
-        let selected = self.selected.take().map(Candidate::Connected);
+        addresses.sort_by_key(|address| Some(address) != self.selection.first_address.as_ref());
+        let selected = self.selection.connection.take().map(Candidate::Connected);
         selected.into_iter().chain(addresses.into_iter().map(Candidate::Address)).collect()
     }
 
@@ -91,12 +116,15 @@ impl Client {
         candidate: Candidate,
         version: i16,
         request: &R,
-    ) -> Result<(Connection, R::Response), ClientError> {
-        let mut connection = match candidate {
-            Candidate::Connected(connection) => *connection,
-            Candidate::Address(address) => self.connect(&address).await?,
+    ) -> Result<Answer<R::Response>, ClientError> {
+        let (mut connection, address) = match candidate {
+            Candidate::Connected(connection) => (connection, None),
+            Candidate::Address(address) => {
+                let connection = self.connect(&address).await?;
+                (Box::new(connection), Some(address))
+            }
         };
         let response = connection.call(version, request).await?;
-        Ok((connection, response))
+        Ok(Answer { address, connection, response })
     }
 }

@@ -32,8 +32,8 @@ pub trait Operation {
     /// Called in every round, before `batch` starts.
     async fn prepare(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> Outcome;
 
-    /// Undoes what `prepare` did.
-    async fn clean_up(&mut self, admin: &mut Admin, console: &mut Console<'_>) -> Outcome;
+    /// Undoes what `prepare` did. The broker may still list the moves that were just `cancelled`.
+    async fn clean_up(&mut self, admin: &mut Admin, cancelled: &[Partition], console: &mut Console<'_>) -> Outcome;
 }
 
 pub struct Execution<'a, O> {
@@ -48,7 +48,13 @@ pub struct Execution<'a, O> {
 impl<'a, O: Operation> Execution<'a, O> {
     pub fn new(common: &'a Common, operation: O, plan: Vec<Move>, assignment: &Assignment, at_a_time: u16) -> Self {
         let tracker = Tracker::new(plan, assignment);
-        Self { common, operation, tracker, at_a_time: at_a_time.into(), is_quorum_lost: false }
+        Self {
+            common,
+            operation,
+            tracker,
+            at_a_time: at_a_time.into(),
+            is_quorum_lost: common.has_reported_lost_quorum(),
+        }
     }
 
     /// Returns when all moves are complete, when none could advance for `--timeout`, or on SIGINT or SIGTERM. The
@@ -77,7 +83,14 @@ impl<'a, O: Operation> Execution<'a, O> {
         let limit = self.common.limit();
         loop {
             admin.restart_time_limit();
-            self.is_quorum_lost = admin.check_quorum(self.common.quorum_wait()).await == QuorumState::Lost;
+            let mut wait = self.common.quorum_wait();
+            if self.is_quorum_lost {
+                wait = wait.min(limit.saturating_sub(advanced_at.elapsed()));
+            }
+            match admin.check_quorum(wait).await {
+                QuorumState::Unanswered => {}
+                state => self.is_quorum_lost = state == QuorumState::Lost,
+            }
             if self.is_quorum_lost {
                 self.common.report_lost_quorum(console)?;
                 if advanced_at.elapsed() >= limit {
@@ -156,7 +169,7 @@ impl<'a, O: Operation> Execution<'a, O> {
                 }
             }
         }
-        self.operation.clean_up(admin, console).await?;
+        self.operation.clean_up(admin, &cancelled, console).await?;
         if !cancelled.is_empty() {
             console.complain(format_args!("cancelled the moves in progress: {}", names(&cancelled)))?;
         }

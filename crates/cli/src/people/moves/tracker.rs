@@ -139,12 +139,13 @@ impl Tracker {
         self.failed.insert(partition, cause);
     }
 
-    /// The reassignments in progress that this command has started, and nobody has changed.
+    /// The reassignments to cancel: those that this command has started and nobody has replaced. They include any that
+    /// `assignment` does not show in progress, because the broker may not know of them yet.
     pub fn own_moves(&self, assignment: &Assignment) -> Vec<Partition> {
         let is_own = |m: &&Move| {
-            assignment.adding.contains_key(&m.partition)
-                && assignment.hosted[&m.partition].destination() == m.to
-                && self.topic_ids.get(&m.partition.0) == assignment.topic_ids.get(&m.partition.0)
+            let is_replaced =
+                assignment.adding.contains_key(&m.partition) && assignment.hosted[&m.partition].destination() != m.to;
+            !is_replaced && self.topic_ids.get(&m.partition.0) == assignment.topic_ids.get(&m.partition.0)
         };
         self.started.values().map(|(m, _)| m).filter(is_own).map(|m| m.partition.clone()).collect()
     }

@@ -66,12 +66,12 @@ impl Operation for Throttle {
 
     /// Removes the replication throttles of all brokers and topics, including those that an interrupted run has left.
     /// They stay while a throttled move can still copy, which would otherwise take all the bandwidth.
-    async fn clean_up(&mut self, admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
+    async fn clean_up(&mut self, admin: &mut Admin, cancelled: &[Partition], console: &mut Console<'_>) -> Outcome {
         let assignment = Assignment::read(admin).await?;
         let current = Self::read(admin, &assignment, self.bytes_per_second).await?;
         let copying =
             assignment.adding.keys().filter(|partition| current.covers(partition) && assignment.is_copying(partition));
-        let copying = names(copying);
+        let copying = names(copying.filter(|partition| !cancelled.contains(partition)));
         if !copying.is_empty() {
             return Ok(console.complain(format_args!("the throttle stays for the moves in progress: {copying}"))?);
         }

@@ -67,7 +67,6 @@ fn a_topic_that_is_created_again_is_left_alone() {
 fn a_cancelled_move_fails_and_is_not_started_again() {
     let (mut tracker, mut cluster) = one_move_in_progress();
     settle(&mut cluster, 0, 1);
-    assert!(tracker.own_moves(&cluster).is_empty());
     for _ in 0..ROUNDS_UNTIL_OVERRIDDEN {
         assert!(tracker.failed().is_empty(), "the broker may not know of the move yet");
         round(&mut tracker, &cluster);
@@ -76,6 +75,15 @@ fn a_cancelled_move_fails_and_is_not_started_again() {
     settle(&mut cluster, 1, 3);
     tracker.replan(vec![Move { partition: t(0), from: vec![1], to: vec![2] }]);
     assert_eq!(round(&mut tracker, &cluster).left, 0);
+}
+
+#[test]
+fn a_move_that_another_command_has_replaced_is_not_cancelled() {
+    let (tracker, mut cluster) = one_move_in_progress();
+    cluster.hosted.insert(t(0), Hosted { replicas: vec![3, 1], removing: vec![1] });
+    assert!(tracker.own_moves(&cluster).is_empty());
+    settle(&mut cluster, 0, 1);
+    assert_eq!(tracker.own_moves(&cluster), [t(0)], "a broker that lags shows no move");
 }
 
 #[test]
