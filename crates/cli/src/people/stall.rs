@@ -60,10 +60,10 @@ impl Transfer<'_> {
         work: impl Future<Output = T>,
     ) -> Result<T, Duration> {
         let given = self.common.settings(self.settings).unwrap_or_default();
-        let chosen = PRODUCER_TIMEOUTS.iter().filter_map(|(name, _)| given.get(*name)?.trim().parse().ok());
+        let millis = |name: &str| given.get(name)?.trim().parse().ok().map(Duration::from_millis);
         // The producer's own error is the more exact one, so it gets a moment to come first.
-        let chosen = chosen.map(|ms| Duration::from_millis(ms) + CLOSE_LIMIT);
-        let limit = chosen.fold(self.common.limit(), Duration::max);
+        let chosen = PRODUCER_TIMEOUTS.iter().filter_map(|(name, _)| Some(millis(name)? + CLOSE_LIMIT));
+        let limit = chosen.fold(self.common.limit() + millis("linger.ms").unwrap_or_default(), Duration::max);
         watchdog.watch(limit, already_waited, work).await.map_err(|_| limit)
     }
 
