@@ -35,6 +35,7 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_types::{BrokerId, ErrorCode};
 
+use crate::api::admission::RequestMemory;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::fetch::sessions::FetchSessions;
@@ -76,6 +77,7 @@ pub struct Broker {
     transactions: TransactionCoordinators,
     large_frames: LargeFrames,
     login_frames: LargeFrames,
+    request_memory: RequestMemory,
     unsent_records: UnsentRecords,
     /// Set when the listeners open.
     security: OnceLock<Arc<security::Security>>,
@@ -98,6 +100,7 @@ impl Broker {
             fenced_lately: FencedLately::start(controller.images()),
             quotas: Quotas::new(&config),
             unsent_records: UnsentRecords::default(),
+            request_memory: RequestMemory::new(config.values().size("vltava.request.max.memory.bytes")),
             security: OnceLock::new(),
             large_frames: LargeFrames::new(config.network.socket_request_max_bytes),
             login_frames: LargeFrames::for_logins(),

@@ -1,6 +1,8 @@
 //! Frames: `int32 length`, header, body. The connection reads the length and the bytes; here they become requests, and
 //! responses become bytes.
 
+mod footprint;
+mod layout;
 mod lossy;
 
 use bytes::{Bytes, BytesMut};
@@ -9,13 +11,16 @@ use kafka_wire_core::{ApiVersion, DecodeError, DecodeLimits, Decoder, EncodeErro
 use crate::messages::{KafkaRequest, KafkaResponse, ResponseHeader, StrBytes};
 use crate::refusal::refuse;
 use crate::versions::ApiKey;
+pub use footprint::Footprint;
 
-/// Frames of other requests than those that carry bulk data are refused above this size. A structure may take some thirty
-/// times its size on the wire once decoded, so this bounds what one request can make the broker allocate.
+/// Frames of other requests than those that carry bulk data are refused above this size.
 pub const MAX_CONTROL_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
-/// No array of a request may have more elements. A Produce request may not have more topics and partitions in total.
-const MAX_ARRAY_ELEMENTS: usize = 200_000;
+/// A request with more [entries](Footprint::entries) is never decoded: an entry of a few bytes takes hundreds in memory.
+pub const MAX_ENTRIES: usize = 500_000;
+
+/// Of one structure.
+const MAX_TAGGED_FIELDS: usize = 64;
 
 /// Kafka's limit for every string, also where a compact length could express more.
 const MAX_STRING_BYTES: usize = i16::MAX as usize;
@@ -101,17 +106,48 @@ fn read_client_id(decoder: &mut Decoder) -> Result<Option<StrBytes>, DecodeError
 
 /// Decodes a request's body. Byte fields stay slices of `body`.
 pub fn decode_body<R: KafkaRequest>(header: &Header, body: Bytes) -> Result<R, FrameError> {
-    assert_eq!(R::API_KEY.value(), header.api.code(), "the caller picks the request type by the header's key");
-    let decode = |body: Bytes| {
-        let limits = limits(body.len());
-        if header.api == ApiKey::Produce {
-            bound_produce(body.clone(), header.version)?;
+    MeasuredBody::new(header, body)?.decode()
+}
+
+/// A request's body that is still encoded, for a caller that must know its cost first.
+#[derive(Clone, Debug)]
+pub struct MeasuredBody {
+    api: ApiKey,
+    version: i16,
+    bytes: Bytes,
+    footprint: Footprint,
+}
+
+impl MeasuredBody {
+    /// Fails if the body ends before its last field. Allocates nothing.
+    pub fn new(header: &Header, bytes: Bytes) -> Result<Self, FrameError> {
+        let Header { api, version, .. } = *header;
+        let footprint =
+            footprint::measure(api, version, &bytes).map_err(|error| FrameError::MalformedBody { api, error })?;
+        Ok(Self { api, version, bytes, footprint })
+    }
+
+    #[must_use]
+    pub const fn footprint(&self) -> Footprint {
+        self.footprint
+    }
+
+    /// Fails above [`MAX_ENTRIES`]. Byte fields stay slices of the body.
+    pub fn decode<R: KafkaRequest>(&self) -> Result<R, FrameError> {
+        let Self { api, version, footprint: Footprint { entries, .. }, .. } = *self;
+        assert_eq!(R::API_KEY.value(), api.code(), "the caller picks the request type by the header's key");
+        let malformed = |error| FrameError::MalformedBody { api, error };
+        if entries > MAX_ENTRIES {
+            let kind = "entries such as topics and partitions";
+            return Err(malformed(DecodeError::LimitExceeded { kind, length: entries, limit: MAX_ENTRIES, offset: 0 }));
         }
-        // Bytes after the body are left alone, as Kafka does: librdkafka's Metadata requests carry some.
-        R::decode(&mut Decoder::new(body, limits)?, ApiVersion::new(header.version))
-    };
-    lossy::decode(body, header.api.is_flexible(header.version), decode)
-        .map_err(|error| FrameError::MalformedBody { api: header.api, error })
+        let decode = |body: Bytes| {
+            let limits = limits(body.len());
+            // Bytes after the body are left alone, as Kafka does: librdkafka's Metadata requests carry some.
+            R::decode(&mut Decoder::new(body, limits)?, ApiVersion::new(version))
+        };
+        lossy::decode(self.bytes.clone(), api.is_flexible(version), decode).map_err(malformed)
+    }
 }
 
 /// Encodes a whole response frame: length, header, body.
@@ -138,53 +174,9 @@ pub fn encode_response<R: KafkaResponse>(
     Ok(buffer.freeze())
 }
 
-/// Whether requests of this API may be as large as `socket.request.max.bytes`. Group assignments are flat arrays of
-/// bytes, which the limit of elements bounds.
+/// Whether requests of this API may be as large as `socket.request.max.bytes`.
 const fn carries_bulk_data(api: ApiKey) -> bool {
     matches!(api, ApiKey::Produce | ApiKey::JoinGroup | ApiKey::SyncGroup)
-}
-
-/// Walks a Produce request without keeping anything. Its frames may be large, so that partitions of a few bytes each
-/// would unfold to gigabytes: their number is checked before they are decoded.
-fn bound_produce(body: Bytes, version: i16) -> Result<(), DecodeError> {
-    let is_flexible = ApiKey::Produce.is_flexible(version);
-    let size = body.len();
-    let mut decoder = Decoder::new(body, limits(size))?;
-    let mut budget = MAX_ARRAY_ELEMENTS;
-    let mut take_array = |decoder: &mut Decoder| {
-        let offset = decoder.offset();
-        let count = if is_flexible { decoder.read_compact_array_len()? } else { decoder.read_array_len()? }.get();
-        budget = budget.checked_sub(count).ok_or(DecodeError::LimitExceeded {
-            kind: "topics and partitions",
-            length: count,
-            limit: budget,
-            offset,
-        })?;
-        Ok::<usize, DecodeError>(count)
-    };
-    let _transactional_id =
-        if is_flexible { decoder.read_compact_nullable_string()? } else { decoder.read_nullable_string()? };
-    let _acks = decoder.read_i16()?;
-    let _timeout_ms = decoder.read_i32()?;
-    for _ in 0..take_array(&mut decoder)? {
-        match (version >= 13, is_flexible) {
-            (true, _) => _ = decoder.read_uuid()?,
-            (false, true) => _ = decoder.read_compact_string()?,
-            (false, false) => _ = decoder.read_string()?,
-        }
-        for _ in 0..take_array(&mut decoder)? {
-            let _index = decoder.read_i32()?;
-            let _records =
-                if is_flexible { decoder.read_compact_nullable_bytes()? } else { decoder.read_nullable_bytes()? };
-            if is_flexible {
-                decoder.read_tagged_fields()?;
-            }
-        }
-        if is_flexible {
-            decoder.read_tagged_fields()?;
-        }
-    }
-    Ok(())
 }
 
 /// Nothing in a frame can be longer than the frame, and nothing is allocated ahead of the bytes that pay for it.
@@ -193,8 +185,8 @@ fn limits(size: usize) -> DecodeLimits {
     limits.max_frame_bytes = size;
     limits.max_string_bytes = MAX_STRING_BYTES.min(size);
     limits.max_bytes_bytes = size;
-    limits.max_array_elements = MAX_ARRAY_ELEMENTS.min(size);
-    limits.max_tagged_fields = 64;
+    limits.max_array_elements = MAX_ENTRIES.min(size);
+    limits.max_tagged_fields = MAX_TAGGED_FIELDS;
     limits.max_tag_bytes = size;
     limits.max_total_tag_bytes = size;
     limits

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use expect_test::expect;
 use proptest::prelude::*;
-use vltava_protocol::frame::{FrameError, Incoming, decode_body, encode_response, read_header};
+use vltava_protocol::frame::{FrameError, Header, Incoming, MeasuredBody, decode_body, encode_response, read_header};
 use vltava_protocol::make;
 use vltava_protocol::messages::*;
 use vltava_protocol::versions::ApiKey;
@@ -322,4 +322,61 @@ fn invalid_utf8_is_replaced_within_limits() {
 fn compact_strings_have_the_limit_of_classic_ones() {
     assert!(decode_strings(true, &[vec![b'a'; 32_767]]).is_ok());
     assert!(decode_strings(true, &[vec![b'a'; 32_768]]).is_err());
+}
+
+/// The layouts that measure a request are written by hand, so they are compared with the generated decoders.
+#[test]
+fn a_request_is_measured_as_far_as_it_is_decoded() {
+    let mut seed = 1_u64;
+    let mut draw = |below: u64| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (seed >> 33) % below
+    };
+    for &api in ApiKey::ALL {
+        for version in api.accepted_versions() {
+            let header = Header { api, version, correlation_id: 0, client_id: None };
+            let decoded_size = |body: &[u8]| {
+                let mut decoder = Decoder::new(Bytes::copy_from_slice(body), DecodeLimits::default()).expect("short");
+                with_request_type!(api, R => R::decode(&mut decoder, ApiVersion::new(version)).map(|_| decoder.offset()))
+            };
+            let mut decoded = 0;
+            for _ in 0..40 {
+                // Grows a valid body: a byte is raised if the decoder still accepts the whole.
+                let mut body = [0; 400];
+                for _ in 0..60 {
+                    let outcome = decoded_size(&body);
+                    if let Err(DecodeError::NullNotAllowed { offset, .. }) = outcome {
+                        body[offset] = 1 + draw(2) as u8;
+                    } else if let Ok(size @ 1..) = outcome {
+                        let (before, at) = (body, draw(size as u64) as usize);
+                        body[at] += 1;
+                        if !matches!(decoded_size(&body), Ok(_) | Err(DecodeError::NullNotAllowed { .. })) {
+                            body = before;
+                        }
+                    }
+                }
+                let Ok(size) = decoded_size(&body) else { continue };
+                let is_whole = |size| MeasuredBody::new(&header, Bytes::copy_from_slice(&body[..size])).is_ok();
+                assert!(is_whole(size), "{api:?} {version}: {:?}", &body[..size]);
+                assert!(size == 0 || !is_whole(size - 1), "{api:?} {version}: {:?}", &body[..size]);
+                decoded += 1;
+            }
+            assert!(decoded >= 10, "{api:?} {version}: only {decoded} bodies were valid");
+        }
+    }
+}
+
+#[test]
+fn entries_inherit_the_strings_around_them() {
+    use offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+    let partitions = vec![make!(OffsetCommitRequestPartition { committed_metadata: Some("m".into()) }); 5];
+    let topics = vec![make!(OffsetCommitRequestTopic { name: "topic".into(), partitions }); 2];
+    let request = make!(OffsetCommitRequest { group_id: "abc".into(), topics });
+    for version in [5, 8] {
+        let mut body = BytesMut::new();
+        request.encode_into(&mut body, ApiVersion::new(version)).expect("encodable");
+        let header = Header { api: ApiKey::OffsetCommit, version, correlation_id: 0, client_id: None };
+        let footprint = MeasuredBody::new(&header, body.freeze()).expect("whole").footprint();
+        assert_eq!((footprint.entries, footprint.value_bytes, footprint.inherited_bytes), (12, 23, 12 * 3 + 10 * 5));
+    }
 }

@@ -14,9 +14,10 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 use vltava_types::ErrorCode;
 
-use crate::api::RequestContext;
+use crate::api::admission::Budget;
 use crate::api::audit::{self, Change, PendingChange};
 use crate::api::grants::Grants;
+use crate::api::{Caller, RequestContext};
 use crate::config::BrokerConfig;
 
 /// Decides whether a request may be served at all.
@@ -76,9 +77,10 @@ impl<R: RequestResponsePair + Clone> Access<R> {
         &self,
         request: &'a RequestContext<'a>,
         api: ApiKey,
-        principal: &'a Principal,
+        caller: &Caller<'a>,
     ) -> AccessContext<'a> {
-        AccessContext { request, api, principal, grants: None, declared: Some(self.per_resource) }
+        let Caller { principal, budget, .. } = *caller;
+        AccessContext { request, api, principal, budget, grants: None, declared: Some(self.per_resource) }
     }
 
     /// Returns the request if its handler may run, and otherwise the response that denies it.
@@ -122,6 +124,7 @@ pub struct AccessContext<'a> {
     request: &'a RequestContext<'a>,
     pub api: ApiKey,
     pub principal: &'a Principal,
+    pub budget: &'a Budget<'a>,
     grants: Option<&'a Grants>,
     /// What the handler may ask for. `None` while the declaration itself asks.
     declared: Option<Permissions>,

@@ -43,7 +43,7 @@ fn alter(context: &RequestContext<'_>, path: &str, topic: &str, partition: i32) 
     context.broker.replicas.alter_log_dir(partition, Path::new(path))
 }
 
-fn deny(_: i16, request: AlterReplicaLogDirsRequest, error: ErrorCode) -> AlterReplicaLogDirsResponse {
+pub(super) fn deny(_: i16, request: AlterReplicaLogDirsRequest, error: ErrorCode) -> AlterReplicaLogDirsResponse {
     let results = request.dirs.into_iter().flat_map(|dir| dir.topics).map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition_index| {
             make!(AlterReplicaLogDirPartitionResult { partition_index, error_code: error.code() })

@@ -6,6 +6,7 @@ use vltava_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use vltava_types::ErrorCode;
 
+use super::repeats::Repeats;
 use crate::api::access::{Access, AccessContext};
 use crate::groups::settings::check_consumer_protocol;
 
@@ -16,15 +17,16 @@ pub async fn handle(
     context: &AccessContext<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let group_ids = request.group_ids.iter().map(|group_id| group_id.as_str().to_owned());
     if check_consumer_protocol(&context.broker.config, &context.image).is_err() {
+        let group_ids = request.group_ids.iter().map(|group_id| group_id.as_str().to_owned());
         // Clients fall back to DescribeGroups.
         return make!(ConsumerGroupDescribeResponse {
             groups: refuse(group_ids.collect(), ErrorCode::UnsupportedVersion)
         });
     }
+    let repeats = Repeats::count(&request.group_ids);
     let (allowed, denied): (Vec<_>, _) =
-        group_ids.partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
+        repeats.distinct().partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
     let (empty, group_ids) = allowed.into_iter().partition(String::is_empty);
     let mut groups = refuse(denied, ErrorCode::GroupAuthorizationFailed);
     groups.extend(refuse(empty, ErrorCode::InvalidGroupId));
@@ -45,7 +47,7 @@ pub async fn handle(
             group.authorized_operations = context.authorized_operations(Resource::group(&group.group_id));
         }
     }
-    make!(ConsumerGroupDescribeResponse { groups })
+    make!(ConsumerGroupDescribeResponse { groups: repeats.expand(context.budget, groups, |group| &group.group_id) })
 }
 
 fn may_describe_topics(context: &AccessContext<'_>, group: &DescribedGroup) -> bool {

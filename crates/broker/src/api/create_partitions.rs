@@ -1,6 +1,6 @@
 //! CreatePartitions: more partitions for topics that exist.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::ClusterImage;
@@ -64,9 +64,10 @@ async fn expand(
     let failure = match timeout.call(context.broker, asked).await {
         Ok(ControllerResponse::CreatePartitions(outcomes)) => {
             if !validate_only {
-                let succeeded = |name: &str| outcomes.iter().any(|(other, outcome)| other == name && outcome.is_ok());
+                let succeeded: BTreeSet<_> =
+                    outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| name).collect();
                 let grown = |image: &ClusterImage| {
-                    wanted.iter().filter(|topic| succeeded(&topic.name)).all(|topic| {
+                    wanted.iter().filter(|topic| succeeded.contains(&topic.name)).all(|topic| {
                         let count = image.topic_by_name(&topic.name).map_or(i32::MAX as usize, |t| t.partitions.len());
                         count as i64 >= i64::from(topic.count)
                     })

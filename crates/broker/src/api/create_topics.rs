@@ -22,6 +22,9 @@ use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
 
+/// The controller creates no more partitions for one request, and so no more topics.
+const MAX_CREATED: usize = 10_000;
+
 pub const ACCESS: Access<CreateTopicsRequest> = Access::per_resource(&[
     (Operation::Create, ResourceType::Cluster),
     (Operation::Create, ResourceType::Topic),
@@ -30,6 +33,9 @@ pub const ACCESS: Access<CreateTopicsRequest> = Access::per_resource(&[
 .audited(changes::create_topics);
 
 pub async fn handle(context: &AccessContext<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    if context.version >= 5 && !charge_configs(context, request.topics.len()) {
+        return CreateTopicsResponse::default();
+    }
     let timeout = ControllerTimeout::start(request.timeout_ms);
     let outcomes = create(context, &request, timeout).await;
     if !request.validate_only {
@@ -153,16 +159,27 @@ fn describe(context: &AccessContext<'_>, name: &str, outcome: &Outcome) -> Creat
     } else if context.version >= 5 {
         result.num_partitions = detail.partition_count;
         result.replication_factor = detail.replication_factor;
-        let entries = configs(context).describe_topic_with(&topic.configs).into_iter().map(|entry| {
-            make!(CreatableTopicConfigs {
-                name: entry.name.into(),
-                value: entry.value.map(Into::into),
-                read_only: entry.is_read_only,
-                config_source: entry.source.code(),
-                is_sensitive: entry.is_sensitive,
-            })
-        });
-        result.configs = Some(entries.collect());
+        result.configs = Some(describe_configs(context, &topic.configs));
     }
     result
+}
+
+/// The response lists every config of each new topic. That is charged beforehand, while the request can still be refused.
+fn charge_configs(context: &AccessContext<'_>, topics: usize) -> bool {
+    context.budget.charge_for(&describe_configs(context, &BTreeMap::new()), topics.min(MAX_CREATED))
+}
+
+fn describe_configs(context: &AccessContext<'_>, overrides: &BTreeMap<String, String>) -> Vec<CreatableTopicConfigs> {
+    let entries = configs(context).describe_topic_with(overrides).into_iter().map(|entry| {
+        make!(CreatableTopicConfigs {
+            name: entry.name.into(),
+            value: entry.value.map(Into::into),
+            read_only: entry.is_read_only,
+            config_source: entry.source.code(),
+            is_sensitive: entry.is_sensitive,
+        })
+    });
+    let mut configs: Vec<_> = entries.collect();
+    configs.shrink_to_fit();
+    configs
 }

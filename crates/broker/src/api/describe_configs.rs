@@ -1,5 +1,7 @@
 //! DescribeConfigs: the values in force, where each comes from, and what it would be otherwise.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use vltava_acl::{self as acl, Operation};
 use vltava_metadata::configs::{ConfigEntry, ConfigSource, ConfigType};
 use vltava_metadata::controller::ControllerError;
@@ -20,6 +22,9 @@ use crate::api::refused::{refuse, told};
 /// Kafka's `ConfigSource` of client metrics subscriptions.
 const CLIENT_METRICS_SOURCE: i8 = 7;
 
+/// Charged for each config that is resolved but not asked for, which bounds the time of a request with keys.
+const OMITTED_CONFIG_BYTES: usize = 128;
+
 pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
     (Operation::DescribeConfigs, acl::ResourceType::Topic),
     (Operation::DescribeConfigs, acl::ResourceType::Group),
@@ -27,30 +32,55 @@ pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
 ]);
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let results = request.resources.iter().map(|resource| {
-        let entries = entries(context, resource);
-        let (error_code, error_message) = told(&entries);
-        let wanted = |name: &str| match resource.configuration_keys.as_deref() {
-            None | Some([]) => true,
-            Some(keys) => keys.iter().any(|key| key.as_str() == name),
-        };
-        let is_metrics = resource.resource_type == ResourceType::ClientMetrics.code();
-        let shown = entries.unwrap_or_default().into_iter().filter(|entry| wanted(&entry.name)).map(|entry| {
-            let mut result = describe(context, &request, entry);
-            if is_metrics {
-                result.config_source = CLIENT_METRICS_SOURCE;
-            }
-            result
-        });
-        make!(DescribeConfigsResult {
-            error_code,
-            error_message,
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name.clone(),
-            configs: shown.collect(),
-        })
+    // A resource's first appearance pays for its repeats too, so that too many are refused before any is described.
+    let mut unpaid: BTreeMap<_, usize> = BTreeMap::new();
+    for resource in &request.resources {
+        *unpaid.entry(identity(resource)).or_default() += 1;
+    }
+    let mut results = Vec::with_capacity(request.resources.len());
+    for resource in &request.resources {
+        let (result, omitted) = describe_resource(context, &request, resource);
+        let copies = unpaid.remove(&identity(resource)).unwrap_or(0);
+        if !context.budget.charge_for(&result, copies)
+            || !context.budget.charge(omitted * OMITTED_CONFIG_BYTES * copies)
+        {
+            break;
+        }
+        results.push(result);
+    }
+    make!(DescribeConfigsResponse { results })
+}
+
+fn identity(resource: &DescribeConfigsResource) -> impl Ord {
+    (resource.resource_type, &resource.resource_name, &resource.configuration_keys)
+}
+
+/// Also returns how many of the resource's configs the request did not ask for.
+fn describe_resource(
+    context: &AccessContext<'_>,
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+) -> (DescribeConfigsResult, usize) {
+    let entries = entries(context, resource);
+    let (error_code, error_message) = told(&entries);
+    let mut entries = entries.unwrap_or_default();
+    let count = entries.len();
+    let keys: BTreeSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
+    entries.retain(|entry| keys.is_empty() || keys.contains(entry.name.as_str()));
+    let mut configs: Vec<_> = entries.into_iter().map(|entry| describe(context, request, entry)).collect();
+    configs.shrink_to_fit();
+    if resource.resource_type == ResourceType::ClientMetrics.code() {
+        configs.iter_mut().for_each(|config| config.config_source = CLIENT_METRICS_SOURCE);
+    }
+    let omitted = count - configs.len();
+    let result = make!(DescribeConfigsResult {
+        error_code,
+        error_message,
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        configs,
     });
-    make!(DescribeConfigsResponse { results: results.collect() })
+    (result, omitted)
 }
 
 fn entries(

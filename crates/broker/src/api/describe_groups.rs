@@ -7,13 +7,14 @@ use vltava_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use vltava_types::ErrorCode;
 
 use super::access::{Access, AccessContext};
+use super::repeats::Repeats;
 
 pub const ACCESS: Access<DescribeGroupsRequest> = Access::per_resource(&[(Operation::Describe, ResourceType::Group)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let group_ids = request.groups.iter().map(|group_id| group_id.as_str().to_owned());
+    let repeats = Repeats::count(&request.groups);
     let (allowed, denied): (_, Vec<_>) =
-        group_ids.partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
+        repeats.distinct().partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
     let mut parts = context.broker.groups.describe_groups(context.version, allowed).await;
     parts.push((denied, Err(ErrorCode::GroupAuthorizationFailed)));
     let mut groups = Vec::new();
@@ -32,5 +33,5 @@ pub async fn handle(context: &AccessContext<'_>, request: DescribeGroupsRequest)
             group.authorized_operations = context.authorized_operations(Resource::group(&group.group_id));
         }
     }
-    make!(DescribeGroupsResponse { groups })
+    make!(DescribeGroupsResponse { groups: repeats.expand(context.budget, groups, |group| &group.group_id) })
 }

@@ -15,13 +15,13 @@ use crate::topic_creation::is_valid_name;
 pub const ACCESS: Access<DescribeProducersRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
-    let topics = request.topics.into_iter().map(|topic| {
+    let topics = request.topics.into_iter().take_while(|_| !context.budget.is_exhausted()).map(|topic| {
         let checked = check_topic(context, &topic.name);
         let partitions = topic
             .partition_indexes
             .iter()
             .map(|&index| describe(index, checked.and_then(|()| active_producers(context, &topic.name, index))));
-        let partitions = partitions.collect();
+        let partitions = partitions.take_while(|partition| context.budget.charge_for(partition, 1)).collect();
         make!(TopicResponse { name: topic.name, partitions })
     });
     make!(DescribeProducersResponse { topics: topics.collect() })

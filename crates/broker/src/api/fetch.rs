@@ -23,6 +23,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Top
 
 use crate::Broker;
 use crate::api::access::{Access, AccessContext};
+use crate::api::admission::ENTRY_BYTES;
 use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
@@ -34,6 +35,9 @@ use crate::quotas::Meter;
 
 /// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
 const FUTURE_REPLICA: i32 = -3;
+
+/// A request that holds shared memory waits no longer for records, whatever it asks for.
+const MAX_SHARED_WAIT: Duration = Duration::from_secs(5);
 
 /// Every request of a session authorizes all of the session's partitions again.
 pub const ACCESS: Access<FetchRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
@@ -81,8 +85,9 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         Err(error) if context.version >= 7 => return make!(FetchResponse { error_code: error.code() }).into(),
         Err(error) => return refuse_partitions(request, error).into(),
     };
-    let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let (begun, max_wait) = (Instant::now(), Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let session = session_request(context.principal, context.version, request);
+    let named = session.partitions.len();
     let plan = match context.broker.fetch_sessions.lock().begin(session, clock::now()) {
         Ok(plan) => plan,
         Err(error) => return make!(FetchResponse { error_code: error.code() }).into(),
@@ -92,6 +97,12 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         let session_id = if let PlanKind::Incremental { session_id, .. } = plan.kind { session_id } else { 0 };
         return make!(FetchResponse { session_id }).into();
     }
+    // The request has paid for the partitions that it names, but not for the others of its session. If it is served
+    // again, its session epoch is stale, and the client sends a full request.
+    if !context.budget.charge(plan.partitions.len().saturating_sub(named) * ENTRY_BYTES) {
+        return FetchResponse::default().into();
+    }
+    let deadline = begun + if context.budget.is_shared() { max_wait.min(MAX_SHARED_WAIT) } else { max_wait };
     let mut targets: Vec<Target> = plan.partitions.iter().map(|(key, at)| Target::new(context, key, *at)).collect();
     authorize(context, &plan, &mut targets);
     if let Some(client_rack) = &limits.client_rack {
@@ -145,7 +156,7 @@ fn refuse_replica(context: &RequestContext<'_>, request: FetchRequest) -> FetchR
     refuse_partitions(request, ErrorCode::TopicAuthorizationFailed)
 }
 
-fn refuse_partitions(request: FetchRequest, error: ErrorCode) -> FetchResponse {
+pub(super) fn refuse_partitions(request: FetchRequest, error: ErrorCode) -> FetchResponse {
     let responses = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter();
         make!(FetchableTopicResponse {

@@ -5,12 +5,19 @@ use vltava_protocol::make;
 use vltava_protocol::messages::{ListGroupsRequest, ListGroupsResponse, StrBytes};
 
 use super::access::{Access, AccessContext};
+use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
 /// Describe on the cluster shows every group.
 pub const ACCESS: Access<ListGroupsRequest> =
     Access::per_resource(&[(Operation::Describe, ResourceType::Cluster), (Operation::Describe, ResourceType::Group)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
+    // Each shard gets its own copy of the filters.
+    let shards = context.image.topic_by_name(CONSUMER_OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len());
+    if ![&request.states_filter, &request.types_filter].iter().all(|filter| context.budget.charge_for(*filter, shards))
+    {
+        return ListGroupsResponse::default();
+    }
     let owned = |filter: Vec<StrBytes>| filter.into_iter().map(StrBytes::into_string).collect();
     let groups = context.broker.groups.list_groups(owned(request.states_filter), owned(request.types_filter));
     match groups.await {

@@ -1,7 +1,10 @@
 //! ListPartitionReassignments: the moves under way (KIP-455).
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use vltava_acl::Operation;
-use vltava_metadata::TopicImage;
+use vltava_metadata::{PartitionImage, TopicImage};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -21,12 +24,13 @@ pub async fn handle(
 ) -> ListPartitionReassignmentsResponse {
     let image = &context.image;
     let topics: Vec<_> = match &request.topics {
-        None => image.topics.values().filter_map(|topic| describe(topic, |_| true)).collect(),
+        None => image.topics.values().filter_map(|topic| describe(topic, topic.indexed_partitions())).collect(),
         Some(wanted) => wanted
             .iter()
             .filter_map(|wanted| {
                 let topic = image.topic_by_name(&wanted.name)?;
-                describe(topic, |index| wanted.partition_indexes.contains(&index.value()))
+                let indexes: BTreeSet<_> = wanted.partition_indexes.iter().copied().map(PartitionIndex).collect();
+                describe(topic, indexes.into_iter().filter_map(|index| Some((index, topic.partition(index)?))))
             })
             .collect(),
     };
@@ -34,9 +38,11 @@ pub async fn handle(
 }
 
 /// `None` if no wanted partition is being moved.
-fn describe(topic: &TopicImage, is_wanted: impl Fn(PartitionIndex) -> bool) -> Option<OngoingTopicReassignment> {
-    let moving =
-        topic.indexed_partitions().filter(|(index, partition)| partition.is_reassigning() && is_wanted(*index));
+fn describe<'a>(
+    topic: &TopicImage,
+    wanted: impl Iterator<Item = (PartitionIndex, &'a Arc<PartitionImage>)>,
+) -> Option<OngoingTopicReassignment> {
+    let moving = wanted.filter(|(_, partition)| partition.is_reassigning());
     let numbers = |brokers: &[BrokerId]| brokers.iter().map(|id| id.value()).collect::<Vec<_>>();
     let partitions: Vec<_> = moving
         .map(|(index, partition)| {

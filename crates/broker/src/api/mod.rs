@@ -4,11 +4,13 @@
 //! of its own, declare the file here, and name it in [`handlers!`]. What is not named there is neither advertised
 //! nor accepted. The file must also declare what it authorizes, as `pub const ACCESS: Access<XRequest>`. A handler
 //! that checks single resources takes an `AccessContext` instead. Both types are in `access.rs`.
+//! `admission.rs` limits a request's memory; give the API an error response there.
 
 pub(crate) mod access;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
+pub(crate) mod admission;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -62,6 +64,7 @@ mod offset_for_leader_epoch;
 mod produce;
 mod refused;
 mod remove_raft_voter;
+mod repeats;
 pub(crate) mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -80,13 +83,14 @@ use std::sync::{Arc, LazyLock};
 use bytes::{Buf as _, Bytes};
 use futures::future::BoxFuture;
 use vltava_metadata::ClusterImage;
-use vltava_protocol::frame::{self, FrameError, Header};
-use vltava_protocol::messages::{EncodeError, KafkaRequest as _, KafkaResponse};
+use vltava_protocol::frame::{self, FrameError, Header, MeasuredBody};
+use vltava_protocol::messages::{ApiVersion, EncodeError, KafkaRequest as _, KafkaResponse};
 use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 use vltava_storage::FileRegion;
 
 use crate::Broker;
+use crate::api::admission::Budget;
 pub use crate::api::catch_up::Patience;
 use crate::api::throttle_time::ThrottleTime as _;
 use crate::quotas::Meter;
@@ -109,6 +113,14 @@ pub struct ConnectionInfo {
     pub peer: SocketAddr,
     /// The client is told the endpoints that brokers advertise under this name.
     pub listener: String,
+}
+
+/// The sender of a request, and the limits that apply to it.
+pub(crate) struct Caller<'a> {
+    pub principal: &'a Principal,
+    pub grants: &'a Grants,
+    pub meter: &'a Meter<'a>,
+    pub budget: &'a Budget<'a>,
 }
 
 /// How a connection goes on after a request has begun.
@@ -175,21 +187,20 @@ macro_rules! handlers {
         const HANDLED: &[i16] = &[$(vltava_protocol::messages::$request::API_KEY.value(),)*];
 
         async fn handle(
-            principal: &Principal,
-            meter: &Meter<'_>,
+            caller: &Caller<'_>,
             context: &RequestContext<'_>,
             header: &Header,
-            body: Bytes,
+            body: &MeasuredBody,
         ) -> Result<Answer, Refusal> {
             match header.api.code() {
                 $(key if key == vltava_protocol::messages::$request::API_KEY.value() => {
-                    let request: vltava_protocol::messages::$request = frame::decode_body(header, body)?;
-                    let context = &$module::ACCESS.context(context, header.api, principal);
+                    let request: vltava_protocol::messages::$request = body.decode()?;
+                    let context = &$module::ACCESS.context(context, header.api, caller);
                     let handler = |request| $module::handle(context, request);
                     // Boxed, so that a connection is as large as the request under way and not as the largest of all.
                     let mut response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
-                    response.set_throttle_time(meter.throttle_time_ms());
-                    respond(header, &response)
+                    response.set_throttle_time(caller.meter.throttle_time_ms());
+                    respond_within(caller.budget, header, &response)
                 })*
                 _ => Err(Refusal::NotServed { name: header.api.name() }),
             }
@@ -258,22 +269,24 @@ handlers! {
 /// Begins a request of `User:ANONYMOUS`, in the order of its connection and without quotas.
 pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
     static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
-    dispatch_as(&ANONYMOUS, &Grants::default(), &Meter::default(), context, header, body).await
+    let (api, size, budget) = (header.api, body.len(), Budget::new(&context.broker.request_memory));
+    let caller =
+        Caller { principal: &ANONYMOUS, grants: &Grants::default(), meter: &Meter::default(), budget: &budget };
+    let answer = admission::serve(&caller, context, header, body).await?;
+    answer.ok_or(FrameError::TooLarge { api, size, limit: budget.limit() }.into())
 }
 
-/// Authorizes and begins a request of the connection's principal, in the order of its connection.
-pub(crate) async fn dispatch_as(
-    principal: &Principal,
-    grants: &Grants,
-    meter: &Meter<'_>,
+/// Decodes, authorizes and begins a request that [`admission`] has let in.
+async fn begin(
+    caller: &Caller<'_>,
     context: &RequestContext<'_>,
     header: &Header,
-    body: Bytes,
+    body: &MeasuredBody,
 ) -> Result<Answer, Refusal> {
+    let Caller { grants, meter, .. } = *caller;
     if header.api == ApiKey::Produce {
-        meter.on_produce(body.len());
-        let context = produce::ACCESS.context(context, header.api, principal).remembering(grants);
-        let request = match produce::ACCESS.admit(&context, frame::decode_body(header, body)?) {
+        let context = produce::ACCESS.context(context, header.api, caller).remembering(grants);
+        let request = match produce::ACCESS.admit(&context, body.decode()?) {
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),
         };
@@ -281,19 +294,29 @@ pub(crate) async fn dispatch_as(
         return produce::begin(&context.with(&RequestContext { image, ..*context }), meter, header, request).await;
     }
     if header.api == ApiKey::Fetch {
-        let context = fetch::ACCESS.context(context, header.api, principal).remembering(grants);
-        let request = match fetch::ACCESS.admit(&context, frame::decode_body(header, body)?) {
+        let context = fetch::ACCESS.context(context, header.api, caller).remembering(grants);
+        let request = match fetch::ACCESS.admit(&context, body.decode()?) {
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),
         };
         return Box::pin(fetch::answer(&context, meter, header, request)).await;
     }
-    handle(principal, meter, context, header, body).await
+    handle(caller, context, header, body).await
 }
 
 /// Whether requests of this key are served.
 pub fn is_served(api: ApiKey) -> bool {
     matches!(api, ApiKey::Produce | ApiKey::Fetch) || HANDLED.contains(&api.code())
+}
+
+/// Charges for the frame first if the request can still be taken back. Admission discards the answer after a failed charge.
+fn respond_within<R: KafkaResponse>(budget: &Budget<'_>, header: &Header, response: &R) -> Result<Answer, Refusal> {
+    if admission::is_repeatable(header.api)
+        && !budget.charge_frame(response.encoded_len(ApiVersion::new(header.version))?)
+    {
+        return Ok(Answer::Nothing);
+    }
+    respond(header, response)
 }
 
 fn respond<R: KafkaResponse>(header: &Header, response: &R) -> Result<Answer, Refusal> {

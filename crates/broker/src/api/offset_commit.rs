@@ -10,6 +10,7 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicId};
 
 use super::access::{Access, AccessContext};
 use super::join_group::caller;
+use super::routing::merge_topics;
 
 pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
     |context, request: &OffsetCommitRequest| context.authorize(Operation::Read, Resource::group(&request.group_id)),
@@ -60,14 +61,8 @@ pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitRespo
     if topics.is_empty() {
         return make!(OffsetCommitResponse { topics: decided });
     }
-    for mut topic in decided {
-        let same =
-            |other: &&mut OffsetCommitResponseTopic| other.name == topic.name && other.topic_id == topic.topic_id;
-        match topics.iter_mut().find(same) {
-            Some(other) => other.partitions.append(&mut topic.partitions),
-            None => topics.push(topic),
-        }
-    }
+    let key = |topic: &OffsetCommitResponseTopic| (topic.name.clone(), topic.topic_id.to_bytes());
+    merge_topics(&mut topics, decided, key, |topic| &mut topic.partitions);
     make!(OffsetCommitResponse { topics })
 }
 

@@ -9,6 +9,7 @@ use vltava_types::{ErrorCode, PartitionIndex};
 
 use super::access::{Access, AccessContext};
 use super::audit::changes;
+use super::routing::merge_topics;
 
 pub const ACCESS: Access<OffsetDeleteRequest> = Access::checked(
     |context, request: &OffsetDeleteRequest| context.authorize(Operation::Delete, Resource::group(&request.group_id)),
@@ -43,12 +44,7 @@ pub async fn handle(context: &AccessContext<'_>, mut request: OffsetDeleteReques
     let outcome = context.broker.groups.offset_delete(request).await;
     let mut response = outcome.unwrap_or_else(|error| make!(OffsetDeleteResponse { error_code: error.code() }));
     if response.error_code == ErrorCode::None.code() {
-        for mut topic in refused {
-            match response.topics.iter_mut().find(|other| other.name == topic.name) {
-                Some(other) => other.partitions.append(&mut topic.partitions),
-                None => response.topics.push(topic),
-            }
-        }
+        merge_topics(&mut response.topics, refused, |topic| topic.name.clone(), |topic| &mut topic.partitions);
     }
     response
 }

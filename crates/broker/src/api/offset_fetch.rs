@@ -1,5 +1,7 @@
 //! OffsetFetch: how far groups have come. From version 8 on for several groups at once.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use futures::future::join_all;
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::ClusterImage;
@@ -9,10 +11,13 @@ use vltava_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
-use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, WireId};
+use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, StrBytes, WireId};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::access::{Access, AccessContext};
+
+/// So many groups of a request are fetched at once.
+const MAX_CONCURRENT_GROUPS: usize = 64;
 
 pub const ACCESS: Access<OffsetFetchRequest> =
     Access::per_resource(&[(Operation::Describe, ResourceType::Group), (Operation::Describe, ResourceType::Topic)]);
@@ -20,17 +25,48 @@ pub const ACCESS: Access<OffsetFetchRequest> =
 pub async fn handle(context: &AccessContext<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
     if context.version >= 8 {
-        let groups = join_all(request.groups.into_iter().map(|group| fetch(context, group, require_stable))).await;
-        return make!(OffsetFetchResponse { groups });
+        return make!(OffsetFetchResponse { groups: fetch_all(context, request.groups, require_stable).await });
     }
+    single_group(fetch(context, only_group(request), require_stable).await)
+}
+
+pub(super) fn deny(version: i16, request: OffsetFetchRequest, error: ErrorCode) -> OffsetFetchResponse {
+    if version >= 8 {
+        let groups = request.groups.iter().map(|group| group_error(version, group, error));
+        return make!(OffsetFetchResponse { groups: groups.collect() });
+    }
+    single_group(group_error(version, &only_group(request), error))
+}
+
+/// A group is never fetched twice at once, so what is not charged yet is no more than what is stored.
+async fn fetch_all(
+    context: &AccessContext<'_>,
+    groups: Vec<OffsetFetchRequestGroup>,
+    require_stable: bool,
+) -> Vec<OffsetFetchResponseGroup> {
+    let mut fetched = Vec::with_capacity(groups.len());
+    let mut groups = groups.into_iter().peekable();
+    while groups.peek().is_some() && !context.budget.is_exhausted() {
+        let (mut ids, mut round) = (BTreeSet::new(), Vec::new());
+        while round.len() < MAX_CONCURRENT_GROUPS
+            && let Some(group) = groups.next_if(|group| ids.insert(group.group_id.clone()))
+        {
+            round.push(fetch(context, group, require_stable));
+        }
+        fetched.extend(join_all(round).await);
+    }
+    fetched
+}
+
+/// The group of a request before version 8.
+fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {
             make!(OffsetFetchRequestTopics { name: topic.name, partition_indexes: topic.partition_indexes })
         });
         topics.collect()
     });
-    let group = make!(OffsetFetchRequestGroup { group_id: request.group_id, topics });
-    single_group(fetch(context, group, require_stable).await)
+    make!(OffsetFetchRequestGroup { group_id: request.group_id, topics })
 }
 
 /// The form that the response had before version 8.
@@ -69,12 +105,19 @@ async fn fetch(
         refused.extend(unknown.iter().map(|topic| with_error(topic, ErrorCode::UnknownTopicId)));
         refused.extend(denied.iter().map(|topic| with_error(topic, ErrorCode::TopicAuthorizationFailed)));
     }
+    let repeated = request.topics.as_deref_mut().and_then(remove_repeats);
     let groups = &context.broker.groups;
     let outcome =
         if require_stable { groups.stable_offset_fetch(request).await } else { groups.offset_fetch(request).await };
     match outcome {
         Err(error) => group_error(context.version, &asked, error),
         Ok(mut group) => {
+            if let Some(repeated) = repeated.filter(|_| group.error_code == ErrorCode::None.code()) {
+                group.topics = restore_repeats(&repeated, &group.topics);
+            }
+            if !context.budget.charge_for(&group, 1) {
+                return OffsetFetchResponseGroup::default();
+            }
             if asked.topics.is_none() {
                 group.topics.retain(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name)));
             }
@@ -85,6 +128,38 @@ async fn fetch(
             group
         }
     }
+}
+
+/// Leaves each partition once, because the coordinator would copy its metadata for every repeat. Returns the topics as
+/// they were if that changed them.
+fn remove_repeats(topics: &mut [OffsetFetchRequestTopics]) -> Option<Vec<OffsetFetchRequestTopics>> {
+    let original = topics.to_vec();
+    let mut seen: BTreeMap<StrBytes, BTreeSet<i32>> = BTreeMap::new();
+    for topic in topics.iter_mut() {
+        let seen = seen.entry(topic.name.clone()).or_default();
+        topic.partition_indexes.retain(|index| seen.insert(*index));
+    }
+    (original != *topics).then_some(original)
+}
+
+/// The repeats of a partition share its metadata.
+fn restore_repeats(
+    asked: &[OffsetFetchRequestTopics],
+    fetched: &[OffsetFetchResponseTopics],
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut found = BTreeMap::new();
+    for topic in fetched {
+        found.extend(topic.partitions.iter().map(|partition| ((&topic.name, partition.partition_index), partition)));
+    }
+    let topics = asked.iter().map(|topic| {
+        let partitions = topic.partition_indexes.iter().filter_map(|index| found.get(&(&topic.name, *index)).copied());
+        make!(OffsetFetchResponseTopics {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.cloned().collect(),
+        })
+    });
+    topics.collect()
 }
 
 /// Gives topics both their names and their ids, whichever the client's version speaks of: by the id, the offsets of a

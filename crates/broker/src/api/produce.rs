@@ -24,6 +24,7 @@ use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
 use crate::api::access::{Access, AccessContext};
+use crate::api::admission::Budget;
 use crate::api::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
@@ -127,6 +128,14 @@ struct Failure {
 }
 
 impl Failure {
+    /// Omits the errors of single records if the request cannot afford them. They can be many times the size of the batch.
+    fn within(self, budget: &Budget<'_>) -> Self {
+        // Each is held here, in the response and in its frame.
+        let bytes = |rejection: &Rejection| 3 * (size_of::<BatchIndexAndErrorMessage>() + rejection.message.len());
+        let is_affordable = budget.try_charge(self.record_errors.iter().map(bytes).sum());
+        if is_affordable { self } else { Self { record_errors: vec![], ..self } }
+    }
+
     /// A producer tells by the log start offset whether retention has removed its state. Kafka reports it when the leader
     /// refuses a well-formed batch of an acceptable size.
     fn at(self, partition: &Partition) -> Self {
@@ -187,7 +196,7 @@ async fn append_all(
                 (Err(code), _) | (_, Err(code)) => Err(code.into()),
                 (Ok(acks), Ok(topic)) => append(context, acks, topic, partition, verification.as_ref()).await,
             };
-            partitions.push((partition.index, written));
+            partitions.push((partition.index, written.map_err(|failure| failure.within(context.budget))));
         }
         topics.push(PendingTopic {
             name: data.name.as_str().into(),

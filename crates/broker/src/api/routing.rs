@@ -82,6 +82,26 @@ pub fn by_topic<'a, T>(entries: impl Iterator<Item = (&'a str, i32, T)>) -> Vec<
     topics
 }
 
+/// Adds the partitions of each of `more` to the first of `topics` with the same key, or appends the topic if there is none.
+pub fn merge_topics<T, K: Ord, P>(
+    topics: &mut Vec<T>,
+    more: Vec<T>,
+    key: impl Fn(&T) -> K,
+    partitions: impl Fn(&mut T) -> &mut Vec<P>,
+) {
+    let mut positions = BTreeMap::new();
+    for (position, topic) in topics.iter().enumerate() {
+        positions.entry(key(topic)).or_insert(position);
+    }
+    for mut topic in more {
+        let position = *positions.entry(key(&topic)).or_insert(topics.len());
+        match topics.get_mut(position) {
+            Some(first) => partitions(first).append(partitions(&mut topic)),
+            None => topics.push(topic),
+        }
+    }
+}
+
 /// Leaders named in a response, so that clients find them without asking for metadata first (KIP-951).
 #[derive(Default)]
 pub struct LeaderHints {

@@ -1,4 +1,4 @@
-//! Which responses report a quota's delay. Produce and Fetch set it themselves.
+//! Which responses report a quota's delay. Produce and Fetch set it themselves when they are served.
 
 use vltava_protocol::messages::*;
 
@@ -43,9 +43,10 @@ with_throttle_time! {
     DeleteTopicsResponse DescribeAclsResponse DescribeClientQuotasResponse DescribeClusterResponse
     DescribeConfigsResponse DescribeGroupsResponse DescribeLogDirsResponse DescribeProducersResponse
     DescribeTopicPartitionsResponse DescribeTransactionsResponse DescribeUserScramCredentialsResponse
-    ElectLeadersResponse EndTxnResponse FindCoordinatorResponse HeartbeatResponse IncrementalAlterConfigsResponse
+    ElectLeadersResponse EndTxnResponse FetchResponse FindCoordinatorResponse HeartbeatResponse IncrementalAlterConfigsResponse
     InitProducerIdResponse JoinGroupResponse LeaveGroupResponse ListConfigResourcesResponse ListGroupsResponse
     ListOffsetsResponse ListPartitionReassignmentsResponse ListTransactionsResponse MetadataResponse
     OffsetCommitResponse OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse SyncGroupResponse
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse AddRaftVoterResponse RemoveRaftVoterResponse
+    ProduceResponse
 }

@@ -13,7 +13,7 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::RequestContext;
-use super::offset_commit::{commit_existing, deny};
+use super::offset_commit::{self, commit_existing};
 use crate::api::access::{Access, AccessContext};
 use crate::shards::log::Transaction;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
@@ -27,7 +27,7 @@ pub const ACCESS: Access<TxnOffsetCommitRequest> = Access::checked(
         context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
         context.authorize(Operation::Read, Resource::group(&request.group_id))
     },
-    |_, request, error| from_offset_commit(deny(&to_offset_commit(&request), error)),
+    |_, request, error| deny(&request, error),
 )
 .and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
@@ -109,4 +109,8 @@ fn from_offset_commit(response: OffsetCommitResponse) -> TxnOffsetCommitResponse
         make!(TxnOffsetCommitResponseTopic { name: topic.name, partitions: partitions.collect() })
     });
     make!(TxnOffsetCommitResponse { topics: topics.collect() })
+}
+
+pub(super) fn deny(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+    from_offset_commit(offset_commit::deny(&to_offset_commit(request), error))
 }

@@ -57,7 +57,7 @@ pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersReques
     make!(WriteTxnMarkersResponse { markers: markers.collect() })
 }
 
-fn deny(_: i16, request: WriteTxnMarkersRequest, error: ErrorCode) -> WriteTxnMarkersResponse {
+pub(super) fn deny(_: i16, request: WriteTxnMarkersRequest, error: ErrorCode) -> WriteTxnMarkersResponse {
     let markers = request.markers.iter().map(|marker| {
         let topics = marker.topics.iter().map(|topic| {
             topic_result((&topic.name, topic.partition_indexes.iter().map(|index| (*index, error)).collect()))

@@ -120,6 +120,8 @@ struct Session {
     partitions: BTreeMap<u64, CachedPartition>,
     place_of: BTreeMap<PartitionKey, u64>,
     next_place: u64,
+    /// The sum of its partitions' weights.
+    weight: usize,
 }
 
 struct CachedPartition {
@@ -164,7 +166,7 @@ impl FetchSessions {
         if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        let before = session.partitions.len();
+        let before = session.weight;
         for (key, position) in &partitions {
             session.set(key.clone(), *position);
         }
@@ -180,7 +182,7 @@ impl FetchSessions {
         self.by_use.remove(&(session.used, session_id));
         session.used = now;
         self.by_use.insert((now, session_id));
-        self.cached_partitions = self.cached_partitions - before + session.partitions.len();
+        self.cached_partitions = self.cached_partitions - before + session.weight;
 
         if plan.partitions.is_empty() {
             self.remove(session_id);
@@ -230,7 +232,7 @@ impl FetchSessions {
         now: TimestampMs,
         mut fresh_id: impl FnMut() -> u64,
     ) -> Option<i32> {
-        let size = plan.partitions.len();
+        let size = plan.partitions.iter().map(|(key, _)| key.weight()).sum();
         if size == 0 || !self.make_room(size, now) {
             return None;
         }
@@ -243,6 +245,7 @@ impl FetchSessions {
             partitions: BTreeMap::new(),
             place_of: BTreeMap::new(),
             next_place: 0,
+            weight: 0,
         };
         for (key, position) in &plan.partitions {
             session.set(key.clone(), *position);
@@ -257,7 +260,7 @@ impl FetchSessions {
                 break id;
             }
         };
-        self.cached_partitions += session.partitions.len();
+        self.cached_partitions += session.weight;
         self.by_use.insert((now, session_id));
         self.sessions.insert(session_id, session);
         Some(session_id)
@@ -283,16 +286,27 @@ impl FetchSessions {
 
     /// The smallest session that has had its time, if smaller than `size`.
     fn smaller_and_old(&self, size: usize, now: TimestampMs) -> Option<i32> {
-        let evictable = self.sessions.iter().filter(|(_, session)| {
-            now.value() - session.created.value() > EVICTABLE_AFTER_MS && session.partitions.len() < size
-        });
-        evictable.min_by_key(|(_, session)| session.partitions.len()).map(|(id, _)| *id)
+        let evictable = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| now.value() - session.created.value() > EVICTABLE_AFTER_MS && session.weight < size);
+        evictable.min_by_key(|(_, session)| session.weight).map(|(id, _)| *id)
     }
 
     fn remove(&mut self, session_id: i32) {
         if let Some(session) = self.sessions.remove(&session_id) {
             self.by_use.remove(&(session.used, session_id));
-            self.cached_partitions -= session.partitions.len();
+            self.cached_partitions -= session.weight;
+        }
+    }
+}
+
+impl PartitionKey {
+    /// How many partitions it counts as in the cache: one, unless its topic's name is too long to be valid.
+    fn weight(&self) -> usize {
+        match &self.topic {
+            TopicKey::Id(_) => 1,
+            TopicKey::Name(name) => 1 + name.len() / 250,
         }
     }
 }
@@ -303,6 +317,7 @@ impl Session {
             self.partitions.get_mut(place).expect("both maps have the same partitions").position = position;
             return;
         }
+        self.weight += key.weight();
         self.place_of.insert(key.clone(), self.next_place);
         let partition = CachedPartition { key, position, high_watermark: NOT_SENT, log_start_offset: NOT_SENT };
         self.partitions.insert(self.next_place, partition);
@@ -311,6 +326,7 @@ impl Session {
 
     fn forget(&mut self, key: &PartitionKey) {
         if let Some(place) = self.place_of.remove(key) {
+            self.weight -= key.weight();
             self.partitions.remove(&place);
         }
     }

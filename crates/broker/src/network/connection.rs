@@ -6,7 +6,7 @@
 //! Everything here is bounded: a frame by `socket.request.max.bytes`, checked before anything is allocated, while the
 //! buffer grows with the bytes that really came and not with the length that was claimed; the answers that a client
 //! does not read by [`MAX_UNWRITTEN_BYTES`] and one more answer; requests in work by
-//! `vltava.connection.max.requests.in.flight`.
+//! `vltava.connection.max.requests.in.flight`; what a request allocates by [`admission`].
 
 mod discovery;
 mod encrypted;
@@ -31,7 +31,8 @@ use vltava_protocol::frame::{self, Header, Incoming};
 use vltava_security::{Principal, sasl};
 
 use crate::Broker;
-use crate::api::{self, Answer, ConnectionInfo, Grants, Patience, Refusal, RequestContext, api_versions};
+use crate::api::admission::{self, Budget};
+use crate::api::{Answer, Caller, ConnectionInfo, Grants, Patience, Refusal, RequestContext, api_versions};
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
@@ -73,7 +74,9 @@ pub(crate) async fn serve(
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
         Ok(Err(Ended::Idle)) => debug!(%peer, listener, "closing a connection that was idle for too long"),
-        Ok(Err(ended @ (Ended::CutOff | Ended::NotLoggedIn))) => debug!(%peer, listener, "closing connection: {ended}"),
+        Ok(Err(ended @ (Ended::CutOff | Ended::NotLoggedIn | Ended::OverBudget))) => {
+            debug!(%peer, listener, "closing connection: {ended}")
+        }
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
         Err(panic) => error!(%peer, listener, "closing connection: a request handler panicked: {}", panic_text(&panic)),
     }
@@ -93,6 +96,9 @@ enum Ended {
     /// The audit log has the reason.
     #[error("the client is not logged in")]
     NotLoggedIn,
+    /// Admission has logged the reason.
+    #[error("a request was refused, and no response could say so")]
+    OverBudget,
 }
 
 /// Reads and answers requests. Answers that are due are still written before this returns.
@@ -197,9 +203,14 @@ async fn answer_requests<R: AsyncRead + Unpin>(
                 let version = header.version;
                 let context =
                     RequestContext { broker, image, version, client_id, connection: info, patience: &patience };
-                begin(&context, &principal, &grants, &meter, &header, body)
+                let budget = Budget::new(&broker.request_memory);
+                let caller = Caller { principal: &principal, grants: &grants, meter: &meter, budget: &budget };
+                let answer = begin(&caller, &context, &header, body)
                     .await
-                    .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?
+                    .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
+                let (answer, is_shared) = budget.attach(answer.ok_or(Ended::OverBudget)?);
+                answers.set_urgent(is_shared);
+                answer
             }
             Ok(Incoming::NotBuilt { api_key, version, response }) => {
                 debug!(peer = %info.peer, api_key, version, "refusing an api that is not built yet");
@@ -234,26 +245,24 @@ async fn next_frame<R: AsyncRead + Unpin>(
 
 /// Begins a request, and times it until its answer is there.
 async fn begin(
+    caller: &Caller<'_>,
     context: &RequestContext<'_>,
-    principal: &Principal,
-    grants: &Grants,
-    meter: &Meter<'_>,
     header: &Header,
     body: Bytes,
-) -> Result<Answer, Refusal> {
+) -> Result<Option<Answer>, Refusal> {
     let begun = Instant::now();
     let (broker, api) = (context.broker, header.api.name());
-    let answer = meter.timed(pin!(api::dispatch_as(principal, grants, meter, context, header, body))).await?;
-    let Answer::Later(later) = answer else {
+    let answer = caller.meter.timed(pin!(admission::serve(caller, context, header, body))).await?;
+    let Some(Answer::Later(later)) = answer else {
         broker.metrics.on_answered(api, begun.elapsed());
         return Ok(answer);
     };
     let metrics = broker.metrics.clone();
-    Ok(Answer::Later(Box::pin(async move {
+    Ok(Some(Answer::Later(Box::pin(async move {
         let answer = later.await;
         metrics.on_answered(api, begun.elapsed());
         answer
-    })))
+    }))))
 }
 
 fn client_name(header: &Header) -> String {

@@ -566,6 +566,10 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(1)
         .honoured()
         .says("After this many entries of the metadata log a snapshot takes their place."),
+    long("vltava.request.max.memory.bytes", "268435456", Medium)
+        .at_least(16_777_216)
+        .honoured()
+        .says("A request that would take more memory to serve is refused. All large requests together take at most twice this."),
     long("vltava.scrub.bytes.per.second", "4194304", Low)
         .at_least(1)
         .honoured()

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,9 @@ use crate::api::{Answer, Piece, Refusal};
 
 /// Frames handed to one system call.
 const MAX_SLICES: usize = 64;
+
+/// A client that reads nothing for this long is disconnected if its answers hold memory that other requests may need.
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Where the reading side of a connection puts answers, in the order of the requests.
 pub(super) struct AnswerQueue {
@@ -41,7 +44,19 @@ struct Backlog {
     /// Of frames that are ready, be they in memory or in files. Answers to come are small: only Produce is answered later.
     bytes: AtomicUsize,
     answers: AtomicUsize,
+    /// Whether one of the answers may hold shared memory.
+    is_urgent: AtomicBool,
     shrank: Notify,
+}
+
+impl Backlog {
+    fn write_timeout(&self, idle: Option<Duration>) -> Option<Duration> {
+        if self.is_urgent.load(Ordering::Relaxed) {
+            Some(idle.unwrap_or(STALL_TIMEOUT).min(STALL_TIMEOUT))
+        } else {
+            idle
+        }
+    }
 }
 
 /// A queue of at most `max_answers`.
@@ -70,6 +85,13 @@ impl AnswerQueue {
         self.backlog.answers.fetch_add(1, Ordering::Relaxed);
         // The writing side ends first only when the connection does; the reading side learns of it by `closed`.
         let _ = self.answers.send(queued).await;
+    }
+
+    /// Says whether the next answer holds shared memory. If so, [`STALL_TIMEOUT`] applies until the client has caught up.
+    pub(super) fn set_urgent(&self, is_urgent: bool) {
+        if is_urgent || !self.has_unanswered() {
+            self.backlog.is_urgent.store(is_urgent, Ordering::Relaxed);
+        }
     }
 
     /// Waits until the client has read all but `bytes` of its answers.
@@ -170,7 +192,7 @@ impl Ready {
 async fn write_all<W: FileSink>(stream: &mut W, ready: &mut Ready, backlog: &Backlog, idle: Option<Duration>) -> bool {
     while !ready.pieces.is_empty() {
         let write = write_some(stream, ready);
-        let written = match idle {
+        let written = match backlog.write_timeout(idle) {
             Some(idle) => tokio::time::timeout(idle, write).await.unwrap_or(Ok(0)),
             None => write.await,
         };

@@ -18,7 +18,8 @@ use vltava_security::Principal;
 use vltava_security::sasl::{AuthenticationError, Mechanism, ScramUsers, ServerConfig, ServerExchange, Step};
 use vltava_types::ErrorCode;
 
-use crate::api::{Answer, Grants, Patience, RequestContext, api_versions};
+use crate::api::admission::Budget;
+use crate::api::{Answer, Caller, Grants, Patience, RequestContext, api_versions};
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::ReadError;
 use crate::network::connection::{MAX_UNWRITTEN_BYTES, begin};
@@ -123,8 +124,11 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                         connection: info,
                         patience: &Patience::default(),
                     };
-                    let answer = begin(&context, &anonymous, &Grants::default(), &no_quotas, &header, body).await;
-                    let answer = answer.map_err(Failure::new)?;
+                    let (grants, budget) = (Grants::default(), Budget::new(&context.broker.request_memory));
+                    let caller = Caller { principal: &anonymous, grants: &grants, meter: &no_quotas, budget: &budget };
+                    let answer = begin(&caller, &context, &header, body).await;
+                    let answer =
+                        answer.map_err(Failure::new)?.ok_or_else(|| Failure::new("the request is too large"))?;
                     // The error code follows the length and the correlation id in every version.
                     knows_versions = matches!(&answer, Answer::Frame(frame) if frame[8..10] == [0, 0]);
                     self.channel.answers.send(answer).await;
