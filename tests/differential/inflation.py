@@ -11,6 +11,8 @@ from schemas import Field, Message, Schema, schema
 #: Stands where the entries of a distinct array differ: at the end of a string, or as an int32.
 MARK = b"####"
 INDEXES = {"Index", "Partition", "PartitionIndex", "Partitions", "PartitionIndexes", "BrokerIds", "Replicas"}
+#: Their elements do not count as entries.
+REPLICA_LISTS = {"BrokerIds", "Replicas"}
 LONG_STRING = "x" * 32_000
 
 Path = tuple[Field, ...]
@@ -90,6 +92,8 @@ def _first(array: Field, parent: Message) -> Any:
 
 
 def _count_entries(field: Field, value: Any) -> int:
+    if field.name in REPLICA_LISTS:
+        return 0
     if field.type == "array":
         return sum(1 + _count_entries(field.children[0], entry) for entry in value or [])
     return sum(_count_entries(member, value.get(member.name)) for member in field.children)

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from select import select
+from unittest import mock
 
 import pytest
 
@@ -17,7 +18,7 @@ from endpoint import BROKER, TOPIC, Endpoint
 from examples import EXAMPLES
 from harness import wire
 from harness.processes import Cluster, wait_for
-from inflation import LONG_STRING, Inflated, arrays
+from inflation import LONG_STRING, REPLICA_LISTS, Inflated, arrays
 from pair import SETTINGS
 from schemas import schema
 from scope import Scope
@@ -34,8 +35,6 @@ BULK_APIS = {"Produce", "JoinGroup", "SyncGroup"}
 #: The broker is killed when it has this much, so that a failing test cannot exhaust the machine.
 HARD_CAP = 2048 * MIB
 TIMEOUT_SECONDS = 180
-#: Their elements do not count as entries.
-REPLICA_LISTS = {"BrokerIds", "Replicas"}
 #: These versions have no error code.
 CLOSED_WHEN_REFUSED = {("DescribeLogDirs", 1), ("DescribeLogDirs", 2)}
 
@@ -107,7 +106,10 @@ def running(directory, limit, **settings):
         "super.users": "User:ANONYMOUS", "socket.request.max.bytes": str(BULK_FRAME_BYTES),
     })
     try:
-        yield Broker(cluster.start(), limit)
+        # Fixed thresholds make glibc return freed memory, which would otherwise hide what the next request takes.
+        with mock.patch.dict(os.environ, MALLOC_MMAP_THRESHOLD_=str(MIB), MALLOC_TRIM_THRESHOLD_=str(MIB)):
+            cluster.start()
+        yield Broker(cluster, limit)
     finally:
         cluster.destroy()
 
@@ -295,6 +297,13 @@ def test_small_requests_for_gigabytes_are_refused_by_default(default_broker):
         with broker.growing_at_most(DEFAULT_LIMIT, api):
             assert broker.errors(api, version, Inflated(api, version, request, path).repeated(count)) == {error}
     broker.assert_serves()
+
+
+def test_long_names_fill_the_fetch_session_cache_sooner(default_broker):
+    topics = [{"Topic": LONG_STRING, "Partitions": [{"Partition": index} for index in range(1000)]}]
+    first, second = (default_broker.call("Fetch", 12, Topics=topics, SessionEpoch=0)["SessionId"] for _ in range(2))
+    assert first != 0 and second == 0
+    default_broker.call("Fetch", 12, SessionId=first, SessionEpoch=-1)
 
 
 def test_ordinary_large_requests_are_served_by_default(default_broker):

@@ -43,6 +43,9 @@ const BLOCKING_BYTES: usize = 16 << 20;
 /// How long a request waits for shared memory.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A JoinGroup or SyncGroup may wait for minutes. After this long it is part of its group's state and leaves the pool.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Begins or refuses a request. `None` is a refusal that no response can express: it is logged, and the connection closes.
 pub(crate) async fn serve(
     caller: &Caller<'_>,
@@ -92,10 +95,17 @@ async fn serve_large(
         // A permission may have been revoked during the wait.
         let context = RequestContext { image: context.broker.image(), ..*context };
         let mut begun = pin!(begin(caller, &context, header, body));
-        let answer = match wanted {
-            ..BLOCKING_BYTES => begun.await,
-            _ => poll_fn(|waker| task::block_in_place(|| begun.as_mut().poll(waker))).await,
-        };
+        let mut served = poll_fn(|waker| match wanted {
+            ..BLOCKING_BYTES => begun.as_mut().poll(waker),
+            _ => task::block_in_place(|| begun.as_mut().poll(waker)),
+        });
+        if matches!(header.api, ApiKey::JoinGroup | ApiKey::SyncGroup) {
+            match tokio::time::timeout(HANDOVER_TIMEOUT, &mut served).await {
+                Ok(answer) => return answer.map(Some),
+                Err(_) => budget.release(),
+            }
+        }
+        let answer = served.await;
         match budget.shortage() {
             None => return answer.map(Some),
             Some(needed) => wanted = needed,
