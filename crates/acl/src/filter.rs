@@ -43,6 +43,13 @@ pub enum InvalidFilter {
 }
 
 impl AclFilter {
+    /// The resource type and name that every matching ACL has, if the filter fixes both.
+    #[must_use]
+    pub fn only_resource(&self) -> Option<(ResourceType, &str)> {
+        let is_exact = matches!(self.pattern_type, PatternFilter::Any | PatternFilter::Only(_));
+        self.resource_type.zip(self.resource_name.as_deref()).filter(|_| is_exact)
+    }
+
     /// The filter with these fields, given in the order and with the codes of the wire.
     pub fn from_codes(
         resource_type: i8,

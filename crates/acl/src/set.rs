@@ -64,7 +64,12 @@ impl AclSet {
 
     /// The ACLs that a filter selects, in the order of [`Self::iter`].
     pub fn matching<'a>(&'a self, filter: &AclFilter) -> impl Iterator<Item = &'a AclBinding> {
-        self.iter().filter(move |acl| filter.matches(acl))
+        let resource = filter.only_resource();
+        let node = resource.and_then(|(resource_type, name)| self.node(resource_type, name));
+        let named = node.into_iter().flat_map(|node| [&node.literal, &node.prefixed]);
+        let named = named.flat_map(|pattern| pattern.0.iter().map(|entry| &entry.acl));
+        let all = resource.is_none().then(|| self.iter()).into_iter().flatten();
+        named.chain(all).filter(move |acl| filter.matches(acl))
     }
 
     /// Every pattern of a resource type. Some are empty.

@@ -15,6 +15,7 @@ mod full_disks;
 mod growth;
 mod heartbeats;
 mod isr;
+mod metric_names;
 mod partition_update;
 mod placement;
 mod producer_ids;
@@ -31,6 +32,7 @@ use vltava_types::{BrokerId, IncarnationId};
 
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
+use metric_names::MetricNames;
 use sessions::Sessions;
 
 pub use configs::check_topic_operations;
@@ -104,6 +106,7 @@ pub struct Controller {
     next_balancing_ms: Option<i64>,
     next_growth_ms: Option<i64>,
     next_wait_ms: Option<i64>,
+    metric_names: MetricNames,
 }
 
 impl Controller {
@@ -117,6 +120,7 @@ impl Controller {
             next_balancing_ms: None,
             next_growth_ms: None,
             next_wait_ms: None,
+            metric_names: MetricNames::default(),
         }
     }
 

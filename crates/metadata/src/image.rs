@@ -9,11 +9,12 @@ use vltava_types::{
     TopicPartition,
 };
 
+use crate::map::ImageMap;
 use crate::quotas::ClientQuotas;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::scram::ScramCredentials;
 
-/// Everything the quorum has agreed on. Cloning is cheap: large parts are shared and copied on write.
+/// Everything the quorum has agreed on. Clones share their parts, and a change copies only the path to what it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterImage {
     /// The last entry replayed. Set by the quorum, not by [`ClusterImage::replay`].
@@ -23,9 +24,9 @@ pub struct ClusterImage {
     /// Empty until the first controller has formed the cluster.
     pub cluster_id: String,
     pub brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,
-    pub topics: Arc<BTreeMap<TopicId, Arc<TopicImage>>>,
-    pub topic_ids: Arc<BTreeMap<String, TopicId>>,
-    pub configs: Arc<BTreeMap<ConfigResource, Arc<ConfigImage>>>,
+    pub topics: Arc<ImageMap<TopicId, Arc<TopicImage>>>,
+    pub topic_ids: Arc<ImageMap<String, TopicId>>,
+    pub configs: Arc<ImageMap<ConfigResource, Arc<ConfigImage>>>,
     pub features: Arc<BTreeMap<String, i16>>,
     pub next_producer_id: ProducerId,
     /// The largest broker epoch ever given out, also to brokers since unregistered.
@@ -320,7 +321,7 @@ impl ClusterImage {
 
     fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
         let configs = Arc::make_mut(&mut self.configs);
-        let entries = Arc::make_mut(configs.entry(resource.clone()).or_default());
+        let entries = Arc::make_mut(configs.get_or_default(resource.clone()));
         match value {
             Some(value) => {
                 entries.insert(name.to_owned(), value.to_owned());

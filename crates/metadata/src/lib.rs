@@ -9,9 +9,11 @@ pub mod configs;
 pub mod controller;
 pub mod features;
 mod image;
+mod map;
 pub mod quotas;
 mod record;
 pub mod scram;
 
 pub use image::{BrokerImage, ClusterImage, ConfigImage, PartitionImage, TopicImage};
+pub use map::{ImageMap, MapChange, MapIter, MapRange};
 pub use record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::map::ImageMap;
+
 /// All quotas, by entity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientQuotas {
     /// Invariant: every entity has a value.
-    entities: BTreeMap<QuotaEntity, QuotaValues>,
+    entities: ImageMap<QuotaEntity, QuotaValues>,
 }
 
 /// The quotas of one entity.

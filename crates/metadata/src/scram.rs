@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::map::ImageMap;
+
 /// All users' credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScramCredentials {
     /// Invariant: every user has a credential.
-    users: BTreeMap<String, BTreeMap<ScramMechanism, Arc<ScramCredential>>>,
+    users: ImageMap<String, BTreeMap<ScramMechanism, Arc<ScramCredential>>>,
     has_initial_users: bool,
 }
 
@@ -56,7 +58,7 @@ impl ScramCredentials {
     }
 
     pub(crate) fn set(&mut self, user: &str, mechanism: ScramMechanism, credential: Option<&ScramCredential>) {
-        let credentials = self.users.entry(user.to_owned()).or_default();
+        let credentials = self.users.get_or_default(user.to_owned());
         match credential {
             Some(credential) => credentials.insert(mechanism, Arc::new(credential.clone())),
             None => credentials.remove(&mechanism),

@@ -27,7 +27,7 @@ fn places(settings: &str) -> (ClusterImage, BTreeMap<String, String>) {
                 continue;
             }
         };
-        let configs = Arc::make_mut(&mut image.configs).entry(resource).or_default();
+        let configs = Arc::make_mut(&mut image.configs).get_or_default(resource);
         Arc::make_mut(configs).insert(name.to_owned(), value.to_owned());
     }
     (image, properties)

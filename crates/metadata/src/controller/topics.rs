@@ -1,12 +1,11 @@
 //! Topics: creation, more partitions, deletion.
 
-use std::collections::BTreeMap;
-
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
 use super::configs::check_topic_configs;
 use super::draft::{Draft, error};
 use super::growth;
+use super::metric_names::MetricNames;
 use super::placement::{check_manual_assignment, place};
 use super::{
     Controller, ControllerError, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail,
@@ -26,13 +25,16 @@ const MAX_NAME_LENGTH: usize = 249;
 type Expansions = Vec<(String, Result<(), ControllerError>)>;
 
 impl Controller {
-    pub(super) fn create_topics(&self, image: &ClusterImage, request: &CreateTopics) -> Decision<Vec<CreatedTopic>> {
+    pub(super) fn create_topics(
+        &mut self,
+        image: &ClusterImage,
+        request: &CreateTopics,
+    ) -> Decision<Vec<CreatedTopic>> {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         let mut budget = self.config.max_partitions_per_request;
-        let mut metrics = MetricNames::new(image, &request.topics);
         let mut created = vec![];
         for topic in &request.topics {
-            let result = create_topic(&mut draft, topic, &mut metrics, &mut budget);
+            let result = create_topic(&mut draft, topic, &mut self.metric_names, &mut budget);
             created.push(CreatedTopic { name: topic.name.clone(), result });
         }
         decide_unless(request.validate_only, draft, created)
@@ -75,7 +77,10 @@ fn create_topic(
         let message = format!("Topic '{}' already exists.", request.name);
         return Err(error(ErrorCode::TopicAlreadyExists, message));
     }
-    metrics.check_collision(&request.name)?;
+    if let Some(existing) = metrics.collision(&draft.image, &request.name) {
+        let message = format!("Topic '{}' collides with existing topic: {existing}", request.name);
+        return Err(error(ErrorCode::InvalidTopicException, message));
+    }
     if request.topic_id.is_zero() || draft.image.topic(request.topic_id).is_some() {
         return Err(error(ErrorCode::InvalidRequest, "The topic id must be a new one."));
     }
@@ -109,7 +114,6 @@ fn create_topic(
     for partition in partitions {
         draft.push(MetadataRecord::Partition(partition));
     }
-    metrics.add(&request.name);
     Ok(detail)
 }
 
@@ -134,46 +138,6 @@ fn check_name(name: &str) -> Result<(), ControllerError> {
         ));
     }
     Ok(())
-}
-
-/// The topics by the names of their metrics, in which `.` and `_` are the same. Built once for all topics of a request: there may
-/// be thousands of either.
-struct MetricNames(BTreeMap<String, String>);
-
-impl MetricNames {
-    /// Empty if no topic of the request can collide.
-    fn new(image: &ClusterImage, requested: &[CreateTopic]) -> Self {
-        let mut metrics = Self(BTreeMap::new());
-        if requested.iter().any(|topic| can_collide(&topic.name)) {
-            image.topic_ids.keys().for_each(|name| metrics.add(name));
-        }
-        metrics
-    }
-
-    fn add(&mut self, name: &str) {
-        if can_collide(name) {
-            // The first one is told of, as there may be several from before this was checked.
-            self.0.entry(as_metric(name)).or_insert_with(|| name.to_owned());
-        }
-    }
-
-    fn check_collision(&self, name: &str) -> Result<(), ControllerError> {
-        match self.0.get(&as_metric(name)) {
-            Some(existing) => {
-                let message = format!("Topic '{name}' collides with existing topic: {existing}");
-                Err(error(ErrorCode::InvalidTopicException, message))
-            }
-            None => Ok(()),
-        }
-    }
-}
-
-fn can_collide(name: &str) -> bool {
-    name.contains(['.', '_'])
-}
-
-fn as_metric(name: &str) -> String {
-    name.replace('.', "_")
 }
 
 fn check_counts(draft: &Draft<'_>, request: &CreateTopic) -> Result<(usize, i16), ControllerError> {

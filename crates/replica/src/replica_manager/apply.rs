@@ -1,9 +1,10 @@
 //! Applying images: which replicas are hosted here, and who leads them.
 //!
-//! The work is in proportion to what changed. Images share what they have in common, so that comparing addresses
-//! finds the differences.
+//! The work is in proportion to what changed. Images share what they have in common, and the search for differences
+//! skips it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,7 +15,9 @@ use vltava_host::{clock, task};
 use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage, TopicImage};
 use vltava_replication::{BrokerStatus, PartitionAssignment};
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError};
-use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, mutation};
+use vltava_types::{
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid, mutation,
+};
 
 use super::absent::{Absence, Absent, Remedy, remedy};
 use super::{NotOpened, ReplicaManager};
@@ -31,6 +34,9 @@ const CREATE_THREADS: usize = 4;
 /// How many logs are created, or removed, before a newer image is looked for: on a slow disk these take a second.
 const CREATED_AT_ONCE: usize = 32;
 const REMOVED_AT_ONCE: usize = 8;
+
+/// From this many changed partitions, another thread takes over the worker's other tasks while roles are set.
+const MANY_CHANGES: usize = 1000;
 
 /// How long removing logs may take before a newer image is looked for. Each takes several flushes.
 const REMOVAL_TIME: Duration = Duration::from_millis(200);
@@ -133,6 +139,14 @@ impl ReplicaManager {
     /// see [`ReplicaManager::missing`].
     fn assign(&self, before: &ClusterImage, image: &ClusterImage) {
         let changed = changed_partitions(before, image);
+        if changed.len() >= MANY_CHANGES {
+            task::block_in_place(|| self.assign_changed(changed, before, image));
+        } else {
+            self.assign_changed(changed, before, image);
+        }
+    }
+
+    fn assign_changed(&self, changed: BTreeSet<TopicPartition>, before: &ClusterImage, image: &ClusterImage) {
         let (here, gone): (BTreeSet<_>, BTreeSet<_>) =
             changed.into_iter().partition(|id| self.placed_here(*id, image).is_some());
         self.take_out(&gone);
@@ -497,8 +511,8 @@ impl ReplicaManager {
     /// found is closed, and not to be taken for missing.
     fn take_found(&self, name: &PartitionName, topic_id: TopicId) -> Option<(Option<LoadedLog>, Vec<LoadedLog>)> {
         let mut all = self.found.lock();
-        let of_name = |(found, _): &(PartitionName, TopicId), _: &mut LoadedLog| found == name;
-        let named: Vec<LoadedLog> = all.as_mut()?.extract_if(.., of_name).map(|(_, log)| log).collect();
+        let of_name = (name.clone(), TopicId::ZERO)..=(name.clone(), TopicId(Uuid([u8::MAX; 16])));
+        let named: Vec<LoadedLog> = all.as_mut()?.extract_if(of_name, |_, _| true).map(|(_, log)| log).collect();
         drop(all);
         let is_its_own = |log: &LoadedLog| log.log.topic_id() == topic_id || mutation::is_off("trap-31");
         let (mut own, strays): (Vec<_>, Vec<_>) = named.into_iter().partition(is_its_own);
@@ -566,29 +580,40 @@ impl ReplicaManager {
 
     /// The settings of the topics hosted here that may have other ones than before.
     fn changed_configs(&self, before: &ClusterImage, image: &ClusterImage) -> BTreeMap<TopicId, Arc<PartitionConfig>> {
-        let changed = changed_keys(&before.configs, &image.configs);
+        let changed: Vec<&ConfigResource> =
+            image.configs.changes_since(&before.configs).map(|change| change.key).collect();
         let changes_all = changed
             .iter()
             .any(|resource| matches!(resource, ConfigResource::Broker(_) | ConfigResource::ClusterDefault));
-        let is_changed = |id: &TopicId| changes_all || changed.contains(&ConfigResource::Topic(*id));
-        if changed.is_empty() {
-            return BTreeMap::new();
-        }
-        let topics: BTreeSet<TopicId> =
-            self.partitions.read().keys().map(|id| id.topic_id).filter(is_changed).collect();
+        let topics: BTreeSet<TopicId> = {
+            let partitions = self.partitions.read();
+            let hosted = |resource: &ConfigResource| match resource {
+                ConfigResource::Topic(id) => partitions.range(partitions_of(*id)).next().map(|_| *id),
+                _ => None,
+            };
+            if changes_all {
+                partitions.keys().map(|id| id.topic_id).collect()
+            } else {
+                changed.into_iter().filter_map(hosted).collect()
+            }
+        };
         topics.into_iter().map(|id| (id, self.partition_config(image, id))).collect()
     }
 
     fn apply_configs(&self, configs: &BTreeMap<TopicId, Arc<PartitionConfig>>) {
-        if configs.is_empty() {
-            return;
-        }
-        for partition in self.partitions() {
-            if let Some(config) = configs.get(&partition.id().topic_id) {
+        for (topic_id, config) in configs {
+            let hosted: Vec<Arc<Partition>> =
+                self.partitions.read().range(partitions_of(*topic_id)).map(|(_, it)| Arc::clone(it)).collect();
+            for partition in hosted {
                 partition.on_config(Arc::clone(config));
             }
         }
     }
+}
+
+fn partitions_of(topic_id: TopicId) -> RangeInclusive<TopicPartition> {
+    let partition = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+    partition(0)..=partition(i32::MAX)
 }
 
 fn statuses(partition: &PartitionImage, image: &ClusterImage) -> BTreeMap<BrokerId, BrokerStatus> {
@@ -641,16 +666,12 @@ fn report<T>(outcome: &Result<T, StorageError>, partition: &PartitionName) {
 /// All partitions that were added, removed or changed.
 fn changed_partitions(before: &ClusterImage, image: &ClusterImage) -> BTreeSet<TopicPartition> {
     let mut changed = BTreeSet::new();
-    for topic_id in changed_keys(&before.topics, &image.topics) {
-        let (old, new) = (before.topic(topic_id), image.topic(topic_id));
+    for change in image.topics.changes_since(&before.topics) {
+        let (topic_id, old, new) = (*change.key, change.before, change.after);
         let count = |topic: Option<&Arc<TopicImage>>| topic.map_or(0, |topic| topic.partitions.len());
         for index in 0..count(old).max(count(new)) {
-            let partition = |topic: Option<&Arc<TopicImage>>| topic?.partitions.get(index).cloned();
-            let is_same = match (partition(old), partition(new)) {
-                (Some(old), Some(new)) => Arc::ptr_eq(&old, &new),
-                _ => false,
-            };
-            if !is_same {
+            let [old, new] = [old, new].map(|topic| topic?.partitions.get(index));
+            if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(old, new)) {
                 let partition = PartitionIndex(i32::try_from(index).expect("partitions are counted in 31 bits"));
                 changed.insert(TopicPartition { topic_id, partition });
             }

@@ -1,8 +1,9 @@
 //! CreateAcls and DeleteAcls.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use vltava_acl::{AclBinding, AclFilter, PatternFilter};
+use vltava_acl::{AclBinding, AclFilter};
 use vltava_types::ErrorCode;
 
 use super::{
@@ -43,10 +44,14 @@ impl Controller {
         check_count(filters.len(), MAX_FILTERS_PER_REQUEST, "filters")?;
         let mut response: Vec<Vec<AclBinding>> = vec![];
         let mut remaining = MAX_CHANGES_PER_REQUEST;
-        let sorted: Vec<_> = image.acls.iter().collect();
+        // Filters that name no resource visit every ACL, which is faster in a list.
+        let all = LazyCell::new(|| image.acls.iter().collect::<Vec<_>>());
         for filter in filters {
-            let matches = candidates(&sorted, filter).iter().copied().filter(|acl| filter.matches(acl));
-            let matches: Vec<_> = matches.take(remaining + 1).cloned().collect();
+            let matches: Vec<_> = if filter.only_resource().is_some() {
+                image.acls.matching(filter).take(remaining + 1).cloned().collect()
+            } else {
+                all.iter().copied().filter(|acl| filter.matches(acl)).take(remaining + 1).cloned().collect()
+            };
             remaining = remaining.checked_sub(matches.len()).ok_or_else(|| {
                 let message =
                     format!("Cannot remove more than {MAX_CHANGES_PER_REQUEST} acls in a single delete operation.");
@@ -57,18 +62,6 @@ impl Controller {
         let removed: BTreeSet<_> = response.iter().flatten().collect();
         Ok(Decision { records: removed.into_iter().cloned().map(MetadataRecord::RemoveAcl).collect(), response })
     }
-}
-
-/// The part of `sorted` that a filter can match. Most filters name one resource.
-fn candidates<'a>(sorted: &'a [&'a AclBinding], filter: &AclFilter) -> &'a [&'a AclBinding] {
-    let (Some(resource_type), Some(name), PatternFilter::Any | PatternFilter::Only(_)) =
-        (filter.resource_type, &filter.resource_name, filter.pattern_type)
-    else {
-        return sorted;
-    };
-    let start = sorted.partition_point(|acl| (acl.resource_type, &acl.resource_name) < (resource_type, name));
-    let end = sorted.partition_point(|acl| (acl.resource_type, &acl.resource_name) <= (resource_type, name));
-    &sorted[start..end]
 }
 
 /// Fails if an ACL may not be created in any cluster.
