@@ -280,8 +280,8 @@ fn report_deleted_topics(shard: Asker<GroupService>, images: &watch::Receiver<Ar
 }
 
 fn has_lost_topics(previous: &ClusterImage, image: &ClusterImage) -> bool {
-    !Arc::ptr_eq(&previous.topic_ids, &image.topic_ids)
-        && previous.topic_ids.values().any(|topic_id| image.topic(*topic_id).is_none())
+    // A name with another id is a topic that was deleted and created again.
+    image.topic_ids.changes_since(&previous.topic_ids).any(|change| change.before.is_some())
 }
 
 /// By id where one is known; offsets that Kafka stored before 4.1 name their topic only. Looks at the image of the moment

@@ -10,6 +10,9 @@ use vltava_types::{ErrorCode, ProducerId, TimestampMs};
 /// has passed the records, [`Coordinator::complete`] is called and decides what follows. So nothing that a client
 /// was told can be forgotten by a failover (trap 24).
 ///
+/// The shell can yield its thread only between steps. A job over all groups, offsets or ids therefore does a bounded part in
+/// each step, and sets a timer for the rest.
+///
 /// Invariant: the replicated part of the state changes in [`Coordinator::replay`] alone. What is volatile (sessions,
 /// a rebalance under way) is lost on failover and built anew by [`Coordinator::loaded`].
 pub trait Coordinator: Send + 'static {

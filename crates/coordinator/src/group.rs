@@ -6,11 +6,14 @@
 //! loaded, and a generation becomes stored when its leader's assignment does, before any member learns of it.
 //!
 //! One file per concern: `rebalance` holds JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers,
-//! `offsets` the offsets and their retention, `admin` describing, listing and deleting, `consumer` the groups of KIP-848.
+//! `offsets` the offsets, `offset_expiry` their retention, `admin` describing, listing and deleting, `consumer` the groups of
+//! KIP-848.
 
 mod admin;
 mod classic;
 mod consumer;
+mod offset_expiry;
+mod offset_index;
 mod offsets;
 mod pending_offsets;
 mod rebalance;
@@ -43,6 +46,8 @@ pub use consumer::{
     Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
     is_valid_pattern,
 };
+use offset_expiry::OffsetExpiry;
+use offset_index::OffsetIndex;
 use offsets::{CommitKind, PendingPolicy};
 use pending_offsets::{OffsetKey, PendingOffsets};
 pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
@@ -206,7 +211,7 @@ pub enum GroupCompletion {
     Answer(Token, GroupResponse),
     /// A step of a rebalance.
     Rebalance(RebalanceCompletion),
-    /// Look for more expired offsets: there were too many for one round.
+    /// Look for more expired offsets: one round did not reach the last group.
     GoOnExpiring,
 }
 
@@ -218,6 +223,9 @@ pub struct GroupCoordinator {
     replicated: Replicated,
     /// Changed by replay alone.
     pending_offsets: PendingOffsets,
+    /// Changed by replay alone.
+    offset_index: OffsetIndex,
+    offset_expiry: OffsetExpiry,
     /// Every group with stored members or a rebalance under way. Groups known only by their offsets are not here.
     live: BTreeMap<String, ClassicGroup>,
     consumers: ConsumerGroups,
@@ -233,6 +241,8 @@ impl GroupCoordinator {
             config,
             replicated: Replicated::default(),
             pending_offsets: PendingOffsets::default(),
+            offset_index: OffsetIndex::default(),
+            offset_expiry: OffsetExpiry::default(),
             live: BTreeMap::new(),
             emptied: BTreeSet::new(),
             consumers: ConsumerGroups::default(),
@@ -259,6 +269,12 @@ impl GroupCoordinator {
     fn is_consumer_group(&self, group_id: &str) -> bool {
         self.consumer_group(group_id).is_some()
     }
+
+    fn put_offset(&mut self, key: OffsetKey, value: Option<OffsetCommitValue>) {
+        let before = self.replicated.offset(&key).map(|value| value.topic_id);
+        self.offset_index.update(&key, before, value.as_ref().map(|value| value.topic_id));
+        self.replicated.put_offset(key, value);
+    }
 }
 
 impl Coordinator for GroupCoordinator {
@@ -274,7 +290,7 @@ impl Coordinator for GroupCoordinator {
                     Some(_) => self.pending_offsets.supersede(&key),
                     None => self.pending_offsets.remove(&key),
                 }
-                self.replicated.put_offset(key, value);
+                self.put_offset(key, value);
             }
             Some(GroupRecord::GroupMetadata { group_id, value: Some(value) }) => {
                 if self.is_consumer_group(&group_id) {
@@ -314,7 +330,7 @@ impl Coordinator for GroupCoordinator {
 
     fn replay_marker(&mut self, producer_id: ProducerId, committed: bool) {
         for (key, value) in self.pending_offsets.end_transaction(producer_id, committed) {
-            self.replicated.put_offset(key, Some(value));
+            self.put_offset(key, Some(value));
         }
     }
 
@@ -361,7 +377,7 @@ impl Coordinator for GroupCoordinator {
             }
             GroupEvent::DeleteGroups { token, group_ids } => self.delete_groups(token, group_ids),
             GroupEvent::CommittedOffsets { token, limit } => self.committed_offsets(token, limit),
-            GroupEvent::TopicsDeleted { exists } => self.delete_offsets_of_missing_topics(&exists),
+            GroupEvent::TopicsDeleted { exists } => self.delete_offsets_of_missing_topics(exists, now),
         }
     }
 
@@ -373,9 +389,7 @@ impl Coordinator for GroupCoordinator {
             }
             GroupCompletion::Rebalance(completion) => self.complete_rebalance_step(completion, result, now),
             GroupCompletion::GoOnExpiring => {
-                if result.is_ok() {
-                    self.timers.schedule(Timer::Retention, now.monotonic_ms);
-                }
+                self.continue_retention(result, now);
                 Decision::nothing()
             }
         }
@@ -397,6 +411,7 @@ impl Coordinator for GroupCoordinator {
             Timer::Join { group_id } => self.expire_join(&group_id, now),
             Timer::Sync { group_id } => self.expire_sync(&group_id, now),
             Timer::Retention => self.expire_offsets(now),
+            Timer::DeletedTopics => self.delete_orphaned_offsets(now),
         })
     }
 
@@ -413,6 +428,10 @@ impl Coordinator for GroupCoordinator {
 }
 
 impl Replicated {
+    fn offset(&self, (group_id, topic, partition): &OffsetKey) -> Option<&OffsetCommitValue> {
+        self.offsets.get(group_id)?.get(topic)?.get(partition)
+    }
+
     fn put_offset(&mut self, (group_id, topic, partition): OffsetKey, value: Option<OffsetCommitValue>) {
         if let Some(value) = value {
             self.offsets.entry(group_id).or_default().entry(topic).or_default().insert(partition, value);

@@ -7,6 +7,7 @@
 //! This crate never awaits, reads a clock or draws a random number.
 
 mod core;
+mod counts;
 pub mod group;
 mod partition;
 pub mod records;

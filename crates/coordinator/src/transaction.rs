@@ -12,6 +12,7 @@ mod tests;
 mod transitions;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use vltava_protocol::make;
 use vltava_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
@@ -31,6 +32,9 @@ const MAX_HELD_REQUESTS: usize = 256;
 
 /// When a timed-out transaction is aborted again if the log refused the record.
 const ABORT_RETRY_MS: u64 = 500;
+
+/// How many transactional ids one round of the expiration check examines.
+const IDS_PER_ROUND: usize = 1_000;
 
 /// The broker's settings for transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,8 @@ pub struct TransactionCoordinator {
     /// Those that the shell has yet to take, and its request for them.
     untaken: Vec<PreparedTransaction>,
     taker: Option<Token>,
+    /// The last id that the expiration check under way has examined.
+    last_examined: Option<String>,
 }
 
 /// What follows the replication of a decision.
@@ -177,6 +183,7 @@ impl TransactionCoordinator {
             next_serial: 0,
             untaken: Vec::new(),
             taker: None,
+            last_examined: None,
         }
     }
 
@@ -289,10 +296,15 @@ impl TransactionCoordinator {
         self.advance(id, Some(fenced), vec![], now)
     }
 
+    /// One round. The next is due at once unless this one reaches the last id.
     fn expire_ids(&mut self, now: Now) -> Decision<Self> {
+        let start = self.last_examined.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let round = self.transactions.range((start, Bound::Unbounded)).take(IDS_PER_ROUND);
+        self.last_examined = round.clone().nth(IDS_PER_ROUND - 1).map(|(id, _)| id.clone());
         let interval_ms = u64::from(self.config.expiration_interval_ms.max(1).unsigned_abs());
-        self.timers.schedule(Timer::IdExpiration, now.monotonic_ms + interval_ms);
-        let expired = self.transactions.iter().filter(|(_, metadata)| {
+        let pause_ms = if self.last_examined.is_some() { 0 } else { interval_ms };
+        self.timers.schedule(Timer::IdExpiration, now.monotonic_ms + pause_ms);
+        let expired = round.filter(|(_, metadata)| {
             let idle_ms = now.wall_clock.value().saturating_sub(metadata.last_update.value());
             let is_open = metadata.state == TransactionState::Ongoing || metadata.state.is_prepared();
             !is_open && idle_ms >= i64::from(self.config.id_expiration_ms)

@@ -1,11 +1,11 @@
 //! Builds the group coordinator's inputs from broker settings and metadata images.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_coordinator::group::{
-    Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupConfig, GroupTimings, MigrationPolicy, Topics,
+    Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupConfig, GroupTimings, MigrationPolicy,
 };
 use vltava_metadata::configs::Configs;
 use vltava_metadata::features::GROUP_VERSION;
@@ -66,47 +66,65 @@ fn assignor(name: &str) -> Option<Assignor> {
     }
 }
 
-/// Builds a snapshot on the first request after each new image, and shares it among all shards.
+/// Updates the snapshot on the first request after each new image, and shares it among all shards.
 pub(super) fn cluster_source(config: &BrokerConfig, images: watch::Receiver<Arc<ClusterImage>>) -> ClusterSource {
     let (broker_id, properties) = (config.node_id, config.properties.clone());
-    let cache = Mutex::new((Weak::new(), Weak::new(), Arc::default()));
+    let cache: Mutex<(Arc<ClusterImage>, Arc<ClusterSnapshot>)> = Mutex::default();
     Arc::new(move || {
-        let (cached_image, cached_acls, cached) = &mut *cache.lock();
+        let (previous, snapshot) = &mut *cache.lock();
         let image = Arc::clone(&images.borrow());
-        if cached_image.as_ptr() != Arc::as_ptr(&image) {
-            let mut next =
-                snapshot(&Configs { image: &image, broker_id, properties: &properties }, Arc::as_ref(cached));
-            if cached_acls.as_ptr() != Arc::as_ptr(&image.acls) {
-                // ACLs decide which topics a pattern matches.
-                next.topics_version = image.offset.value();
-                *cached_acls = Arc::downgrade(&image.acls);
-            }
-            *cached = Arc::new(next);
-            *cached_image = Arc::downgrade(&image);
+        if !Arc::ptr_eq(previous, &image) {
+            let snapshot = Arc::make_mut(snapshot);
+            update_topics(snapshot, previous, &image);
+            update_timings(snapshot, previous, &Configs { image: &image, broker_id, properties: &properties });
+            *previous = image;
         }
-        Arc::clone(cached)
+        Arc::clone(snapshot)
     })
 }
 
-fn snapshot(configs: &Configs<'_>, previous: &ClusterSnapshot) -> ClusterSnapshot {
-    let image = configs.image;
-    let mut snapshot = previous.clone();
-    let topics = image
-        .topics
-        .values()
-        .map(|topic| (topic.name.clone(), topic.topic_id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)));
-    let topics: Topics = topics.collect();
-    if topics != *previous.topics {
-        snapshot.topics = Arc::new(topics);
+fn update_topics(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, image: &ClusterImage) {
+    // ACLs decide which topics a pattern matches.
+    let mut has_changed = !Arc::ptr_eq(&previous.acls, &image.acls);
+    for change in image.topics.changes_since(&previous.topics) {
+        let [before, after] = [change.before, change.after].map(|topic| topic.map(|topic| topic.partitions.len()));
+        if before == after {
+            continue;
+        }
+        has_changed = true;
+        let topics = Arc::make_mut(&mut snapshot.topics);
+        match change.after {
+            Some(topic) => {
+                let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+                topics.insert(topic.name.clone(), topic.topic_id, count);
+            }
+            None => topics.remove(*change.key),
+        }
+    }
+    if has_changed {
         snapshot.topics_version = image.offset.value();
     }
+}
+
+fn update_timings(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, configs: &Configs<'_>) {
     snapshot.default_timings = timings(configs, &ConfigImage::new());
-    let groups = image.configs.iter().filter_map(|(resource, overrides)| match resource {
-        ConfigResource::Group(group_id) => Some((group_id.clone(), timings(configs, overrides))),
-        _ => None,
-    });
-    snapshot.group_timings = groups.collect();
-    snapshot
+    let mut groups = Vec::new();
+    for change in configs.image.configs.changes_since(&previous.configs) {
+        match change.key {
+            ConfigResource::Group(group_id) => groups.push(group_id.clone()),
+            // The defaults and bounds of every group's timings may have changed.
+            ConfigResource::Broker(_) | ConfigResource::ClusterDefault => {
+                groups.extend(snapshot.group_timings.keys().cloned());
+            }
+            ConfigResource::Topic(_) | ConfigResource::ClientMetrics(_) => {}
+        }
+    }
+    for group_id in groups {
+        match configs.image.configs.get(&ConfigResource::Group(group_id.clone())) {
+            Some(overrides) => snapshot.group_timings.insert(group_id, timings(configs, overrides)),
+            None => snapshot.group_timings.remove(&group_id),
+        };
+    }
 }
 
 fn timings(configs: &Configs<'_>, overrides: &ConfigImage) -> GroupTimings {

@@ -1,6 +1,7 @@
 //! One live classic group: its members and the rules that need nothing but them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use bytes::Bytes;
 use vltava_protocol::make;
@@ -9,6 +10,7 @@ use vltava_protocol::messages::join_group_response::JoinGroupResponseMember;
 use vltava_types::{ErrorCode, TimestampMs};
 
 use crate::core::{LogRecord, Token};
+use crate::counts::Counts;
 use crate::records::{GroupMetadataValue, GroupRecord, MemberMetadata, subscribed_topics};
 
 /// The protocol type of consumers, whose subscriptions the coordinator can read.
@@ -88,6 +90,10 @@ pub(super) struct ClassicGroup {
     pub initial_remaining_ms: i32,
     /// The leader's assignment for this generation is being stored.
     pub is_storing_assignment: bool,
+    /// How many members support each protocol.
+    protocols: Counts<String>,
+    /// The member last found not to have joined. The next search starts there, so a join phase visits each member once.
+    last_absent: String,
 }
 
 impl ClassicGroup {
@@ -110,6 +116,8 @@ impl ClassicGroup {
             initial_delay_ms: 0,
             initial_remaining_ms: 0,
             is_storing_assignment: false,
+            protocols: Counts::default(),
+            last_absent: String::new(),
         }
     }
 
@@ -215,7 +223,24 @@ impl ClassicGroup {
         }
         self.pending_join.remove(&member.member_id);
         self.leader.get_or_insert_with(|| member.member_id.clone());
-        self.members.insert(member.member_id.clone(), member);
+        self.put(member);
+    }
+
+    /// Stores a member in place of any with its id.
+    pub fn put(&mut self, member: Member) {
+        count_protocols(&mut self.protocols, &member.protocols, Counts::add);
+        if let Some(replaced) = self.members.insert(member.member_id.clone(), member) {
+            count_protocols(&mut self.protocols, &replaced.protocols, Counts::remove);
+        }
+    }
+
+    /// Replaces the protocols of an existing member, and returns the member.
+    pub fn set_protocols(&mut self, member_id: &str, protocols: Vec<(String, Bytes)>) -> &mut Member {
+        let member = self.members.get_mut(member_id).expect("the caller has found this member");
+        count_protocols(&mut self.protocols, &protocols, Counts::add);
+        count_protocols(&mut self.protocols, &member.protocols, Counts::remove);
+        member.protocols = protocols;
+        member
     }
 
     /// Takes a member out, and passes its leadership on.
@@ -223,6 +248,9 @@ impl ClassicGroup {
         self.pending_join.remove(member_id);
         self.pending_sync.remove(member_id);
         let removed = self.members.remove(member_id);
+        if let Some(member) = &removed {
+            count_protocols(&mut self.protocols, &member.protocols, Counts::remove);
+        }
         if let Some(instance_id) = removed.as_ref().and_then(|member| member.group_instance_id.as_deref()) {
             self.static_members.remove(instance_id);
         }
@@ -272,7 +300,7 @@ impl ClassicGroup {
     }
 
     fn is_supported_by_all(&self, protocol: &str) -> bool {
-        self.members.values().all(|member| member.supports(protocol))
+        self.protocols.count(protocol) == self.members.len()
     }
 
     /// The protocol that most members prefer among those that all support; a tie goes to the leader's preference.
@@ -297,8 +325,13 @@ impl ClassicGroup {
         winner.map(|(name, _)| name.to_owned()).expect("a member is admitted only with a protocol that all support")
     }
 
-    pub fn has_all_members_joined(&self) -> bool {
-        self.pending_join.is_empty() && self.members.values().all(|member| member.awaiting_join.is_some())
+    pub fn has_all_members_joined(&mut self) -> bool {
+        if !self.pending_join.is_empty() {
+            return false;
+        }
+        let rest = self.members.range::<str, _>((Bound::Included(self.last_absent.as_str()), Bound::Unbounded));
+        let absent = rest.chain(&self.members).find(|(_, member)| member.awaiting_join.is_none());
+        absent.inspect(|(member_id, _)| self.last_absent.clone_from(member_id)).is_none()
     }
 
     pub fn count_awaiting_join(&self) -> usize {
@@ -363,10 +396,6 @@ impl ClassicGroup {
 }
 
 impl Member {
-    pub fn supports(&self, protocol: &str) -> bool {
-        self.protocols.iter().any(|(name, _)| name == protocol)
-    }
-
     /// The metadata for the protocol; empty if the member does not know it.
     pub fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| Some(name.as_str()) == protocol);
@@ -380,6 +409,17 @@ impl Member {
                 .iter()
                 .zip(protocols)
                 .all(|((name, metadata), other)| *name == *other.name && *metadata == other.metadata)
+    }
+}
+
+/// Applies `count` once to each name, which a member may list twice.
+pub(super) fn count_protocols(
+    counts: &mut Counts<String>,
+    protocols: &[(String, Bytes)],
+    count: fn(&mut Counts<String>, &String) -> bool,
+) {
+    for name in protocols.iter().map(|(name, _)| name).collect::<BTreeSet<_>>() {
+        count(counts, name);
     }
 }
 

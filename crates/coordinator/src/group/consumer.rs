@@ -16,6 +16,7 @@ mod describe;
 mod draft;
 mod embedded;
 mod heartbeat;
+mod members;
 mod migration;
 mod patterns;
 mod reconcile;
@@ -26,6 +27,7 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use vltava_types::ErrorCode;
@@ -34,6 +36,7 @@ use super::timers::Timer;
 use super::{Decision, GroupCoordinator};
 use crate::core::{LogRecord, Now};
 use crate::records::MAX_STRING_LENGTH;
+use crate::records::consumer_group::GroupMetadata;
 pub use assignors::Assignor;
 pub use config::{
     ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
@@ -54,17 +57,31 @@ pub(super) struct ConsumerGroups {
     cluster: ClusterSource,
     /// Changed by replay alone.
     stored: BTreeMap<String, ConsumerGroup>,
-    /// For each group, the last [`ClusterSnapshot::topics_version`] found to require no change.
-    checked_versions: BTreeMap<String, i64>,
+    checks: BTreeMap<String, TopicsCheck>,
+}
+
+/// The last topics with which a group's patterns and topics hash were found to agree.
+struct TopicsCheck {
+    /// [`ClusterSnapshot::topics_version`]
+    version: i64,
+    /// The check holds only while the stored group has this epoch and hash. The log may have refused them.
+    metadata: GroupMetadata,
+    /// Kept for patterns, which then need to be matched only against the names that change.
+    topics: Option<Arc<Topics>>,
 }
 
 impl ConsumerGroups {
     pub fn new(config: ConsumerGroupConfig, cluster: ClusterSource) -> Self {
-        Self { config, cluster, stored: BTreeMap::new(), checked_versions: BTreeMap::new() }
+        Self { config, cluster, stored: BTreeMap::new(), checks: BTreeMap::new() }
     }
 
     pub fn ids(&self) -> impl Iterator<Item = &String> {
         self.stored.keys()
+    }
+
+    /// The first group id in `range`.
+    pub fn first_id(&self, range: (Bound<&str>, Bound<&str>)) -> Option<&String> {
+        self.stored.range::<str, _>(range).next().map(|(group_id, _)| group_id)
     }
 
     pub fn contains(&self, group_id: &str) -> bool {
@@ -125,11 +142,15 @@ impl GroupCoordinator {
     ) -> Result<(Vec<LogRecord>, T), E> {
         let consumers = &mut self.consumers;
         let cluster = (consumers.cluster)();
-        let was_checked =
-            new_group.is_none() && consumers.checked_versions.get(group_id) == Some(&cluster.topics_version);
+        let stored = consumers.stored.get(group_id).filter(|_| new_group.is_none());
+        let group = new_group.map_or_else(|| Cow::Borrowed(&consumers.stored[group_id]), Cow::Owned);
+        let check =
+            consumers.checks.get(group_id).filter(|check| stored.is_some_and(|it| it.metadata == check.metadata));
+        let was_checked = check.is_some_and(|check| check.version == cluster.topics_version);
         let mut draft = Draft {
             group_id,
-            group: new_group.map_or_else(|| Cow::Borrowed(&consumers.stored[group_id]), Cow::Owned),
+            hashed_names: group.members.named_topics().clone(),
+            group,
             config: &consumers.config,
             topics: &cluster.topics,
             topics_version: cluster.topics_version,
@@ -138,16 +159,28 @@ impl GroupCoordinator {
             now,
             describable: None,
             are_topics_checked: was_checked,
+            matched_topics: check.and_then(|check| check.topics.clone()),
             needs_new_epoch: false,
         };
         let response = edit(&mut draft)?;
-        let are_patterns_checked = draft.can_resolve_patterns() || draft.group.patterns.is_empty();
-        let Cow::Owned(group) = draft.group else {
-            if draft.are_topics_checked && are_patterns_checked && !was_checked {
-                consumers.checked_versions.insert(group_id.to_owned(), cluster.topics_version);
-            }
-            return Ok((Vec::new(), response));
-        };
+        let has_patterns = !draft.group.patterns.is_empty();
+        let are_patterns_checked = draft.can_resolve_patterns() || !has_patterns;
+        // The log may accept the new epoch and refuse a pattern's new matches. A pattern that is not stored is resolved anyway.
+        let is_current = |(pattern, old)| draft.group.patterns.get::<String>(pattern).is_none_or(|new| new == old);
+        let are_patterns_stored = stored.is_some_and(|stored| stored.patterns.iter().all(is_current));
+        let is_checked = was_checked || (draft.are_topics_checked && are_patterns_checked && are_patterns_stored);
+        let Draft { group, .. } = draft;
+        let has_new_epoch = stored.is_none_or(|stored| stored.metadata != group.metadata);
+        if is_checked && (has_new_epoch || !was_checked) {
+            // With an authorizer, the ACLs may change the matches of any name.
+            let keeps_topics = has_patterns && are_patterns_stored && !consumers.config.has_authorizer;
+            let topics = keeps_topics.then(|| Arc::clone(&cluster.topics));
+            let check = TopicsCheck { version: cluster.topics_version, metadata: group.metadata, topics };
+            consumers.checks.insert(group_id.to_owned(), check);
+        } else if has_new_epoch {
+            consumers.checks.remove(group_id);
+        }
+        let Cow::Owned(group) = group else { return Ok((Vec::new(), response)) };
         let downgrade = self.downgrade(group_id, &group, &cluster.topics, now);
         Ok((downgrade.unwrap_or_else(|| self.consumers.changes(group_id, &group)), response))
     }
@@ -156,7 +189,7 @@ impl GroupCoordinator {
     pub(super) fn restart_consumer_sessions(&mut self, now: Now) {
         for (group_id, group) in self.consumers.stored.iter().filter(|(id, _)| !self.live.contains_key(*id)) {
             let timings = (self.consumers.cluster)().timings(group_id);
-            for (member_id, member) in &group.members {
+            for (member_id, member) in group.members.iter() {
                 self.timers.schedule_after(
                     Timer::session(group_id, member_id),
                     now,

@@ -1,4 +1,4 @@
-//! Committed offsets: OffsetCommit, OffsetFetch, OffsetDelete, and how offsets end (retention, deleted topics).
+//! Committed offsets: OffsetCommit, OffsetFetch and OffsetDelete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +16,12 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, 
 
 use super::classic::GroupState;
 use super::rebalance::answer;
-use super::timers::Timer;
-use super::{
-    CommittedOffset, CommittedOffsets, Decision, GroupCompletion, GroupCoordinator, GroupResponse, TopicExists,
-};
+use super::{CommittedOffset, CommittedOffsets, Decision, GroupCompletion, GroupCoordinator, GroupResponse};
 use crate::core::{LogRecord, Now, Token};
 use crate::records::{GroupRecord, MAX_STRING_LENGTH, OffsetCommitValue};
 
 /// "No retention of its own": since OffsetCommit 5 the broker alone decides.
 const DEFAULT_RETENTION_TIME: i64 = -1;
-
-/// How many tombstones one round of the retention search writes at most; the rest follows in the next round, as soon as
-/// these are durable.
-const MAX_EXPIRED_PER_ROUND: usize = 1000;
 
 /// Which API commits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -201,9 +194,8 @@ impl GroupCoordinator {
         let mut committed = CommittedOffsets::default();
         for (group_id, topics) in &self.replicated.offsets {
             let count = topics.values().map(BTreeMap::len).sum::<usize>();
-            if committed.untold > 0 || committed.offsets.len() + count > limit {
-                committed.untold += count;
-                continue;
+            if committed.offsets.len() + count > limit {
+                break;
             }
             committed.offsets.extend(topics.iter().flat_map(|(topic, partitions)| {
                 partitions.iter().map(move |(partition, value)| CommittedOffset {
@@ -215,6 +207,7 @@ impl GroupCoordinator {
                 })
             }));
         }
+        committed.untold = self.offset_index.total() - committed.offsets.len();
         answer(token, GroupResponse::CommittedOffsets(committed))
     }
 
@@ -240,100 +233,6 @@ impl GroupCoordinator {
         let committed = topics.flat_map(|(topic, partitions)| partitions.keys().map(move |index| (topic, *index)));
         let partitions: BTreeSet<_> = committed.chain(self.pending_offsets.partitions_of(group_id)).collect();
         partitions.into_iter().map(|(topic, partition)| offset_record(group_id, topic, partition, None)).collect()
-    }
-
-    pub(super) fn delete_offsets_of_missing_topics(&mut self, exists: &TopicExists) -> Decision {
-        let mut records = Vec::new();
-        for (group_id, topics) in &self.replicated.offsets {
-            for (topic, partitions) in topics {
-                for (partition, value) in partitions {
-                    if !exists(topic, value.topic_id) {
-                        self.emptied.insert(group_id.clone());
-                        records.push(offset_record(group_id, topic, *partition, None));
-                    }
-                }
-            }
-        }
-        for ((group_id, topic, partition), topic_id) in self.pending_offsets.iter() {
-            // A committed offset was either deleted above or belongs to a new topic of the same name.
-            let committed = self.replicated.offsets.get(group_id).and_then(|topics| topics.get(topic)?.get(partition));
-            if committed.is_none() && !exists(topic, topic_id) {
-                records.push(offset_record(group_id, topic, *partition, None));
-            }
-        }
-        Decision { records, ..Decision::nothing() }
-    }
-
-    /// One round of `offsets.retention.minutes`.
-    pub(super) fn expire_offsets(&mut self, now: Now) -> Decision {
-        self.emptied.clear();
-        let mut records = Vec::new();
-        let stored_groups = self.replicated.groups.keys().chain(self.consumers.ids());
-        let group_ids: BTreeSet<&String> = stored_groups.chain(self.replicated.offsets.keys()).collect();
-        for group_id in group_ids {
-            if records.len() >= MAX_EXPIRED_PER_ROUND {
-                break;
-            }
-            self.expire_group(group_id, now.wall_clock, &mut records);
-        }
-        // Also if the log refuses the records: the same ones would be found again.
-        self.schedule_retention(now);
-        let completion = (records.len() >= MAX_EXPIRED_PER_ROUND).then_some(GroupCompletion::GoOnExpiring);
-        Decision { records, completion, ..Decision::nothing() }
-    }
-
-    pub(super) fn schedule_retention(&mut self, now: Now) {
-        let pause_ms = self.config.offsets_retention_check_interval_ms;
-        self.timers.schedule(Timer::Retention, now.monotonic_ms + pause_ms);
-    }
-
-    fn expire_group(&self, group_id: &str, now: TimestampMs, records: &mut Vec<LogRecord>) {
-        let group = self.live.get(group_id);
-        let mut keeps_offsets = self.pending_offsets.has_group(group_id);
-        for (topic, partitions) in self.replicated.offsets.get(group_id).into_iter().flatten() {
-            for (partition, value) in partitions {
-                // The tombstone would delete a pending offset too.
-                if self.is_expired(group_id, topic, value, now)
-                    && !self.pending_offsets.contains(group_id, topic, *partition)
-                {
-                    records.push(offset_record(group_id, topic, *partition, None));
-                } else {
-                    keeps_offsets = true;
-                }
-            }
-        }
-        let is_empty = group.is_none_or(|group| group.state == GroupState::Empty && group.pending_join.is_empty());
-        if keeps_offsets || !is_empty || self.consumer_group(group_id).is_some_and(|group| !group.is_empty()) {
-            return;
-        }
-        records.extend(self.consumers.tombstones(group_id));
-        if self.replicated.groups.contains_key(group_id) {
-            records.push(GroupRecord::GroupMetadata { group_id: group_id.to_owned(), value: None }.encode());
-        }
-    }
-
-    /// Kafka's rules (KIP-211): retention runs from when the group became empty; for consumers that do without groups,
-    /// from the commit; and in a stable group from the commit, for topics that nobody there is subscribed to. Other than
-    /// in Kafka, it never runs from before the commit: an administrator may have set the offset of a long-empty group.
-    fn is_expired(&self, group_id: &str, topic: &str, value: &OffsetCommitValue, now: TimestampMs) -> bool {
-        let base = match (self.live.get(group_id), self.consumer_group(group_id)) {
-            (_, Some(group)) => match group.retention_start(topic, value.commit_timestamp) {
-                Some(start) => start,
-                None => return false,
-            },
-            (Some(group), _) if group.protocol_type.is_some() => match group.state {
-                GroupState::Empty => value.commit_timestamp.max(group.current_state_timestamp.unwrap_or_default()),
-                GroupState::Stable if group.subscribed_topics.is_some() && !group.is_subscribed_to(topic) => {
-                    value.commit_timestamp
-                }
-                GroupState::Stable | GroupState::PreparingRebalance | GroupState::CompletingRebalance => return false,
-            },
-            _ => value.commit_timestamp,
-        };
-        match value.expire_timestamp {
-            Some(expire_timestamp) => now >= expire_timestamp,
-            None => now.value().saturating_sub(base.value()) >= self.config.offsets_retention_ms,
-        }
     }
 }
 
@@ -421,7 +320,7 @@ fn fetched_partition(partition: PartitionIndex, value: Option<&OffsetCommitValue
     }
 }
 
-fn offset_record(
+pub(super) fn offset_record(
     group_id: &str,
     topic: &str,
     partition: PartitionIndex,

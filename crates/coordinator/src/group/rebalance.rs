@@ -323,6 +323,7 @@ impl Step<'_> {
             GroupState::Empty => true,
             GroupState::PreparingRebalance => {
                 member.is_some_and(|member| member.awaiting_join.is_some())
+                    || self.group.members.len() < self.config.max_size
                     || self.group.count_awaiting_join() < self.config.max_size
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
@@ -415,8 +416,7 @@ impl Step<'_> {
     }
 
     fn update_member(&mut self, member_id: &str, token: Token, request: &JoinGroupRequest) {
-        let member = self.group.members.get_mut(member_id).expect("the caller has found this member");
-        member.protocols = owned_protocols(&request.protocols);
+        let member = self.group.set_protocols(member_id, owned_protocols(&request.protocols));
         member.rebalance_timeout_ms = request.rebalance_timeout_ms.max(0);
         member.session_timeout_ms = request.session_timeout_ms;
         if let Some(superseded) = member.awaiting_join.replace(token) {
@@ -502,7 +502,7 @@ impl Step<'_> {
                     self.reply(token, sync_error(error));
                 }
                 self.start_session(&old_member.member_id, old_member.session_timeout_ms);
-                self.group.members.insert(old_member.member_id.clone(), old_member);
+                self.group.put(old_member);
             }
         }
     }

@@ -10,6 +10,8 @@ pub(super) enum Timer {
     Sync { group_id: String },
     /// The periodic search for expired offsets.
     Retention,
+    /// The next round of removing the offsets of deleted topics.
+    DeletedTopics,
     /// In a consumer group, the deadline for a member's revocation, or for a classic member's JoinGroup or SyncGroup.
     Rebalance { group_id: String, member_id: String },
     /// Starts the first rebalance of a downgraded group, once its record has been replayed.

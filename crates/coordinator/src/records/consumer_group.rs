@@ -3,6 +3,7 @@
 //! Every value is version 0 of a flexible schema. Kind 4, the partition metadata of Kafka 4.0, is neither read nor written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use vltava_types::{PartitionIndex, TimestampMs, TopicId, TopicPartition, Uuid};
@@ -61,7 +62,8 @@ pub(crate) struct MemberMetadata {
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    pub topics: BTreeSet<String>,
+    /// Shared by the members of a group that name the same topics.
+    pub topics: Arc<BTreeSet<String>>,
     /// Empty if the member has none.
     pub pattern: String,
     pub rebalance_timeout_ms: i32,
@@ -212,7 +214,7 @@ impl Value for MemberMetadata {
             rack_id: reader.text(true)?,
             client_id: reader.compact_string("clientId")?,
             client_host: reader.compact_string("clientHost")?,
-            topics: read_array(reader, |reader| reader.compact_string("topic"))?,
+            topics: Arc::new(read_array(reader, |reader| reader.compact_string("topic"))?),
             pattern: reader.text(true)?.unwrap_or_default(),
             rebalance_timeout_ms: reader.i32()?,
             assignor: reader.text(true)?,
@@ -228,7 +230,7 @@ impl Value for MemberMetadata {
         put_text(bytes, self.rack_id.as_ref());
         put_text(bytes, Some(&self.client_id));
         put_text(bytes, Some(&self.client_host));
-        put_array(bytes, &self.topics, |bytes, topic| put_text(bytes, Some(topic)));
+        put_array(bytes, &*self.topics, |bytes, topic| put_text(bytes, Some(topic)));
         put_text(bytes, Some(&self.pattern));
         bytes.put_i32(self.rebalance_timeout_ms);
         put_text(bytes, self.assignor.as_ref());

@@ -2,6 +2,7 @@
 
 mod properties;
 mod records;
+mod rounds;
 mod stories;
 
 use vltava_types::{PartitionIndex, ProducerIdAndEpoch, TimestampMs};

@@ -1,6 +1,7 @@
 //! Server-side assignors. Each gives every partition of a subscribed topic to exactly one of its subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use vltava_types::{TopicId, TopicPartition};
 
@@ -19,7 +20,8 @@ pub enum Assignor {
 /// A member as an assignor sees it.
 pub(super) struct Subscriber<'a> {
     pub instance_id: Option<&'a str>,
-    pub topics: BTreeSet<Topic>,
+    /// Members that share this allocation are handled together.
+    pub topics: Arc<BTreeSet<Topic>>,
     /// The last target.
     pub previous: &'a Partitions,
 }
@@ -46,24 +48,41 @@ impl Assignor {
     }
 }
 
-/// Each topic's subscribers, as indexes into `members`.
-fn subscribers_by_topic(members: &[Subscriber<'_>]) -> BTreeMap<Topic, Vec<usize>> {
-    let mut topics: BTreeMap<Topic, Vec<usize>> = BTreeMap::new();
+/// The topics, grouped by their subscribers, which are ascending indexes into `members`.
+fn topics_by_subscribers(members: &[Subscriber<'_>]) -> BTreeMap<Vec<usize>, Vec<Topic>> {
+    let mut subscriptions: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
-        member.topics.iter().for_each(|topic| topics.entry(*topic).or_default().push(index));
+        subscriptions.entry(Arc::as_ptr(&member.topics)).or_default().push(index);
     }
-    topics
+    // The order of addresses does not reach the result, which is sorted.
+    let subscriptions: Vec<Vec<usize>> = subscriptions.into_values().collect();
+    let mut by_topic: BTreeMap<Topic, Vec<usize>> = BTreeMap::new();
+    for (subscription, subscribers) in subscriptions.iter().enumerate() {
+        members[subscribers[0]].topics.iter().for_each(|topic| by_topic.entry(*topic).or_default().push(subscription));
+    }
+    let mut by_subscriptions: BTreeMap<Vec<usize>, Vec<Topic>> = BTreeMap::new();
+    for (topic, shared) in by_topic {
+        by_subscriptions.entry(shared).or_default().push(topic);
+    }
+    let pools = by_subscriptions.into_iter().map(|(shared, topics)| {
+        let mut subscribers: Vec<usize> = shared.into_iter().flat_map(|index| &subscriptions[index]).copied().collect();
+        subscribers.sort_unstable();
+        (subscribers, topics)
+    });
+    pools.collect()
 }
 
 fn range(members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); members.len()];
-    for ((topic_id, count), mut subscribers) in subscribers_by_topic(members) {
+    for (mut subscribers, topics) in topics_by_subscribers(members) {
         // Static members come first, by instance id, so that they keep their ranges across restarts.
         subscribers.sort_by_key(|member| (members[*member].instance_id.is_none(), members[*member].instance_id));
-        let mut indexes = 0..count;
-        for (position, member) in subscribers.iter().enumerate() {
-            let share = indexes.len().div_ceil(subscribers.len() - position);
-            targets[*member].extend(of_topic(topic_id, indexes.by_ref().take(share)));
+        for (topic_id, count) in topics {
+            let mut indexes = 0..count;
+            for (position, member) in subscribers.iter().enumerate().take(indexes.len()) {
+                let share = indexes.len().div_ceil(subscribers.len() - position);
+                targets[*member].extend(of_topic(topic_id, indexes.by_ref().take(share)));
+            }
         }
     }
     targets
@@ -72,13 +91,10 @@ fn range(members: &[Subscriber<'_>]) -> Vec<Partitions> {
 /// Members keep their partitions, unowned ones go to the least loaded subscriber, and then partitions move while an owner
 /// has at least two more than another subscriber. Every move lowers the sum of squared loads, so this ends.
 fn uniform(members: &[Subscriber<'_>]) -> Vec<Partitions> {
-    let mut by_subscribers: BTreeMap<Vec<usize>, Partitions> = BTreeMap::new();
-    for ((topic_id, count), subscribers) in subscribers_by_topic(members) {
-        by_subscribers.entry(subscribers).or_default().extend(of_topic(topic_id, 0..count));
-    }
     let mut loads = vec![0; members.len()];
     let mut pools = Vec::new();
-    for (subscribers, mut unowned) in by_subscribers {
+    for (subscribers, topics) in topics_by_subscribers(members) {
+        let mut unowned: Partitions = topics.into_iter().flat_map(|(id, count)| of_topic(id, 0..count)).collect();
         let mut owned = BTreeMap::new();
         for member in subscribers {
             let mut kept: Vec<_> =

@@ -4,6 +4,7 @@
 //! it, and SyncGroup returns its assignment. It is never the leader, and its generation is its member epoch.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use vltava_protocol::make;
 use vltava_protocol::messages::leave_group_request::MemberIdentity;
@@ -104,7 +105,7 @@ impl Draft<'_> {
             rack_id: subscription.rack_id,
             client_id: caller.client_id.clone(),
             client_host: caller.client_host.clone(),
-            topics: subscription.topics,
+            topics: Arc::new(subscription.topics),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             classic: Some(ClassicMetadata {
                 session_timeout_ms: request.session_timeout_ms,
@@ -129,7 +130,7 @@ impl Draft<'_> {
         // The classic members must share an assignor, which they need after a downgrade.
         let is_compatible = (policy.upgrade || policy.downgrade)
             && request.protocol_type.as_str() == CONSUMER_PROTOCOL_TYPE
-            && request.protocols.iter().any(|protocol| self.group.supports_classic_protocol(&protocol.name));
+            && request.protocols.iter().any(|protocol| self.group.members.support_classic_protocol(&protocol.name));
         if !is_compatible {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }

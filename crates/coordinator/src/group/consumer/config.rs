@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use vltava_types::TopicId;
 
 use super::Assignor;
@@ -80,14 +82,37 @@ impl ClusterSnapshot {
     }
 }
 
-/// The cluster's topics, collected from triples of name, id and partition count.
+/// The cluster's topics, collected from triples of name, id and partition count. Clones share their entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
-    by_name: BTreeMap<String, (TopicId, i32)>,
-    names: BTreeMap<TopicId, String>,
+    by_name: OrdMap<String, (TopicId, i32)>,
+    names: OrdMap<TopicId, String>,
 }
 
 impl Topics {
+    /// Adds a topic or changes its partition count. It replaces another topic of the same name.
+    pub fn insert(&mut self, name: String, topic_id: TopicId, partition_count: i32) {
+        if let Some((replaced, _)) = self.by_name.insert(name.clone(), (topic_id, partition_count)) {
+            self.names.remove(&replaced);
+        }
+        self.names.insert(topic_id, name);
+    }
+
+    /// Removes a topic, if it exists.
+    pub fn remove(&mut self, topic_id: TopicId) {
+        if let Some(name) = self.names.remove(&topic_id) {
+            self.by_name.remove(&name);
+        }
+    }
+
+    /// The names that only one of the two has.
+    pub(super) fn added_or_removed<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a String> {
+        before.by_name.diff(&self.by_name).filter_map(|change| match change {
+            DiffItem::Add(name, _) | DiffItem::Remove(name, _) => Some(name),
+            DiffItem::Update { .. } => None,
+        })
+    }
+
     /// A topic's id and partition count.
     pub(super) fn get(&self, name: &str) -> Option<(TopicId, i32)> {
         self.by_name.get(name).copied()
@@ -104,8 +129,8 @@ impl Topics {
 
 impl FromIterator<(String, TopicId, i32)> for Topics {
     fn from_iter<I: IntoIterator<Item = (String, TopicId, i32)>>(topics: I) -> Self {
-        let (by_name, names) =
-            topics.into_iter().map(|(name, id, count)| ((name.clone(), (id, count)), (id, name))).unzip();
-        Self { by_name, names }
+        let mut all = Self::default();
+        topics.into_iter().for_each(|(name, topic_id, count)| all.insert(name, topic_id, count));
+        all
     }
 }

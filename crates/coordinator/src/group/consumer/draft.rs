@@ -7,13 +7,15 @@ use std::sync::Arc;
 use vltava_types::{ErrorCode, TimestampMs};
 
 use super::assignors::Subscriber;
+use super::members::Members;
 use super::state::{ConsumerGroup, INITIAL_EPOCH, Member};
 use super::{ConsumerGroupConfig, GroupError, GroupTimings, TopicFilter, Topics, patterns, reconcile};
 use crate::core::Now;
+use crate::counts::Counts;
 use crate::group::timers::{Timer, Timers};
 use crate::records::consumer_group::{GroupMetadata, MemberMetadata, Partitions, ResolvedPattern, TargetMetadata};
 
-/// One event's working copy of a group. The group is copied at the first change, which most heartbeats never make.
+/// One event's working copy of a group. It shares everything that the event does not change with the stored group.
 pub(super) struct Draft<'a> {
     pub group_id: &'a str,
     pub group: Cow<'a, ConsumerGroup>,
@@ -27,6 +29,10 @@ pub(super) struct Draft<'a> {
     pub describable: Option<TopicFilter>,
     /// The resolved patterns and the topics hash agree with `topics`.
     pub are_topics_checked: bool,
+    /// The topics that members named when the topics hash was computed. Meaningful while `are_topics_checked`.
+    pub hashed_names: Counts<String>,
+    /// Earlier topics with which the resolved patterns agree, if known.
+    pub matched_topics: Option<Arc<Topics>>,
     /// Members, subscriptions or the assignor have changed.
     pub needs_new_epoch: bool,
 }
@@ -36,8 +42,8 @@ impl Draft<'_> {
         &self.group.members[member_id]
     }
 
-    pub fn member_mut(&mut self, member_id: &str) -> &mut Member {
-        Arc::make_mut(self.group.to_mut().members.get_mut(member_id).expect("the caller has found this member"))
+    pub fn members_mut(&mut self) -> &mut Members {
+        &mut self.group.to_mut().members
     }
 
     /// A returning static member may enter a full group.
@@ -63,10 +69,9 @@ impl Draft<'_> {
             // The first member does not wait for the assignment interval.
             self.group.to_mut().target.timestamp = TimestampMs(0);
         }
-        let mut member = holder.and_then(|holder| self.take_member(&holder)).unwrap_or_default();
-        let current = &mut Arc::make_mut(&mut member).current;
-        (current.epoch, current.previous_epoch) = (0, 0);
-        self.group.to_mut().members.insert(member_id.to_owned(), member);
+        let mut member = Arc::unwrap_or_clone(holder.and_then(|holder| self.take_member(&holder)).unwrap_or_default());
+        (member.current.epoch, member.current.previous_epoch) = (0, 0);
+        self.members_mut().insert(member_id, member);
         Ok(())
     }
 
@@ -84,21 +89,21 @@ impl Draft<'_> {
     /// The session timer stays, so that the member still expires if the log refuses its removal.
     fn take_member(&mut self, member_id: &str) -> Option<Arc<Member>> {
         self.cancel_rebalance_timeout(member_id);
-        self.group.to_mut().members.remove(member_id)
+        self.members_mut().remove(member_id)
     }
 
     /// Stores what a member reports, moves it one step towards its target and extends its session.
     pub fn advance(&mut self, member_id: &str, metadata: MemberMetadata, owned: Option<&Partitions>) {
         if metadata != self.member(member_id).metadata {
             let assignor = self.group.assignor(self.config);
-            let stored = &mut self.member_mut(member_id).metadata;
+            let stored = &self.member(member_id).metadata;
             let has_resubscribed = stored.topics != metadata.topics || stored.pattern != metadata.pattern;
-            *stored = metadata;
+            self.members_mut().set_metadata(member_id, metadata);
             self.needs_new_epoch |= has_resubscribed || assignor != self.group.assignor(self.config);
         }
         self.update_target();
         if let Some(next) = reconcile::next_assignment(&self.group, member_id, owned, self.topics) {
-            self.member_mut(member_id).current = next;
+            self.members_mut().set_current(member_id, next);
         }
         self.extend_session(member_id);
     }
@@ -110,31 +115,43 @@ impl Draft<'_> {
         if !self.group.is_target_stale() || (0..self.timings.assignment_interval_ms.into()).contains(&age_ms) {
             return;
         }
-        let subscribers = self.group.members.values().map(|member| Subscriber {
-            instance_id: member.metadata.instance_id.as_deref(),
-            topics: self.group.subscription(member).filter_map(|name| self.topics.get(name)).collect(),
-            previous: &member.target,
-        });
-        let targets = self.group.assignor(self.config).assign(&subscribers.collect::<Vec<_>>());
+        let targets = self.group.assignor(self.config).assign(&self.subscribers());
+        let changed = self.group.members.iter().zip(targets).filter(|((_, member), target)| member.target != *target);
+        let changed: Vec<_> = changed.map(|((member_id, _), target)| (member_id.clone(), target)).collect();
         let group = self.group.to_mut();
-        for (member, target) in group.members.values_mut().zip(targets) {
-            if member.target != target {
-                Arc::make_mut(member).target = target;
-            }
+        for (member_id, target) in changed {
+            group.members.set_target(&member_id, target);
         }
         group.target = TargetMetadata { epoch: group.metadata.epoch, timestamp: self.now.wall_clock };
+    }
+
+    /// Equal subscriptions are one allocation, and each is resolved once.
+    fn subscribers(&self) -> Vec<Subscriber<'_>> {
+        let mut resolved = BTreeMap::new();
+        let subscribers = self.group.members.values().map(|member| {
+            let subscription = (Arc::as_ptr(&member.metadata.topics), &member.metadata.pattern);
+            let topics = resolved.entry(subscription).or_insert_with(|| {
+                Arc::new(self.group.subscription(member).filter_map(|name| self.topics.get(name)).collect())
+            });
+            let instance_id = member.metadata.instance_id.as_deref();
+            Subscriber { instance_id, topics: Arc::clone(topics), previous: &member.target }
+        });
+        subscribers.collect()
     }
 
     fn update_epoch(&mut self) {
         if self.are_topics_checked && !self.needs_new_epoch {
             return;
         }
+        let mut is_hash_current = self.are_topics_checked && self.hashed_names == *self.group.members.named_topics();
         let patterns = self.resolve_patterns();
         if patterns != self.group.patterns {
             self.group.to_mut().patterns = patterns;
             self.needs_new_epoch = true;
+            is_hash_current = false;
         }
-        let topics_hash = self.topics_hash();
+        let topics_hash = if is_hash_current { self.group.metadata.topics_hash } else { self.topics_hash() };
+        self.hashed_names = self.group.members.named_topics().clone();
         if self.needs_new_epoch || topics_hash != self.group.metadata.topics_hash {
             let epoch = self.group.metadata.epoch.checked_add(1).unwrap_or(INITIAL_EPOCH);
             self.group.to_mut().metadata = GroupMetadata { epoch, topics_hash };
@@ -149,17 +166,17 @@ impl Draft<'_> {
     }
 
     fn resolve_patterns(&self) -> BTreeMap<String, Arc<ResolvedPattern>> {
-        let used: BTreeSet<&String> = self.group.members.values().map(|member| &member.metadata.pattern).collect();
-        let used = used.into_iter().filter(|pattern| !pattern.is_empty());
-        used.map(|pattern| (pattern.clone(), self.resolve_pattern(pattern))).collect()
+        self.group.members.patterns().map(|pattern| (pattern.clone(), self.resolve_pattern(pattern))).collect()
     }
 
     fn resolve_pattern(&self, pattern: &str) -> Arc<ResolvedPattern> {
         let stored = self.group.patterns.get(pattern);
         // Members may have different permissions. The first result for a version stands, so that they do not take turns.
         let is_settled = |stored: &ResolvedPattern| self.config.has_authorizer && stored.version == self.topics_version;
-        if let Some(stored) =
-            stored.filter(|stored| self.are_topics_checked || !self.can_resolve_patterns() || is_settled(stored))
+        let is_unaffected =
+            || self.matched_topics.as_ref().is_some_and(|old| patterns::has_same_matches(pattern, old, self.topics));
+        if let Some(stored) = stored
+            && (self.are_topics_checked || !self.can_resolve_patterns() || is_settled(stored) || is_unaffected())
         {
             return Arc::clone(stored);
         }
@@ -177,7 +194,7 @@ impl Draft<'_> {
     /// of this function raises the epoch of every group once.
     fn topics_hash(&self) -> i64 {
         const FNV_PRIME: i64 = 0x0100_0000_01b3;
-        let named = self.group.members.values().flat_map(|member| &member.metadata.topics);
+        let named = self.group.members.named_topics().keys();
         let matched = self.group.patterns.values().flat_map(|pattern| &pattern.topics);
         let topics: BTreeSet<_> = named.chain(matched).filter_map(|name| self.topics.get(name)).collect();
         let bytes = topics.into_iter().flat_map(|(id, count)| id.0.0.into_iter().chain(count.to_be_bytes()));

@@ -143,10 +143,11 @@ impl Draft<'_> {
         let member_id = request.member_id.as_str();
         self.group.member(self.group_id, member_id, request.instance_id.as_deref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
-            let current = &mut self.member_mut(member_id).current;
+            let mut current = self.member(member_id).current.clone();
             current.epoch = STATIC_LEAVE_EPOCH;
             current.revoking.clear();
             current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
+            self.members_mut().set_current(member_id, current);
         } else {
             self.remove_members([member_id]);
         }
@@ -178,8 +179,8 @@ fn updated_metadata(old: &MemberMetadata, caller: &Caller, request: &Request) ->
         client_id: caller.client_id.clone(),
         client_host: caller.client_host.clone(),
         topics: match &request.subscribed_topic_names {
-            Some(names) => names.iter().map(|name| name.as_str().to_owned()).collect(),
-            None => old.topics.clone(),
+            Some(names) => Arc::new(names.iter().map(|name| name.as_str().to_owned()).collect()),
+            None => Arc::clone(&old.topics),
         },
         pattern: request.subscribed_topic_regex.as_deref().unwrap_or(&old.pattern).to_owned(),
         rebalance_timeout_ms: match request.rebalance_timeout_ms {

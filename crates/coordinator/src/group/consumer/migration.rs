@@ -44,7 +44,7 @@ impl GroupCoordinator {
         let mut group = ConsumerGroup::at_epoch(classic.generation.max(INITIAL_EPOCH));
         for (member_id, member) in &classic.members {
             let member = upgrade_member(member, classic.generation, &cluster.topics)?;
-            group.members.insert(member_id.clone(), Arc::new(member));
+            group.members.insert(member_id, member);
         }
         Ok(group)
     }
@@ -113,7 +113,7 @@ fn upgrade_member(member: &classic::Member, generation: i32, topics: &Topics) ->
         rack_id: subscription.rack_id,
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
-        topics: subscription.topics,
+        topics: Arc::new(subscription.topics),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         classic: Some(ClassicMetadata {
             session_timeout_ms: member.session_timeout_ms,
@@ -127,11 +127,11 @@ fn upgrade_member(member: &classic::Member, generation: i32, topics: &Topics) ->
 /// `None` unless the group has members and all are classic. The generation has no leader, which makes any coordinator
 /// that loads it start a rebalance.
 fn classic_generation(group: &ConsumerGroup, topics: &Topics, now: Now) -> Option<GroupMetadataValue> {
-    if !group.members.values().all(|member| member.is_classic()) {
+    if !group.members.are_all_classic() {
         return None;
     }
     let protocols = group.members.values().next()?.classic_protocols();
-    let (protocol, _) = protocols.iter().find(|(name, _)| group.supports_classic_protocol(name))?;
+    let (protocol, _) = protocols.iter().find(|(name, _)| group.members.support_classic_protocol(name))?;
     let members = group.members.iter().map(|(member_id, member)| {
         Some(records::MemberMetadata {
             member_id: member_id.clone(),

@@ -32,6 +32,12 @@ pub(super) fn matching_topics(pattern: &str, topics: &Topics) -> BTreeSet<String
     topics.names().filter(|name| regex.is_match(name.as_bytes())).cloned().collect()
 }
 
+/// Whether the pattern matches the same names in both sets of topics.
+pub(super) fn has_same_matches(pattern: &str, before: &Topics, topics: &Topics) -> bool {
+    let mut changed = topics.added_or_removed(before).peekable();
+    changed.peek().is_none() || compile(pattern).is_ok_and(|regex| !changed.any(|name| regex.is_match(name.as_bytes())))
+}
+
 fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     let build = |pattern: &str| {
         let mut builder = RegexBuilder::new(pattern);

@@ -50,9 +50,8 @@ pub(super) fn next_assignment(
 
 /// Those of `partitions` that another member has not released.
 pub(super) fn held_by_others(group: &ConsumerGroup, member_id: &str, partitions: &Partitions) -> Partitions {
-    if partitions.is_empty() || mutation::is_off("consumer-group-release") {
+    if mutation::is_off("consumer-group-release") {
         return Partitions::new();
     }
-    let others = group.members.iter().filter(|(id, _)| *id != member_id);
-    others.flat_map(|(_, other)| other.held()).filter(|partition| partitions.contains(partition)).copied().collect()
+    partitions.iter().filter(|partition| group.members.is_held_by_another(member_id, partition)).copied().collect()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use vltava_types::{ErrorCode, TimestampMs, TopicPartition};
 
+use super::members::Members;
 use super::{Assignor, ConsumerGroupConfig, GroupError, GroupTimings};
 use crate::records::consumer_group::{
     CurrentAssignment, GroupMetadata, MemberMetadata, MemberState, Partitions, ResolvedPattern, TargetMetadata,
@@ -21,7 +22,7 @@ pub(super) const INITIAL_EPOCH: i32 = 1;
 pub(in crate::group) struct ConsumerGroup {
     pub(super) metadata: GroupMetadata,
     pub(super) target: TargetMetadata,
-    pub(super) members: BTreeMap<String, Arc<Member>>,
+    pub(super) members: Members,
     pub(super) patterns: BTreeMap<String, Arc<ResolvedPattern>>,
 }
 
@@ -37,7 +38,7 @@ impl ConsumerGroup {
         Self {
             metadata: GroupMetadata { epoch, topics_hash: 0 },
             target: TargetMetadata { epoch, timestamp: TimestampMs(0) },
-            members: BTreeMap::new(),
+            members: Members::default(),
             patterns: BTreeMap::new(),
         }
     }
@@ -68,7 +69,8 @@ impl ConsumerGroup {
     }
 
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| self.subscribes(member, topic))
+        self.members.named_topics().contains(topic)
+            || self.members.patterns().filter_map(|used| self.patterns.get(used)).any(|it| it.topics.contains(topic))
     }
 
     pub(super) fn subscribes(&self, member: &Member, topic: &str) -> bool {
@@ -84,16 +86,13 @@ impl ConsumerGroup {
 
     /// The assignor that most members ask for; a tie goes to the one configured first.
     pub(super) fn assignor(&self, config: &ConsumerGroupConfig) -> Assignor {
-        let votes = |assignor: &Assignor| {
-            self.members.values().filter(|member| member.metadata.assignor.as_deref() == Some(assignor.name())).count()
-        };
+        let votes = |assignor: &Assignor| self.members.votes(assignor.name());
         config.assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
     /// The id of the member that holds an instance id.
     pub(super) fn static_member(&self, instance_id: Option<&str>) -> Option<&String> {
-        instance_id?;
-        self.members.iter().find(|(_, member)| member.metadata.instance_id.as_deref() == instance_id).map(|(id, _)| id)
+        self.members.static_member(instance_id?)
     }
 
     /// Finds the sender of a request, and fences it if its instance id has passed to another member.
@@ -119,11 +118,6 @@ impl ConsumerGroup {
                 ),
             }
         })
-    }
-
-    /// Whether every classic member supports this client-side assignor.
-    pub(super) fn supports_classic_protocol(&self, name: &str) -> bool {
-        self.members.values().all(|member| !member.is_classic() || member.classic_subscription(name).is_some())
     }
 }
 

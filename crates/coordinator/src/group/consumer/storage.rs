@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::ConsumerGroups;
-use super::state::{ConsumerGroup, INITIAL_EPOCH, Member};
+use super::members::Members;
+use super::state::{ConsumerGroup, INITIAL_EPOCH};
 use crate::core::LogRecord;
 use crate::records::consumer_group::ConsumerGroupRecord as Record;
 
@@ -13,15 +14,19 @@ impl ConsumerGroups {
         match record {
             Record::GroupMetadata(Some(metadata)) => self.group(group_id).metadata = metadata,
             Record::TargetMetadata(Some(target)) => self.group(group_id).target = target,
-            Record::MemberMetadata(member_id, Some(metadata)) => self.member(group_id, member_id).metadata = metadata,
-            Record::MemberTarget(member_id, Some(target)) => self.member(group_id, member_id).target = target,
-            Record::CurrentAssignment(member_id, Some(current)) => self.member(group_id, member_id).current = current,
+            Record::MemberMetadata(member_id, Some(metadata)) => {
+                self.members(group_id).set_metadata(&member_id, metadata)
+            }
+            Record::MemberTarget(member_id, Some(target)) => self.members(group_id).set_target(&member_id, target),
+            Record::CurrentAssignment(member_id, Some(current)) => {
+                self.members(group_id).set_current(&member_id, current)
+            }
             Record::Pattern(pattern, Some(resolved)) => {
                 self.group(group_id).patterns.insert(pattern, Arc::new(resolved));
             }
             Record::GroupMetadata(None) => {
                 self.stored.remove(&group_id);
-                self.checked_versions.remove(&group_id);
+                self.checks.remove(&group_id);
             }
             Record::MemberMetadata(member_id, None) => {
                 self.stored.get_mut(&group_id).and_then(|group| group.members.remove(&member_id));
@@ -38,8 +43,8 @@ impl ConsumerGroups {
         self.stored.entry(group_id).or_insert_with(|| ConsumerGroup::at_epoch(INITIAL_EPOCH))
     }
 
-    fn member(&mut self, group_id: String, member_id: String) -> &mut Member {
-        Arc::make_mut(self.group(group_id).members.entry(member_id).or_default())
+    fn members(&mut self, group_id: String) -> &mut Members {
+        &mut self.group(group_id).members
     }
 
     /// The records that turn the stored group into `new`.
@@ -59,11 +64,9 @@ impl ConsumerGroups {
             }
         }
         let mut assignments = Vec::new();
-        for (member_id, member) in &new.members {
-            let old = old.and_then(|old| old.members.get(member_id));
-            if old.is_some_and(|old| Arc::ptr_eq(old, member)) {
-                continue;
-            }
+        let no_members = Members::default();
+        for (member_id, old, member) in new.members.changes_since(old.map_or(&no_members, |old| &old.members)) {
+            let Some(member) = member else { continue };
             if old.is_none_or(|old| old.metadata != member.metadata) {
                 records.push(Record::MemberMetadata(member_id.clone(), Some(member.metadata.clone())));
             }
@@ -91,7 +94,8 @@ impl ConsumerGroups {
 
 /// Tombstones for the members and patterns that `new` lacks.
 fn removals(old: &ConsumerGroup, new: &ConsumerGroup) -> Vec<Record> {
-    let members = old.members.keys().filter(|id| !new.members.contains_key(*id)).flat_map(|id| {
+    let removed = new.members.changes_since(&old.members).filter(|(.., member)| member.is_none());
+    let members = removed.flat_map(|(id, ..)| {
         [
             Record::CurrentAssignment(id.clone(), None),
             Record::MemberTarget(id.clone(), None),

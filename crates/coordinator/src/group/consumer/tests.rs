@@ -1,6 +1,7 @@
 //! A coordinator on a log in memory, for the tests of consumer groups. Topic names are one letter, which is also the id.
 
 mod authorization;
+mod growth;
 mod properties;
 mod record_bytes;
 mod script;

@@ -234,11 +234,13 @@ fn assign(assignor: Assignor, counts: &[i32], subscriptions: &[u8], previous: &[
     let none = Partitions::new();
     let members = subscriptions.iter().enumerate().map(|(index, mask)| Subscriber {
         instance_id: None,
-        topics: (0..)
-            .zip(counts)
-            .filter(|(bit, _)| mask & (1 << bit) != 0)
-            .map(|(bit, count): (u8, _)| (TopicId(Uuid([bit; 16])), *count))
-            .collect(),
+        topics: Arc::new(
+            (0..)
+                .zip(counts)
+                .filter(|(bit, _)| mask & (1 << bit) != 0)
+                .map(|(bit, count): (u8, _)| (TopicId(Uuid([bit; 16])), *count))
+                .collect(),
+        ),
         previous: previous.get(index).unwrap_or(&none),
     });
     let members: Vec<_> = members.collect();

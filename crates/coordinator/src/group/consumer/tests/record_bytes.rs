@@ -41,7 +41,7 @@ fn member_records_match_kafka() {
         instance_id: Some("i".into()),
         client_id: "c".into(),
         client_host: "/h".into(),
-        topics: ["t".into(), "u".into()].into(),
+        topics: std::sync::Arc::new(["t".into(), "u".into()].into()),
         rebalance_timeout_ms: 300,
         assignor: Some("range".into()),
         ..MemberMetadata::default()
