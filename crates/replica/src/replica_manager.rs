@@ -70,6 +70,7 @@ pub struct ReplicaManager {
     failure: watch::Sender<Option<String>>,
     /// Logs that were found at start-up and that no image has claimed yet. `None` once the broker stops: they are closed then.
     found: Mutex<Option<FoundLogs>>,
+    log_counts: Mutex<apply::LogCounts>,
     /// Logs that are to be deleted.
     unwanted: Mutex<Vec<Unwanted>>,
     /// Logs that should have been found at start-up and were not, or could not be opened.
@@ -161,6 +162,7 @@ impl ReplicaManager {
             offline: Mutex::new(loaded.offline),
             failure: watch::Sender::new(None),
             found: Mutex::new(Some(loaded.found)),
+            log_counts: Mutex::default(),
             unwanted: Mutex::default(),
             absent: Mutex::new(loaded.absent),
             may_miss_log_dirs,

@@ -38,6 +38,10 @@ const REMOVED_AT_ONCE: usize = 8;
 /// From this many changed partitions, another thread takes over the worker's other tasks while roles are set.
 const MANY_CHANGES: usize = 1000;
 
+/// From this many logs, they are counted at most once per [`LOG_COUNT_INTERVAL`]. Creations in between are added.
+const MANY_LOGS: usize = 1000;
+const LOG_COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How long removing logs may take before a newer image is looked for. Each takes several flushes.
 const REMOVAL_TIME: Duration = Duration::from_millis(200);
 
@@ -116,6 +120,13 @@ pub(super) struct Unwanted {
     pub disk: Arc<Disk>,
     /// Nobody else is known to have had it.
     pub is_stray: bool,
+}
+
+/// How many logs each directory has. Removals and moves since `counted_at` are missing.
+#[derive(Default)]
+pub(super) struct LogCounts {
+    by_directory: BTreeMap<DirectoryId, usize>,
+    counted_at: Option<Instant>,
 }
 
 /// What it takes to create a log, or to take up one that was found.
@@ -363,12 +374,11 @@ impl ReplicaManager {
             return;
         }
         let manager = Arc::clone(self);
-        // Counting visits every partition, and only serves to choose between directories.
-        let log_counts = Mutex::new(if self.disks.len() > 1 { self.log_counts() } else { BTreeMap::new() });
+        self.refresh_log_counts();
         // Creating a log mostly waits for the disk, which can do several at a time.
         let open = move |wanted: Wanted| {
             let id = wanted.id;
-            match manager.open_or_create(wanted, &log_counts) {
+            match manager.open_or_create(wanted) {
                 Ok(partition) => {
                     manager.not_opened.lock().remove(&id);
                     manager.partitions.write().insert(id, partition);
@@ -383,11 +393,7 @@ impl ReplicaManager {
     }
 
     /// Takes the log that was found at start-up, or creates one.
-    fn open_or_create(
-        &self,
-        wanted: Wanted,
-        log_counts: &Mutex<BTreeMap<DirectoryId, usize>>,
-    ) -> Result<Arc<Partition>, NotOpened> {
+    fn open_or_create(&self, wanted: Wanted) -> Result<Arc<Partition>, NotOpened> {
         let Wanted { id, name, config, is_counted_on, is_old, added_in } = wanted;
         // It may have been here before, or a topic of the same name.
         let in_the_way: Vec<Unwanted> =
@@ -430,8 +436,8 @@ impl ReplicaManager {
                 }
                 self.set_damaged_aside(&name)?;
                 let log_dir = {
-                    let mut log_counts = log_counts.lock();
-                    let log_dir = self.logs.for_new_log(&log_counts).ok_or(NotOpened::Unusable)?;
+                    let log_counts = &mut self.log_counts.lock().by_directory;
+                    let log_dir = self.logs.for_new_log(log_counts).ok_or(NotOpened::Unusable)?;
                     *log_counts.entry(log_dir.directory_id()).or_default() += 1;
                     log_dir
                 };
@@ -451,7 +457,7 @@ impl ReplicaManager {
                     report(&created, &name);
                 }
                 let log = created.map_err(|_| {
-                    log_counts.lock().entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
+                    self.log_counts.lock().by_directory.entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
                     if begins_anew {
                         // And will with the next try.
                         self.absent.lock().insert(name.clone(), Absent::Lost);
@@ -519,12 +525,18 @@ impl ReplicaManager {
         Some((own.pop(), strays))
     }
 
-    fn log_counts(&self) -> BTreeMap<DirectoryId, usize> {
+    /// Counting visits every partition, and only serves to choose between directories.
+    fn refresh_log_counts(&self) {
+        let has_many = self.partitions.read().len() >= MANY_LOGS;
+        let is_recent = self.log_counts.lock().counted_at.is_some_and(|at| at.elapsed() < LOG_COUNT_INTERVAL);
+        if self.disks.len() == 1 || (has_many && is_recent) {
+            return;
+        }
         let mut counts = BTreeMap::new();
         let mut count = |log_dir: &LogDir| *counts.entry(log_dir.directory_id()).or_default() += 1;
         self.partitions.read().values().for_each(|partition| count(&partition.disk().log_dir));
         self.found.lock().iter().flat_map(BTreeMap::values).for_each(|found| count(&found.log_dir));
-        counts
+        *self.log_counts.lock() = LogCounts { by_directory: counts, counted_at: Some(Instant::now()) };
     }
 
     fn set_role(
@@ -667,14 +679,12 @@ fn report<T>(outcome: &Result<T, StorageError>, partition: &PartitionName) {
 fn changed_partitions(before: &ClusterImage, image: &ClusterImage) -> BTreeSet<TopicPartition> {
     let mut changed = BTreeSet::new();
     for change in image.topics.changes_since(&before.topics) {
-        let (topic_id, old, new) = (*change.key, change.before, change.after);
-        let count = |topic: Option<&Arc<TopicImage>>| topic.map_or(0, |topic| topic.partitions.len());
-        for index in 0..count(old).max(count(new)) {
-            let [old, new] = [old, new].map(|topic| topic?.partitions.get(index));
-            if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(old, new)) {
-                let partition = PartitionIndex(i32::try_from(index).expect("partitions are counted in 31 bits"));
-                changed.insert(TopicPartition { topic_id, partition });
-            }
+        let [old, new] = [change.before, change.after].map(|topic| topic.map_or(&[][..], |topic| &topic.partitions));
+        let common = old.len().min(new.len());
+        let replaced = (0..common).filter(|index| !Arc::ptr_eq(&old[*index], &new[*index]));
+        for index in replaced.chain(common..old.len().max(new.len())) {
+            let partition = PartitionIndex(i32::try_from(index).expect("partitions are counted in 31 bits"));
+            changed.insert(TopicPartition { topic_id: *change.key, partition });
         }
     }
     changed
