@@ -3,5 +3,6 @@
 pub(crate) mod log;
 pub(crate) mod set;
 pub(crate) mod shard;
+mod slice;
 #[cfg(test)]
 mod tests;

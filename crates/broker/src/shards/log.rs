@@ -5,6 +5,8 @@ use vltava_coordinator::{Coordinator, LogRecord};
 use vltava_protocol::batch::{self, BatchBuilder, BatchError, BatchHeader, ControlKind, RecordError};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
+use super::slice::Slice;
+
 pub(crate) use vltava_replica::coordinator_log::CoordinatorLog;
 
 /// How large a batch becomes before a decision's records are split: below the default `message.max.bytes`.
@@ -73,11 +75,12 @@ pub(super) fn to_batches(
 ///
 /// A record that cannot be understood is skipped with an error in the log: the other groups of the partition must not
 /// be held hostage by it. A batch that cannot be read ends the load.
-pub(super) fn replay_batches<C: Coordinator>(
+pub(super) async fn replay_batches<C: Coordinator>(
     coordinator: &mut C,
     bytes: &Bytes,
     mut next_offset: Offset,
 ) -> Result<Offset, LoadError> {
+    let mut slice = Slice::begin();
     for view in batch::batches(bytes) {
         let view = match view {
             Err(BatchError::Incomplete { .. }) => break,
@@ -86,6 +89,7 @@ pub(super) fn replay_batches<C: Coordinator>(
         let whole = bytes.slice(view.position..view.position + view.header.size());
         for record in batch::records(&whole, MAX_UNCOMPRESSED_BYTES)? {
             let record = record?;
+            slice.step().await;
             if record.offset >= next_offset {
                 replay_record(coordinator, &view.header, record);
             }

@@ -3,6 +3,8 @@
 //! The task owns the coordinator, so that its decisions need no lock and their order no argument. It loads the state,
 //! then takes requests, appends and replays what they decide, and answers when the high watermark has passed. It ends
 //! when leadership under its epoch does; everyone who still waits is told NOT_COORDINATOR.
+//!
+//! The task shares its thread with heartbeats and appends, so every loop in it is bounded by a [`Slice`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -16,16 +18,20 @@ use vltava_host::{clock, task};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 
 use super::log::{CoordinatorLog, LoadError, Marker, Transaction, replay, replay_batches, to_batches};
+use super::slice::{Pace, Slice};
 
 /// Requests that wait for the task. Beyond this, clients' connections wait.
 const QUEUE_LENGTH: usize = 256;
 
-/// Requests decided in one go before timers get their turn. Requests go first, so that heartbeats which waited while
+/// Requests decided before timers get their turn. Requests go first, so that heartbeats which waited while
 /// the process was stopped count before the sessions that they extend are taken for expired.
-const REQUESTS_PER_TURN: usize = 256;
+const REQUESTS_PER_TURN: usize = QUEUE_LENGTH;
 
 /// Decisions that wait for the high watermark. Beyond this no request is taken.
 const MAX_UNCOMMITTED: usize = 10_000;
+
+/// From this many offsets in the log, the state may be too large to activate or free on a thread that other tasks need.
+const LARGE_LOG_OFFSETS: i64 = 50_000;
 
 /// How long to wait before a load is tried again.
 const LOAD_RETRY: Duration = Duration::from_millis(500);
@@ -188,6 +194,8 @@ async fn run<C: Coordinator, L: CoordinatorLog>(
         timeouts: VecDeque::new(),
         last_written: BTreeMap::new(),
         last_marker: None,
+        taken: 0,
+        has_expired_waits: false,
     };
     let serve = async {
         if running.load(&changed).await.is_continue() {
@@ -201,7 +209,7 @@ async fn run<C: Coordinator, L: CoordinatorLog>(
         _ = stopped.changed() => {}
         () = serve => {}
     }
-    running.unload();
+    hand_over_if_large(&*Arc::clone(&running.log), || running.unload());
 }
 
 /// A decision that waits for the high watermark.
@@ -233,6 +241,10 @@ struct Running<C: Coordinator, L: CoordinatorLog> {
     last_written: BTreeMap<String, Offset>,
     /// The offset of the last marker, which counts as written under every key.
     last_marker: Option<Offset>,
+    /// Requests decided since the timers last had their turn.
+    taken: usize,
+    /// The last slice ended before all expired waits were answered.
+    has_expired_waits: bool,
 }
 
 impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
@@ -264,7 +276,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             let read = task::blocking(move || log.read(next_offset, max_bytes)).await;
             let replayed = match read {
                 Ok(batches) if batches.is_empty() => Ok(end),
-                Ok(batches) => replay_batches(&mut self.coordinator, &batches, next_offset),
+                Ok(batches) => replay_batches(&mut self.coordinator, &batches, next_offset).await,
                 Err(error) => Err(LoadError::Log(error)),
             };
             match replayed {
@@ -281,7 +293,8 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 }
             }
         }
-        let decision = self.coordinator.loaded(self.now());
+        let now = self.now();
+        let decision = hand_over_if_large(&*self.log, || self.coordinator.loaded(now));
         self.execute(decision);
         let (partition, leader_epoch) = (self.log.name(), self.leader_epoch);
         if end > self.log.log_start_offset() {
@@ -293,41 +306,73 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     }
 
     async fn serve(&mut self, mut requests: mpsc::Receiver<Request<C>>, changed: &Arc<Notify>) {
+        let mut pace = Pace::default();
+        let mut received = None;
         loop {
             if self.leadership() != Some(ControlFlow::Continue(())) {
                 return;
             }
-            self.complete_committed();
-            self.expire_waits();
-            let mut taken = 0;
-            while taken < REQUESTS_PER_TURN && self.uncommitted.len() < MAX_UNCOMMITTED {
-                let Ok(request) = requests.try_recv() else { break };
-                self.take(request);
-                taken += 1;
-            }
-            if taken > 0 {
-                // Whatever is committed already is answered before more is taken.
-                self.complete_committed();
-            }
-            while let Some(decision) = self.coordinator.expire(self.now()) {
-                self.execute(decision);
-            }
-            if taken == REQUESTS_PER_TURN {
-                tokio::task::yield_now().await;
+            let is_idle = pace.run(|| self.work(&mut received, &mut requests));
+            // Waiting below does not yield if something is ready at once.
+            if !is_idle || pace.is_yield_due() {
+                pace.yield_now().await;
                 continue;
             }
-            let has_room = self.uncommitted.len() < MAX_UNCOMMITTED;
+            let has_room = self.has_room();
             let deadline = self.next_deadline();
             tokio::select! {
                 biased;
                 () = changed.notified() => {}
                 request = requests.recv(), if has_room => match request {
-                    Some(request) => self.take(request),
+                    Some(request) => received = Some(request),
                     None => return,
                 },
                 () = sleep_until(deadline) => {}
             }
         }
+    }
+
+    /// Does a slice of each kind of work, most urgent first. Returns whether nothing is left.
+    fn work(&mut self, received: &mut Option<Request<C>>, requests: &mut mpsc::Receiver<Request<C>>) -> bool {
+        if !self.complete_committed() || !self.expire_waits() {
+            return false;
+        }
+        let is_drained = self.take_requests(received, requests);
+        // Whatever is committed already is answered before more is taken.
+        let is_answered = self.taken == 0 || self.complete_committed();
+        if !is_drained && self.taken < REQUESTS_PER_TURN {
+            return false;
+        }
+        self.taken = 0;
+        self.expire_timers() && is_drained && is_answered
+    }
+
+    /// Returns whether no more can be taken for now. A request that the slice does not admit stays in `received`.
+    fn take_requests(&mut self, received: &mut Option<Request<C>>, requests: &mut mpsc::Receiver<Request<C>>) -> bool {
+        let mut slice = Slice::begin();
+        while let Some(request) = received.take().or_else(|| self.has_room().then(|| requests.try_recv().ok())?) {
+            if !slice.admit() {
+                *received = Some(request);
+                return false;
+            }
+            self.take(request);
+            self.taken += 1;
+        }
+        true
+    }
+
+    /// Returns whether no timer is due any more.
+    fn expire_timers(&mut self) -> bool {
+        let mut slice = Slice::begin();
+        while slice.admit() {
+            let Some(decision) = self.coordinator.expire(self.now()) else { return true };
+            self.execute(decision);
+        }
+        false
+    }
+
+    fn has_room(&self) -> bool {
+        self.uncommitted.len() < MAX_UNCOMMITTED
     }
 
     /// `None` while the partition does not lead yet, `Break` once leadership under our epoch has ended.
@@ -436,17 +481,21 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         self.timeouts.push_back((Instant::now() + self.options.commit_timeout, id));
     }
 
-    /// Answers everything that the high watermark has passed.
-    fn complete_committed(&mut self) {
+    /// Answers what the high watermark has passed. Returns whether that was all.
+    fn complete_committed(&mut self) -> bool {
         let high_watermark = self.log.high_watermark();
         // Asked afterwards: a later leader's high watermark says nothing about our records.
         if self.leadership() != Some(ControlFlow::Continue(())) {
-            return;
+            return true;
         }
+        let mut slice = Slice::begin();
         while let Some(entry) = self.uncommitted.first_entry() {
             let (last_offset, _) = *entry.key();
             if last_offset >= high_watermark && !mutation::is_off("trap-24") {
                 break;
+            }
+            if !slice.admit() {
+                return false;
             }
             let Uncommitted { key, waiter } = entry.remove();
             if let Some(key) = key
@@ -463,23 +512,31 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             // What is left was waited for in vain.
             self.last_written.retain(|_, last_offset| *last_offset >= high_watermark);
         }
+        true
     }
 
     /// Stops waiting for what has waited too long. Its records are in the log and may still commit: the client does
-    /// not know, and asks again. Nothing waits while another broker may be the coordinator.
-    fn expire_waits(&mut self) {
-        if !self.log.is_serving() {
+    /// not know, and asks again. Nothing waits while another broker may be the coordinator. Returns whether none is left.
+    fn expire_waits(&mut self) -> bool {
+        // A completion may wait again. Ending those waits before the earlier ones are through would never finish.
+        if !std::mem::take(&mut self.has_expired_waits) && !self.log.is_serving() {
             let now = Instant::now();
             self.timeouts.iter_mut().for_each(|(deadline, _)| *deadline = now);
         }
+        let mut slice = Slice::begin();
         while let Some((deadline, id)) = self.timeouts.front().copied() {
             if deadline > Instant::now() {
                 break;
+            }
+            if !slice.admit() {
+                self.has_expired_waits = true;
+                return false;
             }
             self.timeouts.pop_front();
             let uncommitted = self.uncommitted.remove(&id);
             self.finish(uncommitted.and_then(|uncommitted| uncommitted.waiter), Err(ErrorCode::RequestTimedOut));
         }
+        true
     }
 
     fn finish(&mut self, waiter: Option<Waiter<C>>, result: Result<(), ErrorCode>) {
@@ -525,6 +582,12 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         let wait = self.timeouts.front().map(|(deadline, _)| *deadline);
         timer.into_iter().chain(wait).min()
     }
+}
+
+/// Runs a step that visits the whole state and cannot be divided.
+fn hand_over_if_large<T>(log: &impl CoordinatorLog, step: impl FnOnce() -> T) -> T {
+    let is_large = log.log_end_offset().value() - log.log_start_offset().value() >= LARGE_LOG_OFFSETS;
+    if is_large { task::block_in_place(step) } else { step() }
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

@@ -1,5 +1,7 @@
 //! Stories of one shard over a log whose high watermark and leadership the test moves.
 
+mod fairness;
+
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
