@@ -108,6 +108,10 @@ beside-kafka *arguments:
 bench-acls *arguments:
     cargo xtask bench-acls {{arguments}}
 
+# Measure CPU time and memory for each kind of object, at a usual number and at ten times it.
+bench-growth *arguments:
+    cargo xtask bench-growth {{arguments}}
+
 # Measure how closely a broker holds byte rate quotas.
 bench-quotas *arguments:
     cargo xtask bench-quotas {{arguments}}

@@ -103,6 +103,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure CPU time and memory for each kind of object, at a usual number and at ten times it.
+    BenchGrowth {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure how closely a broker holds byte rate quotas.
     BenchQuotas {
         /// Passed on to the script.
@@ -234,6 +240,7 @@ fn main() -> ExitCode {
         Task::BenchStalledDirectory { arguments } => bench("performance.stalled_directory", &arguments),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
         Task::BenchAcls { arguments } => bench_acls(&arguments),
+        Task::BenchGrowth { arguments } => bench("performance.growth", &arguments),
         Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
