@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
 use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage, TopicImage};
