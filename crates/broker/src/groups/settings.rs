@@ -134,3 +134,60 @@ fn timings(configs: &Configs<'_>, overrides: &ConfigImage) -> GroupTimings {
         assignment_interval_ms: configs.consumer_group_timing(overrides, "assignment.interval.ms"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use vltava_coordinator::group::Topics;
+    use vltava_metadata::MetadataRecord;
+    use vltava_types::{BrokerId, TopicId, Uuid};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Follower {
+        image: ClusterImage,
+        snapshot: ClusterSnapshot,
+    }
+
+    impl Follower {
+        fn apply(&mut self, records: &[MetadataRecord]) -> &ClusterSnapshot {
+            let previous = self.image.clone();
+            self.image.replay_all(records);
+            self.image.offset.0 += 1;
+            update_topics(&mut self.snapshot, &previous, &self.image);
+            let configs = Configs { image: &self.image, broker_id: BrokerId(1), properties: &BTreeMap::new() };
+            update_timings(&mut self.snapshot, &previous, &configs);
+            &self.snapshot
+        }
+    }
+
+    #[test]
+    fn a_topic_that_is_created_again_replaces_its_predecessor() {
+        let id = |byte| TopicId(Uuid([byte; 16]));
+        let create = |byte| MetadataRecord::Topic { topic_id: id(byte), name: "t".to_owned() };
+        let mut follower = Follower::default();
+        follower.apply(&[create(2)]);
+        // Changes are ordered by id, so the removal comes after the creation and then before it.
+        for (old, new) in [(2, 1), (1, 3)] {
+            let snapshot = follower.apply(&[MetadataRecord::RemoveTopic { topic_id: id(old) }, create(new)]);
+            assert_eq!(*snapshot.topics, Topics::from_iter([("t".to_owned(), id(new), 0)]));
+        }
+        let version = follower.image.offset.value();
+        assert_eq!(follower.apply(&[MetadataRecord::NoOp]).topics_version, version);
+    }
+
+    #[test]
+    fn timings_follow_a_group_s_configs() {
+        let set = |value: Option<&str>| MetadataRecord::Config {
+            resource: ConfigResource::Group("g".to_owned()),
+            name: "consumer.session.timeout.ms".to_owned(),
+            value: value.map(str::to_owned),
+        };
+        let mut follower = Follower::default();
+        assert_eq!(follower.apply(&[set(Some("50000"))]).group_timings["g"].session_timeout_ms, 50_000);
+        assert_eq!(follower.apply(&[set(Some("55000"))]).group_timings["g"].session_timeout_ms, 55_000);
+        assert!(follower.apply(&[set(None)]).group_timings.is_empty());
+    }
+}
