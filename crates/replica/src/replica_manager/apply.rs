@@ -1,20 +1,22 @@
 //! Applying images: which replicas are hosted here, and who leads them.
 //!
-//! The work is in proportion to what changed. Images share what they have in common, so that comparing addresses
-//! finds the differences.
+//! The work is in proportion to what changed. Images share what they have in common, and the search for differences
+//! skips it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
 use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage, TopicImage};
 use vltava_replication::{BrokerStatus, PartitionAssignment};
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError};
-use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, mutation};
+use vltava_types::{
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid, mutation,
+};
 
 use super::absent::{Absence, Absent, Remedy, remedy};
 use super::{NotOpened, ReplicaManager};
@@ -31,6 +33,13 @@ const CREATE_THREADS: usize = 4;
 /// How many logs are created, or removed, before a newer image is looked for: on a slow disk these take a second.
 const CREATED_AT_ONCE: usize = 32;
 const REMOVED_AT_ONCE: usize = 8;
+
+/// From this many changed partitions, another thread takes over the worker's other tasks while roles are set.
+const MANY_CHANGES: usize = 1000;
+
+/// From this many logs, they are counted at most once per [`LOG_COUNT_INTERVAL`]. Creations in between are added.
+const MANY_LOGS: usize = 1000;
+const LOG_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long removing logs may take before a newer image is looked for. Each takes several flushes.
 const REMOVAL_TIME: Duration = Duration::from_millis(200);
@@ -114,6 +123,13 @@ pub(super) struct Unwanted {
     pub is_stray: bool,
 }
 
+/// How many logs each directory has. Removals and moves since `counted_at` are missing.
+#[derive(Default)]
+pub(super) struct LogCounts {
+    by_directory: BTreeMap<DirectoryId, usize>,
+    counted_at: Option<Instant>,
+}
+
 /// What it takes to create a log, or to take up one that was found.
 struct Wanted {
     id: TopicPartition,
@@ -135,6 +151,14 @@ impl ReplicaManager {
     /// see [`ReplicaManager::missing`].
     fn assign(&self, before: &ClusterImage, image: &ClusterImage) {
         let changed = changed_partitions(before, image);
+        if changed.len() >= MANY_CHANGES {
+            task::block_in_place(|| self.assign_changed(changed, before, image));
+        } else {
+            self.assign_changed(changed, before, image);
+        }
+    }
+
+    fn assign_changed(&self, changed: BTreeSet<TopicPartition>, before: &ClusterImage, image: &ClusterImage) {
         let (here, gone): (BTreeSet<_>, BTreeSet<_>) =
             changed.into_iter().partition(|id| self.placed_here(*id, image).is_some());
         self.take_out(&gone);
@@ -350,12 +374,11 @@ impl ReplicaManager {
             return;
         }
         let manager = Arc::clone(self);
-        // Counting visits every partition, and only serves to choose between directories.
-        let log_counts = Mutex::new(if self.disks.len() > 1 { self.log_counts() } else { BTreeMap::new() });
+        self.refresh_log_counts();
         // Creating a log mostly waits for the disk, which can do several at a time.
         let open = move |wanted: Wanted| {
             let id = wanted.id;
-            match manager.open_or_create(wanted, &log_counts) {
+            match manager.open_or_create(wanted) {
                 Ok(partition) => {
                     manager.not_opened.lock().remove(&id);
                     manager.partitions.write().insert(id, partition);
@@ -370,11 +393,7 @@ impl ReplicaManager {
     }
 
     /// Takes the log that was found at start-up, or creates one.
-    fn open_or_create(
-        &self,
-        wanted: Wanted,
-        log_counts: &Mutex<BTreeMap<DirectoryId, usize>>,
-    ) -> Result<Arc<Partition>, NotOpened> {
+    fn open_or_create(&self, wanted: Wanted) -> Result<Arc<Partition>, NotOpened> {
         let Wanted { id, name, config, is_counted_on, is_old, added_in } = wanted;
         // It may have been here before, or a topic of the same name.
         let in_the_way: Vec<Unwanted> =
@@ -417,8 +436,8 @@ impl ReplicaManager {
                 }
                 self.set_damaged_aside(&name)?;
                 let log_dir = {
-                    let mut log_counts = log_counts.lock();
-                    let log_dir = self.logs.for_new_log(&log_counts).ok_or(NotOpened::Unusable)?;
+                    let log_counts = &mut self.log_counts.lock().by_directory;
+                    let log_dir = self.logs.for_new_log(log_counts).ok_or(NotOpened::Unusable)?;
                     *log_counts.entry(log_dir.directory_id()).or_default() += 1;
                     log_dir
                 };
@@ -438,7 +457,7 @@ impl ReplicaManager {
                     report(&created, &name);
                 }
                 let log = created.map_err(|_| {
-                    log_counts.lock().entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
+                    self.log_counts.lock().by_directory.entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
                     if begins_anew {
                         // And will with the next try.
                         self.absent.lock().insert(name.clone(), Absent::Lost);
@@ -498,20 +517,26 @@ impl ReplicaManager {
     /// found is closed, and not to be taken for missing.
     fn take_found(&self, name: &PartitionName, topic_id: TopicId) -> Option<(Option<LoadedLog>, Vec<LoadedLog>)> {
         let mut all = self.found.lock();
-        let of_name = |(found, _): &(PartitionName, TopicId), _: &mut LoadedLog| found == name;
-        let named: Vec<LoadedLog> = all.as_mut()?.extract_if(.., of_name).map(|(_, log)| log).collect();
+        let of_name = (name.clone(), TopicId::ZERO)..=(name.clone(), TopicId(Uuid([u8::MAX; 16])));
+        let named: Vec<LoadedLog> = all.as_mut()?.extract_if(of_name, |_, _| true).map(|(_, log)| log).collect();
         drop(all);
         let is_its_own = |log: &LoadedLog| log.log.topic_id() == topic_id || mutation::is_off("trap-31");
         let (mut own, strays): (Vec<_>, Vec<_>) = named.into_iter().partition(is_its_own);
         Some((own.pop(), strays))
     }
 
-    fn log_counts(&self) -> BTreeMap<DirectoryId, usize> {
+    /// Counting visits every partition, and only serves to choose between directories.
+    fn refresh_log_counts(&self) {
+        let has_many = self.partitions.read().len() >= MANY_LOGS;
+        let is_recent = self.log_counts.lock().counted_at.is_some_and(|at| at.elapsed() < LOG_COUNT_INTERVAL);
+        if self.disks.len() == 1 || (has_many && is_recent) {
+            return;
+        }
         let mut counts = BTreeMap::new();
         let mut count = |log_dir: &LogDir| *counts.entry(log_dir.directory_id()).or_default() += 1;
         self.partitions.read().values().for_each(|partition| count(&partition.disk().log_dir));
         self.found.lock().iter().flat_map(BTreeMap::values).for_each(|found| count(&found.log_dir));
-        counts
+        *self.log_counts.lock() = LogCounts { by_directory: counts, counted_at: Some(Instant::now()) };
     }
 
     fn set_role(
@@ -567,29 +592,40 @@ impl ReplicaManager {
 
     /// The settings of the topics hosted here that may have other ones than before.
     fn changed_configs(&self, before: &ClusterImage, image: &ClusterImage) -> BTreeMap<TopicId, Arc<PartitionConfig>> {
-        let changed = changed_keys(&before.configs, &image.configs);
+        let changed: Vec<&ConfigResource> =
+            image.configs.changes_since(&before.configs).map(|change| change.key).collect();
         let changes_all = changed
             .iter()
             .any(|resource| matches!(resource, ConfigResource::Broker(_) | ConfigResource::ClusterDefault));
-        let is_changed = |id: &TopicId| changes_all || changed.contains(&ConfigResource::Topic(*id));
-        if changed.is_empty() {
-            return BTreeMap::new();
-        }
-        let topics: BTreeSet<TopicId> =
-            self.partitions.read().keys().map(|id| id.topic_id).filter(is_changed).collect();
+        let topics: BTreeSet<TopicId> = {
+            let partitions = self.partitions.read();
+            let hosted = |resource: &ConfigResource| match resource {
+                ConfigResource::Topic(id) => partitions.range(partitions_of(*id)).next().map(|_| *id),
+                _ => None,
+            };
+            if changes_all {
+                partitions.keys().map(|id| id.topic_id).collect()
+            } else {
+                changed.into_iter().filter_map(hosted).collect()
+            }
+        };
         topics.into_iter().map(|id| (id, self.partition_config(image, id))).collect()
     }
 
     fn apply_configs(&self, configs: &BTreeMap<TopicId, Arc<PartitionConfig>>) {
-        if configs.is_empty() {
-            return;
-        }
-        for partition in self.partitions() {
-            if let Some(config) = configs.get(&partition.id().topic_id) {
+        for (topic_id, config) in configs {
+            let hosted: Vec<Arc<Partition>> =
+                self.partitions.read().range(partitions_of(*topic_id)).map(|(_, it)| Arc::clone(it)).collect();
+            for partition in hosted {
                 partition.on_config(Arc::clone(config));
             }
         }
     }
+}
+
+fn partitions_of(topic_id: TopicId) -> RangeInclusive<TopicPartition> {
+    let partition = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+    partition(0)..=partition(i32::MAX)
 }
 
 fn statuses(partition: &PartitionImage, image: &ClusterImage) -> BTreeMap<BrokerId, BrokerStatus> {
@@ -642,19 +678,13 @@ fn report<T>(outcome: &Result<T, StorageError>, partition: &PartitionName) {
 /// All partitions that were added, removed or changed.
 fn changed_partitions(before: &ClusterImage, image: &ClusterImage) -> BTreeSet<TopicPartition> {
     let mut changed = BTreeSet::new();
-    for topic_id in changed_keys(&before.topics, &image.topics) {
-        let (old, new) = (before.topic(topic_id), image.topic(topic_id));
-        let count = |topic: Option<&Arc<TopicImage>>| topic.map_or(0, |topic| topic.partitions.len());
-        for index in 0..count(old).max(count(new)) {
-            let partition = |topic: Option<&Arc<TopicImage>>| topic?.partitions.get(index).cloned();
-            let is_same = match (partition(old), partition(new)) {
-                (Some(old), Some(new)) => Arc::ptr_eq(&old, &new),
-                _ => false,
-            };
-            if !is_same {
-                let partition = PartitionIndex(i32::try_from(index).expect("partitions are counted in 31 bits"));
-                changed.insert(TopicPartition { topic_id, partition });
-            }
+    for change in image.topics.changes_since(&before.topics) {
+        let [old, new] = [change.before, change.after].map(|topic| topic.map_or(&[][..], |topic| &topic.partitions));
+        let common = old.len().min(new.len());
+        let replaced = (0..common).filter(|index| !Arc::ptr_eq(&old[*index], &new[*index]));
+        for index in replaced.chain(common..old.len().max(new.len())) {
+            let partition = PartitionIndex(i32::try_from(index).expect("partitions are counted in 31 bits"));
+            changed.insert(TopicPartition { topic_id: *change.key, partition });
         }
     }
     changed
