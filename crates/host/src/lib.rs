@@ -18,6 +18,7 @@ pub mod machine;
 pub mod net;
 #[cfg(not(vltava_sim))]
 mod os;
+pub mod output;
 pub mod process;
 pub mod random;
 pub mod task;

@@ -4,6 +4,7 @@
 mod dual_stack;
 #[cfg(not(vltava_sim))]
 mod resolver;
+pub mod slots;
 
 use std::future::Future;
 use std::io;

@@ -48,10 +48,9 @@ pub fn vital<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::
 
 #[cfg(not(vltava_sim))]
 fn end_process(task: &str, panic: &(dyn std::any::Any + Send)) -> ! {
-    use std::io::Write as _;
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     // What the panic itself has printed, a test harness may have kept.
-    let _ = writeln!(std::io::stderr(), "the process ends: its task {task:?} panicked: {}", text.unwrap_or_default());
+    crate::output::report_fatal(&format!("the process ends: its task {task:?} panicked: {}", text.unwrap_or_default()));
     std::process::abort()
 }
 
