@@ -1,13 +1,16 @@
 //! `/metrics`: the tasks' status as OpenMetrics.
 
+use std::sync::atomic::Ordering;
+
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use http::{StatusCode, header};
 use prometheus_client::encoding::text;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use vltava_host::output::DROPPED_LOG_LINES;
 
 use super::{ApiError, App, Reply};
 use crate::worker::Description;
@@ -45,6 +48,8 @@ pub(super) async fn scrape(State(api): App) -> Reply<Response> {
     }
     registry.register("task_state", "1 for the task's current state", states);
     registry.register("last_progress_timestamp_seconds", "When the task last completed a record", progress);
+    let dropped = ConstCounter::new(DROPPED_LOG_LINES.load(Ordering::Relaxed));
+    registry.register("logging_dropped_lines", "Log lines that standard error did not take", dropped);
     let mut body = String::new();
     text::encode(&mut body, &registry)
         .map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;

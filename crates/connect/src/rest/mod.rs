@@ -17,10 +17,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router, middleware};
 use http::StatusCode;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use vltava_host::net::slots::Slots;
 use vltava_host::{net, task};
 
 use crate::{TargetState, Worker, WorkerError};
@@ -31,7 +32,7 @@ pub use loggers::SetLogFilter;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Further clients wait to be accepted.
+/// A further connection replaces the oldest one that has no request in progress.
 const MAX_CONNECTIONS: usize = 128;
 
 /// How long a client may take for the headers of a request, and again for its body.
@@ -89,21 +90,28 @@ impl Server {
             cluster_id,
             loggers: Loggers::new(self.set_log_filter),
         }));
-        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let mut slots = Slots::new(MAX_CONNECTIONS);
         loop {
-            let slot = Arc::clone(&slots).acquire_owned().await.map_err(io::Error::other)?;
             let Ok((stream, _)) = self.listener.accept().await else {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
-            let service = TowerToHyperService::new(router.clone());
+            let slot = slots.take().await;
+            let routes = TowerToHyperService::new(router.clone());
             task::spawn(async move {
+                let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
+                    let (protection, response) = (slot.protect(), routes.call(request));
+                    async move {
+                        let _protection = protection;
+                        response.await
+                    }
+                });
                 let mut http = hyper::server::conn::http1::Builder::new();
                 http.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
-                if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
+                let connection = http.serve_connection(TokioIo::new(stream), service);
+                if let Some(Err(error)) = slot.unless_evicted(connection).await {
                     tracing::debug!("a REST connection failed: {error}");
                 }
-                drop(slot);
             });
         }
     }
