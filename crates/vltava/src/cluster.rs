@@ -6,6 +6,7 @@
 
 mod secure;
 
+use std::io::Write as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -15,9 +16,10 @@ use anyhow::{Context as _, bail, ensure};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 use vltava_client::{ClientError, Security};
-use vltava_host::{fs, net};
+use vltava_host::{fs, net, task};
 
 use crate::ClusterArguments;
+use crate::logging::Rotation;
 use crate::settings::split_override;
 use crate::signals::Signals;
 use secure::Secrets;
@@ -28,6 +30,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long brokers may refuse the administrator's login before it is taken to be outdated, and not just being created.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(15);
 
+/// How long supervision waits for standard output to take a line.
+const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub const DEFAULT_DATA_DIR: &str = vltava_cli::connect::local_cluster::DEFAULT_DATA_DIR;
 pub const DEFAULT_BROKERS: u16 = 3;
 pub const DEFAULT_BASE_PORT: u16 = 9092;
@@ -37,7 +42,7 @@ pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
     plan(arguments, None)?;
     // One thread: the kernel ties "the parent died" to the thread that started the child.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    let outcome = runtime.block_on(async {
         let mut signals = Signals::new()?;
         // Before the files change: they may be those of a running cluster.
         check_ports(arguments).await?;
@@ -49,7 +54,10 @@ pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
         let outcome = supervise(arguments, &mut brokers, &security, &mut signals).await;
         stop(&mut brokers, &mut signals).await;
         outcome
-    })
+    });
+    // A write to standard output may still be blocked.
+    runtime.shutdown_background();
+    outcome
 }
 
 /// The brokers' plans, and how a client connects to them.
@@ -76,6 +84,7 @@ pub struct Plan {
     properties: String,
     directory: PathBuf,
     log_file: PathBuf,
+    rotation: Rotation,
     /// Whether the properties hold a password.
     is_secret: bool,
 }
@@ -140,7 +149,15 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
             properties.push_str(&format!("{name}={}\n", escape(value)));
         }
         let log_file = data_dir.join("logs").join(format!("broker-{node_id}.log"));
-        Plan { node_id, client_port, properties, directory, log_file, is_secret: secrets.is_some() }
+        Plan {
+            node_id,
+            client_port,
+            properties,
+            directory,
+            log_file,
+            rotation: arguments.rotation,
+            is_secret: secrets.is_some(),
+        }
     });
     Ok(plans.collect())
 }
@@ -210,9 +227,11 @@ impl Broker {
         let file = plan.directory.join("server.properties");
         if plan.is_secret {
             secure::write_private(&file, &plan.properties)?;
-        } else {
+        } else if !fs::read(&file).is_ok_and(|old| old == plan.properties.as_bytes()) {
+            // An unchanged file is left alone, since the disk may be full.
             fs::write(&file, &plan.properties).with_context(|| data(&file))?;
         }
+        // For what the broker prints before it has opened the file itself.
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
@@ -225,8 +244,12 @@ impl Broker {
             .arg(&file)
             .arg("--parent")
             .arg(std::process::id().to_string())
+            .arg("--log-file")
+            .arg(&plan.log_file)
+            .arg(format!("--log-max-bytes={}", plan.rotation.log_max_bytes))
+            .arg(format!("--log-max-files={}", plan.rotation.log_max_files))
             .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
+            .stdout(Stdio::null())
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
@@ -276,8 +299,12 @@ impl Broker {
     fn write_pid_file(&mut self) -> anyhow::Result<()> {
         let pid = self.process.id().context("the broker has exited")?;
         let file = self.plan.directory.join("pid");
-        fs::write(&file, format!("{pid}\n")).with_context(|| format!("cannot write {}", file.display()))?;
-        self.pid_file = Some(PidFile(file));
+        // A file that could not be written is removed.
+        let file = PidFile(file);
+        match fs::write(&file.0, format!("{pid}\n")) {
+            Ok(()) => self.pid_file = Some(file),
+            Err(error) => tracing::warn!(pid, %error, "cannot write {}", file.0.display()),
+        }
         Ok(())
     }
 
@@ -321,7 +348,9 @@ async fn supervise(
         ready = wait_until_ready(brokers, &bootstrap, security, deadline) => ready?,
     }
     brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
-    println!("bootstrap.servers={}", bootstrap.join(","));
+    let line = format!("bootstrap.servers={}", bootstrap.join(","));
+    // The cluster runs whether or not anybody reads this.
+    let _ = tokio::time::timeout(PRINT_TIMEOUT, task::blocking(move || writeln!(std::io::stdout(), "{line}"))).await;
     let console = |broker: &Broker| crate::console::url(&broker.plan.directory.join("server.properties"));
     if let Some(url) = brokers.iter().find_map(console) {
         tracing::info!("console at {url}");
@@ -442,6 +471,7 @@ mod tests {
             overrides: overrides.iter().map(|pair| (*pair).to_owned()).collect(),
             start_timeout: 1,
             secure: false,
+            rotation: super::Rotation::DEFAULT,
         }
     }
 

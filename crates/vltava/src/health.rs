@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::{HealthArguments, cluster};
+use crate::{HealthArguments, cluster, logging};
 
 /// The default of `vltava.http.listener`.
 const DEFAULT_ADDRESS: &str = "localhost:9644";
@@ -19,21 +19,41 @@ const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 
 /// Prints the state of a node, or of each broker of a local cluster. Fails if one is unhealthy or does not answer.
 pub fn run(arguments: &HealthArguments) -> anyhow::Result<()> {
-    let path = if arguments.ready { "/readyz" } else { "/livez" };
     let Some(listeners) = find_cluster(arguments)? else {
-        println!("{}", probe(arguments.address.as_deref().unwrap_or(DEFAULT_ADDRESS), path)?);
+        let (state, warnings) = check(arguments, arguments.address.as_deref().unwrap_or(DEFAULT_ADDRESS))?;
+        print(&state);
+        warnings.iter().for_each(|warning| logging::print(format_args!("warning: {warning}")));
         return Ok(());
     };
     let mut unhealthy = 0;
     for (node_id, listener) in (1..).zip(&listeners) {
-        let state = probe(listener, path).unwrap_or_else(|error| {
+        let (state, warnings) = check(arguments, listener).unwrap_or_else(|error| {
             unhealthy += 1;
-            format!("{error:#}")
+            (format!("{error:#}"), vec![])
         });
-        println!("broker {node_id} ({listener}): {state}");
+        print(&format!("broker {node_id} ({listener}): {state}"));
+        warnings.iter().for_each(|warning| logging::print(format_args!("warning: broker {node_id}: {warning}")));
     }
     ensure!(unhealthy == 0, "{unhealthy} of {} brokers failed the check", listeners.len());
     Ok(())
+}
+
+/// The node's state in a word, and what else its operator should know.
+fn check(arguments: &HealthArguments, listener: &str) -> anyhow::Result<(String, Vec<String>)> {
+    let mut answer = probe(listener, if arguments.ready { "/readyz" } else { "/livez" })?;
+    if !arguments.ready && !arguments.live {
+        // "live" alone would read as "all is well".
+        answer = format!("{answer}\n{}", probe(listener, "/readyz").unwrap_or_else(|error| format!("{error:#}")));
+    }
+    let mut lines = answer.lines();
+    let state = lines.next().unwrap_or_default().to_owned();
+    let warnings = lines.filter(|line| *line != "ready").map(|line| line.trim_start_matches("warning: ").to_owned());
+    Ok((state, warnings.collect()))
+}
+
+/// The exit code reports the node's health, whether or not anybody reads this.
+fn print(line: &str) {
+    let _ = writeln!(std::io::stdout(), "{line}");
 }
 
 /// The listeners of the `vltava cluster` to check, or `None` to check a single node.

@@ -1,18 +1,18 @@
 //! HTTP for probes and for Prometheus: `/livez`, `/readyz`, `/metrics`. The web console shares the listener.
 //!
 //! Bound before anything else of the node starts, so that a broker that reads its logs again after a crash is seen to
-//! live. Bounded: so many connections, each with a small head, an answer of what is known, and a time limit.
+//! live. Bounded: so many connections, each with a small head, an answer of what is known, and a time limit. At the limit
+//! the oldest connection makes room, so that idle or slow clients cannot keep a probe out.
 
 use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -21,6 +21,7 @@ use vltava::node::NodeView;
 use vltava::node::metrics;
 use vltava_broker::config::HttpListener;
 use vltava_console::{Body, Console};
+use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{net, task};
 use vltava_storage::LoadProgress;
@@ -28,8 +29,15 @@ use vltava_storage::LoadProgress;
 /// Connections at one time; probes and a scraper need a handful, and each browser six.
 const MAX_CONNECTIONS: usize = 256;
 
-/// With fewer free connections than this, browsers keep none open, so that probes always find one.
-const RESERVED_CONNECTIONS: usize = 160;
+/// Connections that wait to be accepted. The default of 128 overflows in a burst, which delays a probe by a second or more.
+const BACKLOG: i32 = 4096;
+
+/// Limits the scrapes that are encoded at one time.
+static SCRAPES: Semaphore = Semaphore::const_new(2);
+
+/// Marks the console's responses while this node has lost the quorum. The pages cannot always learn that from the brokers:
+/// a user may lack the right to ask, and a broker that is cut off turns clients away.
+const QUORUM_LOST: &str = "x-vltava-quorum-lost";
 
 /// A connection takes no further request after this long.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -70,6 +78,7 @@ pub async fn start(
         }
         Err(error) => return Err(io::Error::new(error.kind(), format!("vltava.http.listener {address}: {error}"))),
     };
+    rustix::net::listen(&socket, BACKLOG)?;
     tracing::info!("health and metrics at http://{}/livez, /readyz and /metrics", socket.local_addr()?);
     if console.is_some() {
         let mut address = socket.local_addr()?;
@@ -83,16 +92,14 @@ pub async fn start(
 }
 
 async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>, console: Option<Console>) {
-    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut slots = Slots::new(MAX_CONNECTIONS);
     loop {
-        let permit = Arc::clone(&connections).acquire_owned().await.expect("the semaphore is never closed");
         match socket.accept().await {
             Ok((stream, _)) => {
-                let (phase, console, connections) = (phase.clone(), console.clone(), Arc::clone(&connections));
+                let (slot, phase, console) = (slots.take().await, phase.clone(), console.clone());
                 task::spawn(async move {
-                    let _permit = permit;
                     // A client that is slow or gone is no concern of ours.
-                    let serving = serve(stream, phase, console.as_ref(), &connections);
+                    let serving = slot.unless_evicted(serve(stream, &phase, console.as_ref(), &slot));
                     let _ = tokio::time::timeout(CONNECTION_TIMEOUT + LAST_REQUEST_TIMEOUT, serving).await;
                 });
             }
@@ -106,23 +113,18 @@ async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>, console: Opt
 
 async fn serve(
     stream: TcpStream,
-    phase: watch::Receiver<Phase>,
+    phase: &watch::Receiver<Phase>,
     console: Option<&Console>,
-    connections: &Semaphore,
+    slot: &Slot,
 ) -> Result<(), hyper::Error> {
-    let answer = |request: Request<Incoming>| {
-        let phase = &phase;
-        async move {
-            let Some(console) = console.filter(|_| Console::serves(request.uri().path())) else {
-                let phase = phase.borrow().clone();
-                return Ok::<_, Infallible>(answer(request.method(), request.uri().path(), &phase).map(Body::new));
-            };
-            let mut response = console.answer(request.map(Body::new)).await;
-            if connections.available_permits() < RESERVED_CONNECTIONS {
-                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    let answer = |request: Request<Incoming>| async move {
+        Ok::<_, Infallible>(match console.filter(|_| Console::serves(request.uri().path())) {
+            Some(console) => answer_for_console(console, request, phase, slot).await,
+            None => {
+                let _protection = slot.protect();
+                answer(request.method(), request.uri().path(), phase).await.map(Body::new)
             }
-            Ok(response)
-        }
+        })
     };
     // A tail's lines are small. Without this option they would only arrive later.
     let _ = stream.set_nodelay(true);
@@ -140,19 +142,49 @@ async fn serve(
     connection.await
 }
 
-fn answer(method: &Method, path: &str, phase: &Phase) -> Response<Full<Bytes>> {
+async fn answer_for_console(
+    console: &Console,
+    request: Request<Incoming>,
+    phase: &watch::Receiver<Phase>,
+    slot: &Slot,
+) -> Response<Body> {
+    if !request.uri().path().starts_with("/api/") {
+        return console.answer(request.map(Body::new)).await;
+    }
+    // An eviction would make the browser repeat a change, or would cut a tail.
+    let Some(protection) = slot.protect() else {
+        let message = "too many HTTP requests are in progress: try again shortly".to_owned();
+        return text(StatusCode::TOO_MANY_REQUESTS, message).map(Body::new);
+    };
+    let mut response = console.answer(request.map(Body::new)).await;
+    if matches!(&*phase.borrow(), Phase::Up(view) if view.is_quorum_lost()) {
+        response.headers_mut().insert(QUORUM_LOST, HeaderValue::from_static("true"));
+    }
+    response.map(|body| {
+        Body::new(body.map_err(move |error| {
+            let _until_the_body_is_sent = &protection;
+            error
+        }))
+    })
+}
+
+async fn answer(method: &Method, path: &str, phase: &watch::Receiver<Phase>) -> Response<Full<Bytes>> {
     if method != Method::GET && method != Method::HEAD {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served\n".to_owned());
     }
+    let phase = phase.borrow().clone();
     match path {
         "/livez" => text(StatusCode::OK, "live\n".to_owned()),
-        "/readyz" => match readiness(phase) {
-            Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
-            Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
-        },
+        "/readyz" => readiness(&phase),
         "/metrics" => {
             let view = if let Phase::Up(view) = phase { Some(view) } else { None };
-            let mut response = text(StatusCode::OK, metrics::encode(view));
+            let permit = SCRAPES.acquire().await.expect("the semaphore is never closed");
+            // Many partitions take a while, and a log directory may hang.
+            let encoding = task::blocking(move || {
+                let _permit = permit;
+                metrics::encode(view.as_ref())
+            });
+            let mut response = text(StatusCode::OK, encoding.await);
             response.headers_mut().insert(CONTENT_TYPE, OPENMETRICS.parse().expect("a header value"));
             response
         }
@@ -164,14 +196,23 @@ fn answer(method: &Method, path: &str, phase: &Phase) -> Response<Full<Bytes>> {
     }
 }
 
-fn readiness(phase: &Phase) -> Result<(), String> {
-    match phase {
-        Phase::Starting(progress) => Err(match progress.loading() {
-            Some(loading) => loading.to_string(),
-            None => "the node is starting: logs are opened, or the metadata quorum is formed".to_owned(),
-        }),
-        Phase::Up(view) => view.readiness().map_err(|unready| unready.to_string()),
-        Phase::Stopping => Err("the node is shutting down".to_owned()),
+/// The verdict, and a line for each warning.
+fn readiness(phase: &Phase) -> Response<Full<Bytes>> {
+    let (problem, warnings) = match phase {
+        Phase::Starting(progress) => {
+            let forming = || "the node is starting: logs are opened, or the metadata quorum is formed".to_owned();
+            (Some(progress.loading().map_or_else(forming, |loading| loading.to_string())), vec![])
+        }
+        Phase::Up(view) => {
+            let health = view.health();
+            (health.problem, health.warnings)
+        }
+        Phase::Stopping => (Some("the node is shutting down".to_owned()), vec![]),
+    };
+    let warnings: String = warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
+    match problem {
+        None => text(StatusCode::OK, format!("ready\n{warnings}")),
+        Some(problem) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {problem}\n{warnings}")),
     }
 }
 

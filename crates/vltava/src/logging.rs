@@ -1,11 +1,21 @@
 //! Log lines on standard error: for people on a terminal, JSON otherwise.
+//!
+//! Logging never ends or blocks the process. Lines go through a queue, which drops and counts what the output does not take.
 
 pub mod audit;
+mod line;
+mod main_log;
+mod queue;
 mod raft_warnings;
 mod rate_limit;
+mod rotating_file;
 
+use std::fmt::Display;
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
+use std::time::Duration;
 
+use anyhow::Context as _;
 use tracing::Level;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -14,10 +24,52 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use vltava_security::AUDIT;
 
 use audit::AuditLayer;
+use line::Format;
+use main_log::EventWriter;
 use raft_warnings::RaftWarningLimit;
 
+/// How long an audit event or a panic waits for its line to be written.
+const LINE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// How long a process that ends waits for each output.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A file that takes the place of standard error.
+pub struct LogFile {
+    pub path: PathBuf,
+    pub rotation: Rotation,
+}
+
+#[derive(Clone, Copy, clap::Args)]
+pub struct Rotation {
+    /// Rotate a broker's log file before it exceeds this size.
+    #[arg(long, value_name = "BYTES", default_value_t = Self::DEFAULT.log_max_bytes)]
+    #[arg(value_parser = clap::value_parser!(u64).range(4096..))]
+    pub log_max_bytes: u64,
+    /// How many log files a broker keeps, including the current one.
+    #[arg(long, value_name = "COUNT", default_value_t = Self::DEFAULT.log_max_files)]
+    #[arg(value_parser = clap::value_parser!(u16).range(2..))]
+    pub log_max_files: u16,
+}
+
+impl Rotation {
+    pub const DEFAULT: Self = Self { log_max_bytes: 10 << 20, log_max_files: 5 };
+}
+
+/// Calls [`flush`] when it is dropped, also by a panic.
+pub struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
 /// `VLTAVA_LOG` or `RUST_LOG` selects levels (`info` by default), `VLTAVA_LOG_FORMAT` may force `human` or `json`.
-pub fn init() {
+pub fn init(file: Option<LogFile>) -> anyhow::Result<()> {
+    let is_terminal = file.is_none() && std::io::stderr().is_terminal();
+    let format = format(is_terminal);
+    main_log::open(format, file).context("cannot start logging")?;
     let directives = directives();
     // The levels apply to standard error. An audit log file gets its events regardless.
     let is_hidden = directives.parse::<Targets>().is_ok_and(|targets| !targets.would_enable(AUDIT, &Level::INFO));
@@ -25,28 +77,38 @@ pub fn init() {
     let filter = EnvFilter::new(directives).add_directive(format!("{AUDIT}=info").parse().expect("a valid directive"));
     let is_debugging = filter.max_level_hint().is_none_or(|level| level >= LevelFilter::DEBUG);
     let raft_limit = (!is_debugging).then(RaftWarningLimit::new);
-    let is_terminal = std::io::stderr().is_terminal();
-    let human = is_human(is_terminal);
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    if human {
-        builder.with_ansi(is_terminal).finish().with(audit).with(raft_limit).init();
-    } else {
-        builder.json().flatten_event(true).finish().with(audit).with(raft_limit).init();
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| EventWriter);
+    match format {
+        Format::Human => builder.with_ansi(is_terminal).finish().with(audit).with(raft_limit).init(),
+        Format::Json => builder.json().flatten_event(true).finish().with(audit).with(raft_limit).init(),
     }
+    Ok(())
 }
 
 /// As [`init`], without the audit log. The result replaces the levels.
-pub fn init_adjustable() -> vltava_connect::rest::SetLogFilter {
+pub fn init_adjustable() -> anyhow::Result<vltava_connect::rest::SetLogFilter> {
+    let is_terminal = std::io::stderr().is_terminal();
+    let format = format(is_terminal);
+    main_log::open(format, None).context("cannot start logging")?;
     let (filter, handle) = tracing_subscriber::reload::Layer::new(EnvFilter::new(directives()));
     let registry = tracing_subscriber::registry().with(filter);
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-    let is_terminal = std::io::stderr().is_terminal();
-    if is_human(is_terminal) {
-        registry.with(layer.with_ansi(is_terminal)).init();
-    } else {
-        registry.with(layer.json().flatten_event(true).with_span_list(false)).init();
+    let layer = tracing_subscriber::fmt::layer().with_writer(|| EventWriter);
+    match format {
+        Format::Human => registry.with(layer.with_ansi(is_terminal)).init(),
+        Format::Json => registry.with(layer.json().flatten_event(true).with_span_list(false)).init(),
     }
-    Box::new(move |directives| Ok(handle.reload(EnvFilter::try_new(directives)?)?))
+    Ok(Box::new(move |directives| Ok(handle.reload(EnvFilter::try_new(directives)?)?)))
+}
+
+/// Writes a line of plain text on standard error. Unlike `eprintln!`, it does not panic, and it follows the queued lines.
+pub fn print(text: impl Display) {
+    main_log::write(format!("{text}\n").into());
+}
+
+/// Waits for the queued lines, within a limit. Call it before the process ends.
+pub fn flush() {
+    // The audit log first, because it falls back to the main log.
+    audit::file_queue().into_iter().chain(main_log::queue()).for_each(|queue| queue.flush(FLUSH_TIMEOUT));
 }
 
 fn directives() -> String {
@@ -57,10 +119,11 @@ fn directives() -> String {
         .unwrap_or_else(|| "info,openraft=warn".to_owned())
 }
 
-fn is_human(is_terminal: bool) -> bool {
+fn format(is_terminal: bool) -> Format {
     match std::env::var("VLTAVA_LOG_FORMAT").as_deref() {
-        Ok("human") => true,
-        Ok("json") => false,
-        _ => is_terminal,
+        Ok("human") => Format::Human,
+        Ok("json") => Format::Json,
+        _ if is_terminal => Format::Human,
+        _ => Format::Json,
     }
 }

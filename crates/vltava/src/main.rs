@@ -1,10 +1,14 @@
 //! The `vltava` binary: reads the command line and runs nodes.
 
+// These macros panic if the output is closed or full, and block if nobody reads it.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod allocator;
 mod cluster;
 mod connect;
 mod console;
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a demo ends when nobody watches it")]
 mod demo;
 mod environment;
 mod health;
@@ -82,6 +86,11 @@ pub struct ServeArguments {
     /// End when this process, which must be the parent, ends.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<i32>,
+    /// Log to this file instead of standard error, and rotate it.
+    #[arg(long, value_name = "FILE")]
+    log_file: Option<PathBuf>,
+    #[command(flatten)]
+    rotation: logging::Rotation,
 }
 
 #[derive(clap::Args)]
@@ -89,7 +98,7 @@ pub struct HealthArguments {
     /// Whether the node serves and all its replicas are in sync.
     #[arg(long, conflicts_with = "live")]
     ready: bool,
-    /// Whether the process is alive; it is while it recovers its logs.
+    /// Only whether the process is alive; it is while it recovers its logs. The default also warns if it is not ready.
     #[arg(long)]
     live: bool,
     /// The node's vltava.http.listener. Default: localhost:9644, or else every broker of a running `vltava cluster`.
@@ -123,12 +132,15 @@ pub struct ClusterArguments {
     /// Require TLS, SCRAM logins and ACLs. Makes certificates, the user `admin` and its `client.properties`.
     #[arg(long)]
     secure: bool,
+    #[command(flatten)]
+    rotation: logging::Rotation,
 }
 
 fn main() -> ExitCode {
+    let _flush = logging::FlushOnDrop;
     let command_line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     if let Some(advice) = vltava_cli::zookeeper::advice(&command_line) {
-        eprintln!("{advice}");
+        logging::print(advice);
         return ExitCode::FAILURE;
     }
     if let Some((tool, arguments)) = kafka::Tool::requested(&command_line) {
@@ -140,15 +152,9 @@ fn main() -> ExitCode {
     {
         Command::Connect(command) => connect::run(command),
         Command::Serve(arguments) if arguments.check => settings::check(&arguments),
-        Command::Serve(arguments) => {
-            logging::init();
-            serve::run(&arguments)
-        }
+        Command::Serve(arguments) => serve::run(&arguments),
         Command::Health(arguments) => health::run(&arguments),
-        Command::Cluster(arguments) => {
-            logging::init();
-            cluster::run(&arguments)
-        }
+        Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(&arguments)),
         // It has the terminal to itself; the brokers log to files.
         Command::Demo(Demo::Failover(arguments)) => demo::run(&arguments),
         Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),
@@ -169,7 +175,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // Plain text and not a log line: whoever started us by hand reads this first.
-            eprintln!("vltava: {error:#}");
+            logging::print(format_args!("vltava: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -180,7 +186,7 @@ fn talk(command: impl AsyncFnOnce(&mut Console<'static>) -> u8) -> ExitCode {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => ExitCode::from(runtime.block_on(command(&mut Console::of_process()))),
         Err(error) => {
-            eprintln!("vltava: cannot start: {error}");
+            logging::print(format_args!("vltava: cannot start: {error}"));
             ExitCode::FAILURE
         }
     }

@@ -12,7 +12,9 @@ mod late_broker;
 mod late_replicas;
 pub mod metrics;
 mod preflight;
+mod quorum_contact;
 mod quorum_controller;
+mod stuck_replicas;
 mod view;
 
 use std::collections::BTreeSet;
@@ -43,20 +45,24 @@ use vltava_types::{BrokerId, IncarnationId};
 use directories::Directories;
 use late_broker::LateBroker;
 use late_replicas::LateReplicas;
+use quorum_contact::QuorumContact;
 use quorum_controller::QuorumController;
 use view::BrokerView;
-pub use view::{NodeView, Unready};
+pub use view::{Health, NodeView, Unready};
 
 /// A running node.
 pub struct Node {
     node_id: BrokerId,
     quorum: Handle,
+    quorum_contact: QuorumContact,
     listeners: Listeners,
     broker: Option<RunningBroker>,
     /// Held for its lock, where the metadata has a directory of its own.
     _metadata_directory: Option<Arc<LogDir>>,
     feature_levels: JoinHandle<()>,
     initial_users: JoinHandle<()>,
+    /// Tasks that only observe the node.
+    monitors: Vec<JoinHandle<()>>,
 }
 
 /// What accepts connections.
@@ -131,9 +137,12 @@ impl Node {
         let users_stored = (!users.is_empty()).then(|| initial_users::stored(quorum.images()));
         let initial_users = task::spawn(initial_users::store(users, quorum.clone()));
         let Directories { logs, metadata } = directories;
+        let (quorum_contact, checks) = QuorumContact::new(quorum.clone(), config.quorum.election_timeout);
         let mut node = Self {
             node_id: config.node_id,
             quorum,
+            quorum_contact,
+            monitors: vec![task::spawn(checks)],
             listeners,
             broker: None,
             feature_levels,
@@ -141,11 +150,14 @@ impl Node {
             _metadata_directory: metadata,
         };
         if config.roles.broker {
-            let controller: Arc<dyn Controller> = Arc::new(QuorumController::new(node.quorum.clone()));
+            let controller: Arc<dyn Controller> =
+                Arc::new(QuorumController::new(node.quorum.clone(), node.quorum_contact.clone()));
             let manager = ReplicaManager::open(Arc::clone(&config), Arc::clone(&controller), logs)
                 .await
                 .context("the logs cannot be opened")?;
             replicas.set(Arc::clone(&manager));
+            let warnings = stuck_replicas::log_warnings(node.quorum.images(), node.node_id, Arc::downgrade(&manager));
+            node.monitors.push(task::spawn(warnings));
             let lifecycle = Lifecycle::start(&config, &controller, &manager, incarnation_id);
             let broker = Broker::new(config, controller, Arc::clone(&manager));
             late_broker.set(&broker);
@@ -184,6 +196,7 @@ impl Node {
         NodeView {
             node_id: self.node_id,
             quorum: self.quorum.clone(),
+            quorum_contact: self.quorum_contact.clone(),
             broker,
             security: Arc::clone(&self.listeners.security),
         }
@@ -208,6 +221,7 @@ impl Node {
         {
             tracing::warn!("the logs were not closed in order: the next start recovers them");
         }
+        self.monitors.iter().for_each(JoinHandle::abort);
         self.feature_levels.abort();
         self.initial_users.abort();
         self.quorum.shutdown().await;

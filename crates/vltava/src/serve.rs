@@ -7,6 +7,7 @@ use vltava_broker::config::{BrokerConfig, Durability};
 
 use crate::ServeArguments;
 use crate::http::{self, Phase};
+use crate::logging::{self, LogFile};
 use crate::settings;
 use crate::signals::Signals;
 use tokio::sync::watch;
@@ -19,11 +20,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     crate::allocator::limit_arenas();
+    logging::init(arguments.log_file.clone().map(|path| LogFile { path, rotation: arguments.rotation }))?;
     if let Some(parent) = arguments.parent {
         end_with(parent)?;
     }
     let read = settings::read(arguments)?;
-    crate::logging::audit::open_file(&read.config)?;
+    logging::audit::open_file(&read.config)?;
     announce(&read.config);
     // Half of them for logs that are in use, the others for connections.
     tracing::info!("may have {} files and connections open", vltava_host::fs::raise_max_open_files());
@@ -67,6 +69,7 @@ async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
         biased;
         signal = signals.next() => {
             tracing::warn!(signal, "ending at once: the next start recovers the logs");
+            logging::flush();
             std::process::exit(1);
         }
         stopped = tokio::time::timeout(limit, node.stop()) => match stopped {

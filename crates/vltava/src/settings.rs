@@ -60,7 +60,7 @@ pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
     let ReadConfig { config, mut warnings } = read(arguments)?;
     warnings.extend(Security::load(&config)?.warnings());
     for warning in warnings {
-        eprintln!("warning: {warning}");
+        crate::logging::print(format_args!("warning: {warning}"));
     }
     let mut text = String::from("# Broker settings\n");
     for (name, value) in &config.properties {

@@ -1,5 +1,6 @@
 //! DescribeQuorum: the metadata quorum's leader, and how far each member has come (KIP-595). Only the leader knows that,
-//! so that it is asked, whichever broker the client has asked.
+//! so that it is asked, whichever broker the client has asked. Without a leader that a majority follows, the answer is
+//! LEADER_NOT_AVAILABLE.
 
 use std::time::Duration;
 

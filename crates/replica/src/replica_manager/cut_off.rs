@@ -46,6 +46,12 @@ pub(super) async fn watch(manager: Weak<ReplicaManager>) {
 }
 
 impl ReplicaManager {
+    /// Whether clients are served at this moment: the broker is not fenced, and its session has not expired.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.surroundings.is_serving()
+    }
+
     /// Whether other brokers may lead this broker's partitions by now, whatever its image says: it was told that it is
     /// fenced, or its session has expired and the other voters may still have a quorum.
     #[must_use]

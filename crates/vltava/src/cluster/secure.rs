@@ -6,7 +6,7 @@
 use std::fs::DirBuilder;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -139,6 +139,11 @@ pub fn remove_client_properties(data_dir: &Path) -> io::Result<()> {
 
 /// Replaces a file with one that only its owner can read.
 pub fn write_private(path: &Path, contents: &str) -> anyhow::Result<()> {
+    // An unchanged file is left alone, since the disk may be full.
+    let is_private = fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 == 0);
+    if is_private && fs::read(path).is_ok_and(|old| old == contents.as_bytes()) {
+        return Ok(());
+    }
     let write = || -> io::Result<()> {
         let temporary = path.with_added_extension("tmp");
         fs::remove_if_present(&temporary)?;

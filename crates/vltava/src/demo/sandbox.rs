@@ -12,6 +12,7 @@ use vltava_host::{fs, net, random, task};
 use super::{BROKERS, PATIENCE};
 use crate::ClusterArguments;
 use crate::cluster::{self, Broker};
+use crate::logging::Rotation;
 use crate::signals::Signals;
 
 #[derive(Args)]
@@ -72,6 +73,7 @@ async fn run_in(
         overrides: overrides.iter().map(ToString::to_string).collect(),
         start_timeout: PATIENCE.as_secs(),
         secure: false,
+        rotation: Rotation::DEFAULT,
     };
     let plans = cluster::plan(&cluster, None)?;
     cluster::check_ports(&cluster).await?;

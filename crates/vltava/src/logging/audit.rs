@@ -1,33 +1,38 @@
 //! Stores the events of the `audit` target as JSON lines, at a bounded rate and size.
 //!
 //! Each line is written before the request is answered, so it survives a killed process. It is not flushed to disk.
+//! A request waits only briefly for that, and not at all while the output is known to be behind.
 
-use std::fmt::{self, Write as _};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::{fmt, io};
 
 use anyhow::Context as _;
-use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::layer::{Context, Layer};
 use vltava_broker::config::BrokerConfig;
+use vltava_host::output::DROPPED_AUDIT_LINES;
+use vltava_host::task;
 use vltava_security::AUDIT;
 
+use super::line::{self, Format};
+use super::queue::{LineQueue, Output};
 use super::rate_limit::{Rate, RateLimits};
+use super::rotating_file::RotatingFile;
+use super::{LINE_TIMEOUT, main_log};
 
 const RATE: Rate = Rate { burst: 20_000, interval: Duration::from_millis(10) };
 
 /// A longer value is cut, and ends in an ellipsis.
 const MAX_VALUE_BYTES: usize = 1024;
 
-static FILE: Mutex<Option<RotatingFile>> = Mutex::new(None);
+/// After waiting this long for a line, a worker of the runtime hands its other tasks to another thread.
+const HAND_OVER_AFTER: Duration = Duration::from_millis(1);
+
+static FILE: OnceLock<Arc<LineQueue>> = OnceLock::new();
 
 /// Sends audit events to `vltava.audit.log.file` from now on, if it is set.
 pub fn open_file(config: &BrokerConfig) -> anyhow::Result<()> {
@@ -35,10 +40,15 @@ pub fn open_file(config: &BrokerConfig) -> anyhow::Result<()> {
     let Some(path) = values.text("vltava.audit.log.file") else { return Ok(()) };
     let (max_bytes, max_files) =
         (values.unsigned("vltava.audit.log.max.bytes"), values.size("vltava.audit.log.max.files"));
-    let mut file = RotatingFile { path: PathBuf::from(&path), max_bytes, max_files, current: None };
+    let mut file = RotatingFile::new(path.clone().into(), max_bytes, max_files, |_| {});
     file.append(b"").with_context(|| format!("vltava.audit.log.file: cannot write to {path}"))?;
-    *FILE.lock() = Some(file);
+    let queue = LineQueue::start("audit-log", AuditFile(file), &DROPPED_AUDIT_LINES)?;
+    assert!(FILE.set(queue).is_ok(), "the audit log is opened once");
     Ok(())
+}
+
+pub(super) fn file_queue() -> Option<&'static LineQueue> {
+    FILE.get().map(|queue| &**queue)
 }
 
 /// Takes audit events away from the layers below it.
@@ -53,22 +63,12 @@ impl AuditLayer {
         Self { uses_stderr, limits: RateLimits::new(RATE) }
     }
 
-    fn store(&self, line: &str) {
-        let written = FILE.lock().as_mut().map(|file| file.append(line.as_bytes()));
-        // Standard error is the last resort, so its own failure cannot be reported.
-        let _ = match written {
-            Some(Ok(())) => Ok(()),
-            Some(Err(error)) => {
-                let message = format!("cannot write to the audit log file, so the next event is here: {error}");
-                write!(
-                    io::stderr().lock(),
-                    "{}{line}",
-                    json_line("ERROR", module_path!(), fields([("message", message.into())]))
-                )
-            }
-            None if self.uses_stderr => io::stderr().write_all(line.as_bytes()),
-            None => Ok(()),
-        };
+    fn store(&self, line: String) {
+        let Some(queue) = file_queue().or(main_log::queue().filter(|_| self.uses_stderr)) else { return };
+        let position = queue.push(line.into());
+        if !queue.is_behind() && !queue.wait(position, HAND_OVER_AFTER) {
+            task::block_in_place(|| queue.wait_unless_behind(position, LINE_TIMEOUT));
+        }
     }
 }
 
@@ -79,56 +79,31 @@ impl<S: Subscriber> Layer<S> for AuditLayer {
             return true;
         }
         if let Some(dropped) = self.limits.admit(metadata) {
-            let mut fields = fields((dropped > 0).then(|| ("dropped", dropped.into())));
+            let mut fields =
+                Fields((dropped > 0).then(|| ("dropped".to_owned(), dropped.into())).into_iter().collect());
             event.record(&mut fields);
-            self.store(&json_line(metadata.level().as_str(), AUDIT, fields));
+            self.store(line::json(metadata.level().as_str(), AUDIT, &fields.0));
+        } else {
+            DROPPED_AUDIT_LINES.fetch_add(1, Ordering::Relaxed);
         }
         false
     }
 }
 
-/// The file `path`, and its predecessors `path.1`, `path.2` and so on.
-struct RotatingFile {
-    path: PathBuf,
-    max_bytes: u64,
-    max_files: usize,
-    /// The open file and its size. After an error it is opened again.
-    current: Option<(File, u64)>,
-}
+struct AuditFile(RotatingFile);
 
-impl RotatingFile {
-    fn append(&mut self, line: &[u8]) -> io::Result<()> {
-        let (mut file, mut size) = self.current.take().map_or_else(|| self.open(), Ok)?;
-        if size + line.len() as u64 > self.max_bytes {
-            self.rotate()?;
-            (file, size) = self.open()?;
-        }
-        if let Err(error) = file.write_all(line) {
-            // A full disk may have taken half of the line.
-            let _ = file.set_len(size);
-            return Err(error);
-        }
-        self.current = Some((file, size + line.len() as u64));
-        Ok(())
+impl Output for AuditFile {
+    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
+        self.0.append(line)
     }
 
-    fn open(&self) -> io::Result<(File, u64)> {
-        let file = OpenOptions::new().create(true).append(true).mode(0o640).open(&self.path)?;
-        let metadata = file.metadata()?;
-        if !metadata.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        Ok((file, metadata.len()))
+    fn warning(&self, message: &str) -> String {
+        Format::Json.line("WARN", message)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the simulator does not run the binary's logging")]
-    fn rotate(&self) -> io::Result<()> {
-        let numbered = |number: usize| match number {
-            0 => self.path.clone(),
-            _ => self.path.with_added_extension(number.to_string()),
-        };
-        let kept = (0..self.max_files - 1).take_while(|number| numbered(*number).exists()).count();
-        (0..kept).rev().try_for_each(|number| fs::rename(numbered(number), numbered(number + 1)))
+    fn fall_back(&mut self, line: &[u8], error: &io::Error) {
+        let message = format!("cannot write to the audit log file, so the next event is here: {error}");
+        main_log::write([Format::Json.line("ERROR", &message).as_bytes(), line].concat());
     }
 }
 
@@ -156,42 +131,5 @@ impl Visit for Fields {
 
     fn record_bool(&mut self, field: &Field, value: bool) {
         self.0.insert(field.name().to_owned(), value.into());
-    }
-}
-
-fn fields(initial: impl IntoIterator<Item = (&'static str, Value)>) -> Fields {
-    Fields(initial.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
-}
-
-/// A line in the format of the JSON log.
-fn json_line(level: &str, target: &str, fields: Fields) -> String {
-    let mut line = String::from(r#"{"timestamp":""#);
-    let written = SystemTime.format_time(&mut Writer::new(&mut line)).and_then(|()| {
-        write!(line, r#"","level":"{level}","#)?;
-        fields.0.iter().try_for_each(|(name, value)| write!(line, r#""{name}":{value},"#))?;
-        writeln!(line, r#""target":"{target}"}}"#)
-    });
-    written.expect("writing to a string does not fail");
-    line
-}
-
-#[cfg(test)]
-#[allow(clippy::disallowed_methods)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rotation_keeps_the_newest_files() {
-        let directory = tempfile::tempdir().unwrap();
-        let open =
-            || RotatingFile { path: directory.path().join("audit.log"), max_bytes: 4, max_files: 3, current: None };
-        let mut file = open();
-        for line in ["1\n", "2\n", "3\n", "4\n", "5\n", "6\n", "7\n"] {
-            file.append(line.as_bytes()).unwrap();
-        }
-        open().append(b"8\n").unwrap();
-        let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
-        assert_eq!(["audit.log.2", "audit.log.1", "audit.log"].map(read), ["3\n4\n", "5\n6\n", "7\n8\n"]);
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
     }
 }

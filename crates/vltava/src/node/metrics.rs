@@ -15,7 +15,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use vltava_broker::Broker;
 use vltava_broker::group_lag::PartitionLag;
-use vltava_host::{clock, fs};
+use vltava_host::{clock, fs, output};
 
 use super::view::NodeView;
 
@@ -60,6 +60,7 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let out = &mut Out(&mut encoder);
         process(out)?;
+        logging(out)?;
         let Some(view) = &self.0 else { return Ok(()) };
         quorum(out, view)?;
         certificates(out, view)?;
@@ -93,12 +94,34 @@ fn process(out: &mut Out<'_, '_>) -> fmt::Result {
     out.gauge("process_open_fds", "Open files and sockets", open_files as u64)
 }
 
+fn logging(out: &mut Out<'_, '_>) -> fmt::Result {
+    let logs = [("main", &output::DROPPED_LOG_LINES), ("audit", &output::DROPPED_AUDIT_LINES)];
+    let dropped = logs.into_iter().map(|(log, dropped)| ([("log", log)], dropped.load(Ordering::Relaxed)));
+    out.counters(
+        "vltava_logging_dropped_lines",
+        "Lines that were not written to the main log or the audit log",
+        dropped,
+    )
+}
+
 fn quorum(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
     let status = view.quorum.status();
     let image = view.quorum.images().borrow().clone();
-    let is_controller = status.leader == Some(view.node_id);
+    let is_lost = view.is_quorum_lost();
+    out.gauge(
+        "vltava_quorum_lost",
+        "1 while this node has no contact with a majority of the voters; what it reports of the cluster is then stale",
+        u64::from(is_lost),
+    )?;
+    out.gauge_of(
+        "vltava_quorum_contact_age_seconds",
+        "Since this node last knew that a majority of the voters followed a leader",
+        view.quorum_contact.silence().as_secs_f64(),
+    )?;
+    let leader = status.leader.filter(|_| !is_lost);
+    let is_controller = leader == Some(view.node_id);
     out.gauge("vltava_active_controller", "1 on the leader of the metadata quorum", u64::from(is_controller))?;
-    let leader = status.leader.map_or(-1, |leader| i64::from(leader.value()));
+    let leader = leader.map_or(-1, |leader| i64::from(leader.value()));
     out.gauge_signed(
         "vltava_raft_leader_id",
         "The leader of the metadata quorum as this node knows it, or -1",

@@ -12,13 +12,16 @@ use vltava_metadata::features::UpdateFeatures;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
+use super::quorum_contact::QuorumContact;
+
 pub struct QuorumController {
     quorum: Handle,
+    contact: QuorumContact,
 }
 
 impl QuorumController {
-    pub fn new(quorum: Handle) -> Self {
-        Self { quorum }
+    pub(super) fn new(quorum: Handle, contact: QuorumContact) -> Self {
+        Self { quorum, contact }
     }
 }
 
@@ -57,10 +60,9 @@ impl Controller for QuorumController {
     }
 
     fn leader_quorum_status(&self, deadline: Instant) -> BoxFuture<'_, Result<QuorumStatus, ControllerUnavailable>> {
-        Box::pin(async move {
-            let status = self.quorum.leader_status(deadline).await.map_err(|_unavailable| ControllerUnavailable)?;
-            Ok(quorum_status(status))
-        })
+        Box::pin(
+            async move { self.contact.leader_status(deadline).await.map(quorum_status).ok_or(ControllerUnavailable) },
+        )
     }
 }
 

@@ -10,11 +10,15 @@ use vltava_metadata::ClusterImage;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
+use super::quorum_contact::QuorumContact;
+use super::stuck_replicas;
+
 /// A running node, to look at. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeView {
     pub(super) node_id: BrokerId,
     pub(super) quorum: Handle,
+    pub(super) quorum_contact: QuorumContact,
     pub(super) broker: Option<BrokerView>,
     pub(super) security: Arc<Security>,
 }
@@ -29,16 +33,28 @@ pub(super) struct BrokerView {
 /// Why a node should not be sent clients, nor the next one be restarted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unready {
-    #[error("the metadata quorum has no leader")]
+    #[error(
+        "the metadata quorum is lost: a majority of its voters is down or unreachable, and this node's metadata is stale"
+    )]
     NoQuorum,
     #[error("the broker is not registered with the controller yet")]
     Starting,
-    #[error("the controller has fenced the broker, or has not let it in yet")]
+    #[error("the controller has fenced the broker or has not let it in yet, or the broker's session has expired")]
     Fenced,
     #[error("the broker is shutting down")]
     ShuttingDown,
     #[error("{count} of its replicas are not in sync, {example} among them")]
     CatchingUp { count: usize, example: String },
+}
+
+/// What `/readyz` reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// Why the node is not ready.
+    pub problem: Option<String>,
+    /// Replicas that need an operator, each line with the cause and the remedy. A ready node can have them too.
+    pub warnings: Vec<String>,
 }
 
 impl NodeView {
@@ -65,11 +81,42 @@ impl NodeView {
 
     /// Whether the node serves and all its replicas are in sync: only then may another broker be stopped.
     pub fn readiness(&self) -> Result<(), Unready> {
-        match &self.broker {
-            Some(broker) => broker_readiness(*broker.state.borrow(), &self.quorum.images().borrow(), self.node_id),
-            None if self.quorum.leader().borrow().is_some() => Ok(()),
-            None => Err(Unready::NoQuorum),
+        if self.is_quorum_lost() {
+            return Err(Unready::NoQuorum);
         }
+        let Some(running) = &self.broker else {
+            return if self.quorum_contact.was_ever_confirmed() { Ok(()) } else { Err(Unready::NoQuorum) };
+        };
+        // The session expires by the clock, even if the task that would change the state does not get to run.
+        let state = match *running.state.borrow() {
+            BrokerState::Running if !running.broker.replicas.is_serving() => BrokerState::Fenced,
+            state => state,
+        };
+        let image = self.quorum.images().borrow().clone();
+        broker_readiness(state, &image, self.node_id)
+    }
+
+    /// [`NodeView::readiness`], and what else keeps the broker from taking writes.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let mut health =
+            Health { problem: self.readiness().err().map(|unready| unready.to_string()), warnings: vec![] };
+        // Advice from stale metadata could be wrong, and no election is possible anyway.
+        let Some(running) = self.broker.as_ref().filter(|_| !self.is_quorum_lost()) else { return health };
+        let replicas = &running.broker.replicas;
+        if !replicas.has_writable_log_dir() {
+            health.problem =
+                Some("every log directory is full or has failed, so the broker takes no writes".to_owned());
+        }
+        let image = self.quorum.images().borrow().clone();
+        health.warnings = stuck_replicas::warnings(&image, self.node_id, replicas.offline_partitions());
+        health
+    }
+
+    /// Whether no leader with a majority of the voters has been heard of for some seconds. The metadata is then stale.
+    #[must_use]
+    pub fn is_quorum_lost(&self) -> bool {
+        self.quorum_contact.is_lost()
     }
 }
 
@@ -81,9 +128,12 @@ fn broker_readiness(state: BrokerState, image: &ClusterImage, node_id: BrokerId)
         BrokerState::Running => {}
     }
     // A replica that a reassignment is adding may take hours to catch up, and the partition does not depend on it yet.
-    let mut behind = image
-        .partitions_hosted_by(node_id)
-        .filter(|(_, partition)| !partition.isr.contains(&node_id) && !partition.adding_replicas.contains(&node_id));
+    // One with nothing to catch up from would keep the broker unready for ever, and stop every rolling restart.
+    let mut behind = image.partitions_hosted_by(node_id).filter(|(_, partition)| {
+        !partition.isr.contains(&node_id)
+            && !partition.adding_replicas.contains(&node_id)
+            && !stuck_replicas::has_lost_its_copies(partition)
+    });
     let Some((first, _)) = behind.next() else { return Ok(()) };
     let topic = image.topic_name(first.topic_id).unwrap_or_default();
     Err(Unready::CatchingUp { count: 1 + behind.count(), example: format!("{topic}-{}", first.partition) })
@@ -126,7 +176,7 @@ mod tests {
     fn a_broker_is_ready_when_it_runs_and_its_replicas_are_in_sync() {
         check(BrokerState::Running, &[1, 2], Ok(()));
         check(BrokerState::Running, &[1], Err("1 of its replicas are not in sync, events-0 among them"));
-        check(BrokerState::Fenced, &[1, 2], Err("the controller has fenced the broker, or has not let it in yet"));
+        check(BrokerState::Fenced, &[1, 2], Err(&Unready::Fenced.to_string()));
         check(BrokerState::ShuttingDown, &[1, 2], Err("the broker is shutting down"));
     }
 }
