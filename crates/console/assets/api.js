@@ -12,6 +12,9 @@ export class ApiError extends Error {
   }
 }
 
+/** Whether the node that serves the console said, in its last response, that it has lost the metadata quorum. */
+export let nodeHasLostQuorum = false;
+
 export function setToken(token) {
   if (token) localStorage.setItem(TOKEN, token);
   else localStorage.removeItem(TOKEN);
@@ -68,6 +71,7 @@ async function request(path, body, signal) {
     body: body && JSON.stringify(body),
     signal,
   });
+  nodeHasLostQuorum = response.headers.has("x-vltava-quorum-lost");
   if (response.ok) return response;
   const error = new ApiError(response.status, await response.text());
   if (error.status === 401 && path !== "login") dispatchEvent(new Event("session-ended"));

@@ -16,6 +16,8 @@ import { badge, button, failure, heading, href, toast } from "./widgets.js";
 
 const THEME = "vltava-theme";
 const RETRY_MS = 2000;
+const QUORUM_LOST = "The metadata quorum is lost: a majority of its voters is down, or this broker cannot reach them. " +
+  "What this page shows is stale, and brokers and leaders on it may be down. Start the stopped voters, or repair the network.";
 
 /** By path: the navigation entry and the page. */
 const ROUTES = new Map([
@@ -77,7 +79,9 @@ function shell(session) {
   monitor.addEventListener("change", () => {
     const { text, tone } = monitor.health();
     render(health, badge(text, `health ${tone}`));
-    const message = monitor.error && `${sentence(monitor.error.message)} This page shows old data and keeps trying.`;
+    const noContact = monitor.error && `${sentence(monitor.error.message)} This page shows old data and keeps trying.`;
+    const message = [monitor.isQuorumLost && QUORUM_LOST, noContact].filter(Boolean).join(" ");
+    main.classList.toggle("stale", monitor.isQuorumLost);
     render(banner, message && h("p.notice.bad.banner", { role: "alert" }, message));
   });
 

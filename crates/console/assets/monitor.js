@@ -1,6 +1,6 @@
 // Samples the cluster while the tab is visible, and derives the timeline and the rates from successive samples.
 
-import { get, pause } from "./api.js";
+import { get, nodeHasLostQuorum, pause } from "./api.js";
 import { plural, some } from "./format.js";
 
 const DETAILED_MS = 400;
@@ -15,6 +15,8 @@ export const HISTORY_SECONDS = 300;
 export class Monitor extends EventTarget {
   cluster = null;
   error = null;
+  /** While it is, the brokers answer from metadata that may be out of date. */
+  isQuorumLost = false;
   /** Newest first: {id, time, tone, text}. */
   events = [];
   /** Oldest first: {time, records, bytes}, each a Map from broker to rate. */
@@ -40,6 +42,7 @@ export class Monitor extends EventTarget {
       } catch (error) {
         if (!this.error) this.#note("bad", "Lost contact with the cluster");
         this.error = error;
+        if (error.status !== 0 && nodeHasLostQuorum) this.#setQuorumLost(true);
       }
       this.dispatchEvent(new Event("change"));
       const wait = Math.max(this.#isDetailed ? DETAILED_MS : BACKGROUND_MS, Math.min(performance.now() - started, 2000));
@@ -48,6 +51,7 @@ export class Monitor extends EventTarget {
   }
 
   health() {
+    if (this.isQuorumLost) return { text: "Quorum lost", tone: "bad" };
     if (this.error) return { text: "No contact", tone: "bad" };
     const { brokers, offline, underReplicated } = this.cluster;
     const down = brokers.filter((broker) => !broker.live).length;
@@ -62,11 +66,21 @@ export class Monitor extends EventTarget {
     const cluster = { ...before, ...sample, ...(sample.topics ? summarize(sample.topics) : { topics: before.topics }) };
     // A busy or electing quorum does not answer in time. Its last leader stands until that broker is down.
     const isDown = (id) => cluster.brokers.some((broker) => broker.id === id && !broker.live);
-    if (!sample.quorum && before?.quorum && !isDown(before.quorum.leader)) cluster.quorum = before.quorum;
+    // The node's word serves users who may not describe the quorum. For the others, only a leader ends the loss.
+    const isLost = !sample.quorum && (sample.quorum_lost || nodeHasLostQuorum || (this.isQuorumLost && sample.may_describe));
+    if (!sample.quorum && !isLost && before?.quorum && !isDown(before.quorum.leader)) cluster.quorum = before.quorum;
     this.cluster = cluster;
-    if (!before) return this.#note("", "Began to watch the cluster");
+    if (!before) this.#note("", "Began to watch the cluster");
+    this.#setQuorumLost(isLost);
+    if (!before) return;
     if (this.error) this.#note("good", "Regained contact with the cluster");
     for (const [tone, text] of changes(before, cluster)) this.#note(tone, text);
+  }
+
+  #setQuorumLost(isLost) {
+    if (isLost === this.isQuorumLost) return;
+    this.isQuorumLost = isLost;
+    this.#note(isLost ? "bad" : "good", `The metadata quorum is ${isLost ? "lost" : "back"}`);
   }
 
   #note(tone, text) {

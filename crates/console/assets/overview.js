@@ -28,8 +28,8 @@ export function overviewPage(view) {
     body.classList.toggle("stale", monitor.error != null);
     volumeCard.hidden = !cluster.may_describe;
     render(identity, "Cluster ", h("code", cluster.id));
-    render(tiles, summary(cluster));
-    render(brokers, brokerTable(cluster, monitor.stored));
+    render(tiles, summary(cluster, monitor.isQuorumLost));
+    render(brokers, brokerTable(cluster, monitor));
     render(leaders, leaderMap(cluster));
     render(timeline, monitor.events.map(({ time: at, tone, text }) =>
       h("li", { class: tone }, h("time", time(at).slice(11, 21)), h("span", text))));
@@ -47,25 +47,27 @@ export function overviewPage(view) {
   return [heading("Overview", { actions: identity }), body];
 }
 
-function summary({ brokers, quorum, may_describe, topics, partitions, underReplicated, offline }) {
+function summary({ brokers, quorum, may_describe, topics, partitions, underReplicated, offline }, isQuorumLost) {
   const live = brokers.filter((broker) => broker.live).length;
   const internal = [...topics.values()].filter((topic) => topic.internal).length;
   const term = quorum ? `term ${quorum.term}` : may_describe ? "no answer yet" : "not authorized";
+  // Only the controller notices a failure, so without it these figures would go on saying that all is well.
+  const status = (label, ...known) => (isQuorumLost ? tile(label, UNKNOWN, "unknown") : tile(label, ...known));
   return [
-    tile("Brokers", `${live} of ${brokers.length}`, "up", live < brokers.length && "warn"),
-    tile("Controller", quorum ? `Node ${quorum.leader}` : UNKNOWN, term),
+    status("Brokers", `${live} of ${brokers.length}`, "up", live < brokers.length && "warn"),
+    isQuorumLost ? tile("Controller", "None", "quorum lost", "bad") : tile("Controller", quorum ? `Node ${quorum.leader}` : UNKNOWN, term),
     tile("Topics", count(topics.size - internal), `and ${internal} internal`),
     tile("Partitions", count(partitions), "in all topics"),
-    tile("Under-replicated", count(underReplicated), "partitions", underReplicated > 0 && "warn"),
-    tile("Offline", count(offline), "partitions", offline > 0 && "bad"),
+    status("Under-replicated", count(underReplicated), "partitions", underReplicated > 0 && "warn"),
+    status("Offline", count(offline), "partitions", offline > 0 && "bad"),
   ];
 }
 
-function brokerTable({ brokers, quorum, load, partitions }, stored) {
+function brokerTable({ brokers, quorum, load, partitions }, { stored, isQuorumLost }) {
   const of = (id) => load.get(id) ?? { leaders: 0, replicas: 0, inSync: 0 };
   return table(brokers, {
     Broker: ({ id, address, rack }) => h("span.row", brokerChip(id), address, rack && badge(rack)),
-    State: ({ id, live }) => h("span.row",
+    State: ({ id, live }) => isQuorumLost ? badge("Unknown") : h("span.row",
       live ? badge("Up", "good") : badge("Down", "bad"), quorum?.leader === id && badge("Controller", "accent")),
     Leaders: ({ id }) => h("span.row",
       h("progress", { class: brokerColor(id), max: partitions || 1, value: of(id).leaders, "aria-hidden": "true" }),

@@ -13,6 +13,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use vltava_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use vltava_protocol::messages::{DescribeLogDirsRequest, DescribeQuorumRequest};
+use vltava_types::ErrorCode;
 
 use super::{Long, Reply};
 use crate::cluster::{ByPartition, Cluster, Layout, address, lookup, may_describe};
@@ -39,10 +40,19 @@ pub struct Sizes {
     brokers: BTreeMap<i32, Long>,
 }
 
+/// What DescribeQuorum says.
+enum Quorum {
+    Led(Value),
+    /// The broker has no contact with a leader that a majority follows, so its metadata is stale.
+    Lost,
+    /// There was no answer in time, or the user may not ask.
+    Unknown,
+}
+
 /// Brokers, the controller, and each partition as `[leader, leader epoch, replicas, ISR]`.
 pub async fn cluster(User { cluster, .. }: User, Query(known): Query<Known>) -> Reply {
     let described = cluster.describe().await?;
-    let quorum = if may_describe(&described) { quorum(&cluster).await } else { None };
+    let quorum = if may_describe(&described) { quorum(&cluster).await } else { Quorum::Unknown };
     let layout = cluster.layout(None).await?;
     let topics = layout.topics.iter().map(|(name, topic)| {
         let partitions = topic.partitions.iter().map(|partition| {
@@ -69,7 +79,8 @@ pub async fn cluster(User { cluster, .. }: User, Query(known): Query<Known>) -> 
         "id": described.cluster_id.as_str(),
         "brokers": brokers.collect::<Vec<_>>(),
         "may_describe": may_describe(&described),
-        "quorum": quorum,
+        "quorum_lost": matches!(quorum, Quorum::Lost),
+        "quorum": if let Quorum::Led(description) = quorum { Some(description) } else { None },
         "topics": (known.version.as_ref() != Some(&version)).then_some(topics),
         "version": version,
     })))
@@ -120,14 +131,18 @@ pub async fn sizes(cluster: &Cluster, layout: &Layout, all_topics: bool) -> Size
     sizes
 }
 
-async fn quorum(cluster: &Cluster) -> Option<Value> {
+async fn quorum(cluster: &Cluster) -> Quorum {
     let partitions = vec![make!(PartitionData { partition_index: 0 })];
     let topics = vec![make!(TopicData { topic_name: "__cluster_metadata".into(), partitions })];
     let request = make!(DescribeQuorumRequest { topics });
     let response = tokio::time::timeout(QUORUM_TIMEOUT, cluster.call_any(DESCRIBE_QUORUM_VERSION, &request)).await;
-    let response = response.ok()?.ok()?;
-    let quorum = response.topics.first()?.partitions.first()?;
-    let voters: Vec<i32> = quorum.current_voters.iter().map(|voter| voter.replica_id).collect();
-    (quorum.error_code == 0 && quorum.leader_id >= 0)
-        .then(|| json!({ "leader": quorum.leader_id, "term": quorum.leader_epoch, "voters": voters }))
+    let Ok(Ok(response)) = response else { return Quorum::Unknown };
+    match response.topics.first().and_then(|topic| topic.partitions.first()) {
+        Some(quorum) if quorum.error_code == ErrorCode::LeaderNotAvailable.code() => Quorum::Lost,
+        Some(quorum) if quorum.error_code == 0 && quorum.leader_id >= 0 => {
+            let voters: Vec<i32> = quorum.current_voters.iter().map(|voter| voter.replica_id).collect();
+            Quorum::Led(json!({ "leader": quorum.leader_id, "term": quorum.leader_epoch, "voters": voters }))
+        }
+        _ => Quorum::Unknown,
+    }
 }

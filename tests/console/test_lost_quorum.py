@@ -1,0 +1,32 @@
+"""Every page says when the quorum is lost."""
+
+from playwright.sync_api import expect
+
+from console.pages import create_topic, visit
+
+ROUTES = ["topics", "topic?name=orders", "groups", "transactions", "security", "connect", ""]
+
+
+def test_every_page_says_that_it_is_stale(page, make_cluster):
+    cluster = make_cluster(3).start()
+    create_topic(cluster, "orders")
+    watcher = cluster.broker(cluster.controller())
+    visit(page, watcher)
+    expect(page.get_by_text("Healthy")).to_be_visible()
+    for broker in cluster.others(watcher):
+        broker.kill()
+
+    banner = page.locator(".banner")
+    expect(banner).to_contain_text("The metadata quorum is lost")
+    page.reload()
+    for route in ROUTES:
+        visit(page, watcher, route)
+        expect(banner).to_contain_text("What this page shows is stale")
+        expect(page.locator(".health")).to_have_text("Quorum lost")
+    expect(page.locator(".tile").filter(has_text="Offline")).to_contain_text("unknown")
+    expect(page.get_by_text("Up", exact=True)).to_have_count(0)
+
+    cluster.others(watcher)[0].start()
+    expect(page.get_by_role("region", name="Timeline")).to_contain_text("The metadata quorum is back")
+    expect(banner).to_have_count(0)
+    expect(page.locator(".tile").filter(has_text="Brokers")).to_contain_text("2 of 3")
