@@ -7,8 +7,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
 
+      - alert: QuorumLost
+        expr: vltava_quorum_lost == 1
+        for: 15s
+        annotations:
+          summary: "{{ $labels.instance }} has lost the metadata quorum: what it reports of brokers and partitions is stale"
+
       - alert: NoController
-        expr: sum(vltava_active_controller) != 1
+        # Nodes that wait for a quorum at start-up do not publish the metric yet.
+        expr: (sum(vltava_active_controller) or 0 * count(up{job="vltava"})) != 1
         for: 30s
         annotations:
           summary: "{{ $value }} nodes say that they lead the metadata quorum"
@@ -42,6 +49,11 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.log_dir }} of {{ $labels.instance }} has {{ $value | humanize1024 }}B left"
+
+      - alert: LogLinesDropped
+        expr: increase(vltava_logging_dropped_lines_total[5m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} drops lines of its {{ $labels.log }} log"
 
       - alert: LogsUncleanable
         expr: vltava_cleaner_uncleanable_partitions > 0

@@ -1,0 +1,48 @@
+# promtool test rules alerts.test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 5s
+
+tests:
+  - name: the survivor of three reports a lost quorum until it is back
+    interval: 5s
+    input_series:
+      - series: vltava_quorum_lost{instance="a"}
+        values: 0 1x8 0
+    alert_rule_test:
+      - alertname: QuorumLost
+        eval_time: 10s
+      - alertname: QuorumLost
+        eval_time: 25s
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations:
+              summary: "a has lost the metadata quorum: what it reports of brokers and partitions is stale"
+      - alertname: QuorumLost
+        eval_time: 50s
+
+  - name: nodes that wait for a quorum at start-up publish no controller metric
+    interval: 5s
+    input_series:
+      - series: up{job="vltava", instance="a"}
+        values: 1x10
+    alert_rule_test:
+      - alertname: NoController
+        eval_time: 40s
+        exp_alerts:
+          - exp_annotations:
+              summary: "0 nodes say that they lead the metadata quorum"
+
+  - name: dropped log lines are reported
+    interval: 1m
+    input_series:
+      - series: vltava_logging_dropped_lines_total{instance="a", log="main"}
+        values: 0 0 7
+      - series: vltava_logging_dropped_lines_total{instance="a", log="audit"}
+        values: 0 0 0
+    alert_rule_test:
+      - alertname: LogLinesDropped
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: a, log: main}
+            exp_annotations:
+              summary: "a drops lines of its main log"
