@@ -1,6 +1,7 @@
 """An output that is closed, full or unread costs log lines and nothing else."""
 
 import fcntl
+import itertools
 import json
 import os
 import re
@@ -24,10 +25,10 @@ def spawn(tmp_path):
     """Starts the binary with both of its outputs on one descriptor, which is then closed here."""
     processes = []
 
-    def start(output, *arguments, prefix=(), **variables):
+    def start(output, *arguments, prefix=()):
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("KAFKA_", "VLTAVA_"))}
         processes.append(subprocess.Popen(
-            [*prefix, binary(), *map(str, arguments)], cwd=tmp_path, env=environment | variables,
+            [*prefix, binary(), *map(str, arguments)], cwd=tmp_path, env=environment,
             stdin=subprocess.DEVNULL, stdout=output, stderr=output))
         os.close(output)
         return processes[-1]
@@ -98,11 +99,11 @@ def reported(text):
     return sum(map(int, re.findall(r"dropped (\d+) log lines", text)))
 
 
-def log_until_dropped(broker, log="main"):
+def log_until_dropped(broker):
     """The last page of a file still has room for some lines."""
     for number in range(200):
         write_to_new_topic(broker, f"{number}-{'x' * 200}")
-        if dropped(broker, log):
+        if dropped(broker):
             return
     raise AssertionError("no line was dropped")
 
@@ -198,15 +199,21 @@ def test_a_local_cluster_survives_a_full_file_system(spawn, tmp_path):
     brokers = [Broker(index + 1, tmp_path, {}, port + index, http_port=port + 6 + index) for index in range(3)]
     try:
         parent = spawn(append_to(disk.path / "output"), "cluster", "--data-dir", disk.path, "--base-port", port,
-                       "--override", "vltava.disk.reserve.bytes=4194304", "--log-max-bytes", 500_000,
-                       "--override", "vltava.metadata.reserve.bytes=2097152", VLTAVA_LOG="info,openraft=debug")
-        wait_for("the cluster", (disk.path / "broker-3/pid").exists, 60)
+                       "--override", "vltava.disk.reserve.bytes=4194304",
+                       "--override", "vltava.metadata.reserve.bytes=2097152")
+        wait_for("the cluster", lambda: parent.poll() is not None or (disk.path / "broker-3/pid").exists(), 90)
+        assert parent.poll() is None, (disk.path / "output").read_text()
+
+        numbers = itertools.count()
 
         def is_full_everywhere():
+            # The brokers release their reserves, and the last page of each log has room for some lines.
             disk.fill()
+            with brokers[0].connect(30) as connection:
+                wire.metadata(connection, [f"{next(numbers)}-{'x' * 200}"], create=True)
             return all(dropped(broker) and broker.get("/readyz", 30)[0] == 503 for broker in brokers)
 
-        wait_for("dropped lines and unready brokers", is_full_everywhere, 60)
+        wait_for("dropped lines and unready brokers", is_full_everywhere, 90, interval=0.2)
         disk.empty()
         wait_for("readiness", lambda: all(broker.get("/readyz")[0] == 200 for broker in brokers), 60)
         wait_for("a report", lambda: any(reported(log.read_text()) for log in (disk.path / "logs").iterdir()))
