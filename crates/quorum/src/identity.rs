@@ -114,6 +114,7 @@ impl Identity {
     }
 
     /// How the membership should record this node.
+    #[cfg(test)]
     pub fn member(&self) -> Member {
         Member { directory_id: self.directory_id, endpoint: self.endpoint.clone() }
     }
