@@ -37,6 +37,14 @@ def wait_healthy(shell):
     wait_for("no findings", lambda: findings(shell) == [])
 
 
+def open_transaction(cluster, topic, **settings):
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "-it's stuck", **settings})
+    producer.init_transactions(DEADLINE)
+    producer.begin_transaction()
+    producer.produce(topic, b"x")
+    assert producer.flush(DEADLINE) == 0
+
+
 def test_throttles_transactions_and_disks(tmp_path):
     with running(Cluster(tmp_path, 1)) as cluster:
         shell = Shell(cluster.bootstrap)
@@ -50,11 +58,7 @@ def test_throttles_transactions_and_disks(tmp_path):
         for broker in ("1", "default"):
             shell.run(f"configs set broker {broker} leader.replication.throttled.rate=5")
         assert "$ vltava configs unset topic t follower" in shell.run("doctor", code=3).stdout
-        producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "-it's stuck"})
-        producer.init_transactions(DEADLINE)
-        producer.begin_transaction()
-        producer.produce("t", b"x")
-        assert producer.flush(DEADLINE) == 0
+        open_transaction(cluster, "t")
         assert [row["check"] for row in findings(shell)] == ["throttles"] * 3
         found = findings(shell, "--max-transaction-age 0")
         assert [row["check"] for row in found] == ["transactions"] + ["throttles"] * 3
@@ -154,6 +158,12 @@ def test_certificates_and_permissions(tmp_path):
         assert find(bob, "not checked for secret")["fix"].endswith("Describe on all topics.")
         admin.run("acls allow bob read,describe-configs --topic *")
         wait_healthy(bob)
+
+        # To a user who may not describe its id, a transaction looks like a hanging one.
+        open_transaction(cluster, "secret", **cluster.access("admin").librdkafka())
+        hanging = find(bob, "hangs, unknown to its coordinator", "--max-transaction-age 0")
+        follow({"command": hanging["command"].replace(str(tmp_path / "bob"), str(tmp_path / "admin"))})
+        assert findings(admin, "--max-transaction-age 0") == []
 
 
 def test_an_upgrade_that_is_not_finalized(tmp_path):

@@ -62,11 +62,33 @@ fn a_healthy_cluster_has_no_findings() {
 
 #[test]
 fn the_number_and_health_of_voters() {
-    check(|facts| facts.quorum = Quorum::Available(voters(1)), expect![[""]]);
-    check(|facts| facts.quorum = Quorum::Available(voters(2)), expect![[""]]);
+    check(
+        |facts| facts.quorum = Quorum::Available(voters(1)),
+        expect![[r#"
+        warning quorum: node 1 is the only voter: if it stops, all 3 brokers stop serving
+          $ kafka-metadata-quorum --command-config server.properties add-controller
+    "#]],
+    );
+    check(
+        |facts| facts.quorum = Quorum::Available(voters(2)),
+        expect![[r#"
+        warning quorum: the quorum has 2 voters, and is lost if either stops
+          $ kafka-metadata-quorum --command-config server.properties add-controller
+    "#]],
+    );
     let mut four = voters(4);
     (four[1].is_down, four[2].lag, four[3].lag) = (true, 5_000, 3);
-    check(|facts| facts.quorum = Quorum::Available(four), expect![[""]]);
+    check(
+        |facts| facts.quorum = Quorum::Available(four),
+        expect![[r#"
+        warning quorum: voter 2 is down; one more failure stops the cluster
+          $ kafka-metadata-quorum remove-controller --controller-id 2 --controller-directory-id=d2
+        warning quorum: voter 3 is 5000 entries behind the metadata log
+          $ quorum
+        warning quorum: the quorum has 4 voters, which tolerate no more failures than 3
+          $ kafka-metadata-quorum remove-controller --controller-id 2 --controller-directory-id=d2
+    "#]],
+    );
 }
 
 #[test]
@@ -79,17 +101,40 @@ fn the_worst_comes_first_and_unknowns_last() {
         broker(facts, 2).address_failure = Some("connection refused".to_owned());
         partition(facts).isr = vec![1];
     };
-    check(change, expect![[""]]);
+    check(
+        change,
+        expect![[r#"
+        critical addresses: broker 2 is not reachable at its advertised address b2:9092: connection refused
+        critical partitions: under min.insync.replicas, refusing acks=all writes: t-0
+        warning brokers: broker 3 is fenced: it is stopped, starting, or cut off from the quorum
+          $ brokers drain 3
+        unknown quorum: not checked: permission denied
+        unknown disks: not checked for broker 1, broker 2: no answer in time
+    "#]],
+    );
 }
 
 #[test]
 fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
-    check(|facts| partition(facts).leader = None, expect![[""]]);
+    check(
+        |facts| partition(facts).leader = None,
+        expect![[r#"
+        critical partitions: offline, without a leader: t-0
+          $ elect unclean t:0
+    "#]],
+    );
     let change = |facts: &mut Facts| {
         partition(facts).leader = None;
         broker(facts, 3).is_fenced = true;
     };
-    check(change, expect![[""]]);
+    check(
+        change,
+        expect![[r#"
+        critical partitions: offline, without a leader: t-0
+        warning brokers: broker 3 is fenced: it is stopped, starting, or cut off from the quorum
+          $ brokers drain 3
+    "#]],
+    );
 }
 
 #[test]
@@ -99,7 +144,17 @@ fn a_move_in_progress_explains_a_missing_replica_and_a_throttle() {
         facts.topics.get_mut("t").unwrap().throttles = vec!["leader.replication.throttled.replicas".to_owned()];
         broker(facts, 1).throttles = vec!["leader.replication.throttled.rate".to_owned()];
     };
-    check(throttled, expect![[""]]);
+    check(
+        throttled,
+        expect![[r#"
+        warning partitions: under-replicated: t-0
+          $ log-dirs --broker 3
+        warning throttles: topic t has a throttle but no move in progress; it can slow replicas that catch up
+          $ configs unset topic t leader.replication.throttled.replicas
+        warning throttles: broker 1 has a throttle but no move in progress; it can slow replicas that catch up
+          $ configs unset broker 1 leader.replication.throttled.rate
+    "#]],
+    );
     let moving = |facts: &mut Facts| {
         throttled(facts);
         (partition(facts).adding, partition(facts).is_reassigning) = (vec![3], true);
@@ -116,7 +171,16 @@ fn disks_are_offline_full_or_nearly_full() {
         directory(facts, 2).largest_replicas.insert("t".to_owned(), GIB);
         directory(facts, 3).is_offline = true;
     };
-    check(change, expect![[""]]);
+    check(
+        change,
+        expect![[r#"
+        critical disks: log directory /data of broker 2 is full and refuses writes: 1.00 MiB of 100.00 GiB are free
+          $ log-dirs --broker 2
+        critical disks: log directory /data of broker 3 is offline
+        warning disks: log directory /data of broker 1 is nearly full: 5.00 GiB of 100.00 GiB are free
+          $ configs set topic t retention.bytes=42949672960
+    "#]],
+    );
 }
 
 #[test]
@@ -127,7 +191,13 @@ fn certificates_are_reported_as_they_near_their_end() {
             broker(facts, id).certificates = vec![CertificateInfo { store: StoreKind::KeyStore, subject, expires_at }];
         }
     };
-    check(change, expect![[""]]);
+    check(
+        change,
+        expect![[r#"
+        critical certificates: certificate CN=b3 of broker 3 expires in 24 h
+        warning certificates: certificate CN=b2 of broker 2 expires in 10 days
+    "#]],
+    );
 }
 
 #[test]
@@ -141,7 +211,17 @@ fn only_a_transaction_without_a_coordinator_is_aborted_in_its_partition() {
     };
     let ongoing = Some(("a", "Ongoing"));
     let transactions = vec![open(0, ongoing), open(1, ongoing), open(2, Some(("b", "PrepareCommit"))), open(3, None)];
-    check(|facts| facts.transactions = transactions, expect![[""]]);
+    check(
+        |facts| facts.transactions = transactions,
+        expect![[r#"
+        critical transactions: a transaction of producer 7 hangs, unknown to its coordinator: read_committed consumers of t-3 cannot pass offset 40
+          $ kafka-transactions abort --topic=t --partition=3 --start-offset=40
+        warning transactions: the transaction of a has been open for 1000 s: read_committed consumers of t-0 cannot pass offset 40
+          $ transactions abort a
+        warning transactions: the transaction of b has been open for 1000 s: read_committed consumers of t-2 cannot pass offset 40
+          $ transactions describe b
+    "#]],
+    );
 }
 
 #[test]
@@ -155,6 +235,18 @@ fn an_upgrade_is_incomplete_and_then_not_finalized() {
         }
     };
     check(supporting([1, 1, 1]), expect![""]);
-    check(supporting([2, 1, 2]), expect![[""]]);
-    check(supporting([2, 2, 2]), expect![[""]]);
+    check(
+        supporting([2, 1, 2]),
+        expect![[r#"
+        warning upgrade: an upgrade is incomplete: an older release runs on broker 2
+          $ features upgrade
+    "#]],
+    );
+    check(
+        supporting([2, 2, 2]),
+        expect![[r#"
+        warning upgrade: an upgrade is not finalized: f is at 1 of 2
+          $ features upgrade
+    "#]],
+    );
 }
