@@ -179,6 +179,8 @@ CASES = EXAMPLES | {
     "DescribeProducers/many": many_producers,
     "DescribeConfigs/broker": broker_configs,
     "Produce/rejected": rejected_records,
+    # The partition does not exist, because each marker would wait for its own flush.
+    "WriteTxnMarkers": lambda scope: {"Markers": [{"Topics": scope.topic().entry(PartitionIndexes=[7])}]},
 }
 
 
