@@ -398,7 +398,7 @@ impl Cluster {
         self.replica(leader.value(), id).await
     }
 
-    /// Waits until the controller has this ISR, and the leader too unless its images are held back.
+    /// Waits until the controller has this ISR, and every running broker too unless its images are held back.
     pub(super) async fn until_isr(&self, id: TopicPartition, isr: &[i32]) {
         let wanted: Vec<BrokerId> = isr.iter().copied().map(BrokerId).collect();
         until("the isr is as expected", || {
@@ -408,9 +408,8 @@ impl Cluster {
         })
         .await;
         let offset = self.quorum.image().offset;
-        let leader = self.image_of(id).leader.and_then(|leader| self.brokers.get(&leader));
-        if let Some(leader) = leader.filter(|leader| leader.link.brings_images()) {
-            until("the leader knows the isr", || leader.manager.assigned.borrow().offset >= offset).await;
+        for broker in self.brokers.values().filter(|broker| broker.link.brings_images()) {
+            until("the broker knows the isr", || broker.manager.assigned.borrow().offset >= offset).await;
         }
     }
 
