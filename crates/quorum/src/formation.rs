@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,7 @@ use vltava_peer::raft::{JoinRequest, RaftClient};
 use vltava_types::{DirectoryId, Uuid};
 
 use crate::active_controller::LeaderContact;
-use crate::discovery::{Own, Step, decide};
+use crate::discovery::{Answer, Own, Step, decide};
 use crate::history::REMEDY;
 use crate::identity::Identity;
 use crate::peers::{describe, dial};
@@ -63,6 +64,7 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
             }
         }
         let answers = describe([configured.clone(), other_voters(&identity, &configured)].concat()).await;
+        announce_new_address(&identity, &raft, &answers).await;
         let own = Own {
             node_id: identity.node_id,
             directory_id: identity.directory_id,
@@ -108,6 +110,17 @@ async fn form(identity: &Identity, raft: &Raft, voters: BTreeMap<u64, Member>, w
     }
     tracing::info!(cluster_id, voters = ?voters.keys(), "forming a new metadata quorum");
     raft.initialize(voters).await.map_err(|error| failed(&error))
+}
+
+/// A member that has moved tells the nodes that do not lead, too: they may need its vote to elect a leader. They refuse the
+/// request, and remember the address.
+async fn announce_new_address(identity: &Identity, raft: &Raft, answers: &[Answer]) {
+    let is_recorded = is_recorded(identity, &raft.metrics().borrow_watched());
+    if !is_recorded && identity.is_member(identity.node_id, identity.directory_id) {
+        let others = answers.iter().filter(|answer| answer.description.leader_id != Some(answer.description.node_id));
+        let requests: Vec<_> = others.map(|other| join(identity, &other.endpoint)).collect();
+        join_all(requests).await;
+    }
 }
 
 async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), String> {

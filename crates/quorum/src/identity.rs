@@ -114,6 +114,7 @@ impl Identity {
     }
 
     /// How the membership should record this node.
+    #[cfg(test)]
     pub fn member(&self) -> Member {
         Member { directory_id: self.directory_id, endpoint: self.endpoint.clone() }
     }
@@ -128,6 +129,13 @@ impl Identity {
     /// The membership that this node follows: the latest in its log, committed or not.
     pub fn membership(&self) -> Option<Arc<StoredMembership>> {
         Some(Arc::clone(&self.raft.get()?.metrics().borrow_watched().membership_config))
+    }
+
+    /// Whether that membership records a node with this directory.
+    pub fn is_member(&self, node_id: u64, directory_id: DirectoryId) -> bool {
+        self.membership().is_some_and(|membership| {
+            membership.get_node(&node_id).is_some_and(|member| member.directory_id == directory_id)
+        })
     }
 
     /// Whether this node's own log says that this directory may vote.

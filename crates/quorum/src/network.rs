@@ -125,8 +125,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         if !self.backing.lock().back(Candidacy::of(&request), Instant::now()) {
             return Err(unreachable("this node backs another candidate"));
         }
-        let mut request = wire::vote_request_to_wire(self.envelope(), &request);
-        (request.host, request.port) = (self.identity.endpoint.host.clone(), self.identity.endpoint.port.into());
+        let request = wire::vote_request_to_wire(self.envelope(), &request);
         let response = self.client().pre_vote(request, option.hard_ttl()).await.map_err(unreachable)?;
         wire::voted_from_wire(response).map_err(unreachable)
     }

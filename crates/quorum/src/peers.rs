@@ -34,7 +34,7 @@ pub(crate) struct Peers {
     clients: Mutex<BTreeMap<u64, (Endpoint, RaftClient)>>,
     /// Where members have answered after their usual address failed.
     found: Mutex<BTreeMap<u64, Member>>,
-    /// The addresses that members have named as candidates.
+    /// The addresses that members have named in requests to join.
     announced: Mutex<BTreeMap<u64, Endpoint>>,
 }
 

@@ -66,10 +66,7 @@ impl RaftHandler for Service {
     }
 
     async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, CallError> {
-        let sender_id = self.identity.check(request.envelope.as_ref())?.sender_id;
-        if let (Some(known), Ok(port @ 1..)) = (self.identity.endpoint_of(sender_id), u16::try_from(request.port)) {
-            self.identity.peers.announce(sender_id, Endpoint { host: request.host.clone(), port, ..known });
-        }
+        self.identity.check(request.envelope.as_ref())?;
         self.check_candidate(request.envelope.as_ref())?;
         let request = wire::vote_request_from_wire(request)?;
         let candidacy = Candidacy::of(&request);
@@ -134,6 +131,9 @@ impl RaftHandler for Service {
         wire::check_node_id(envelope.sender_id)?;
         let port = u16::try_from(request.port).map_err(|_| wire::malformed("a port beyond 65535"))?;
         let endpoint = Endpoint { host: request.host, port, security_protocol: request.security_protocol };
+        if self.identity.is_member(envelope.sender_id, directory_id) {
+            self.identity.peers.announce(envelope.sender_id, endpoint.clone());
+        }
         self.features.check_joining(envelope.sender_id, &endpoint).await?;
         let (reply, answer) = oneshot::channel();
         let join = Join { node_id: envelope.sender_id, member: Member { directory_id, endpoint }, commit_point, reply };

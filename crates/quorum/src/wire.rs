@@ -109,7 +109,6 @@ pub(crate) fn vote_request_to_wire(envelope: wire::Envelope, request: &VoteReque
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
         leadership_transfer: request.leadership_transfer,
-        ..wire::VoteRequest::default()
     }
 }
 

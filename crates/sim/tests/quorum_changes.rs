@@ -7,7 +7,8 @@ use vltava_sim::show_events;
 fn the_original_cluster_survives_every_round() {
     show_events();
     let mut counts = Counts::new();
-    for seed in 0..12 {
+    // In seed 47 the second of two voters moves before its promotion is committed.
+    for seed in (0..12).chain([47]) {
         for (what, count) in run(seed).unwrap_or_else(|violation| panic!("seed {seed}:\n{violation}")) {
             *counts.entry(what).or_default() += count;
         }
