@@ -131,6 +131,13 @@ impl Identity {
         Some(Arc::clone(&self.raft.get()?.metrics().borrow_watched().membership_config))
     }
 
+    /// Whether that membership records a node with this directory.
+    pub fn is_member(&self, node_id: u64, directory_id: DirectoryId) -> bool {
+        self.membership().is_some_and(|membership| {
+            membership.get_node(&node_id).is_some_and(|member| member.directory_id == directory_id)
+        })
+    }
+
     /// Whether this node's own log says that this directory may vote.
     pub fn may_stand_for_election(&self) -> bool {
         self.membership().is_some_and(|membership| is_recorded_voter(&membership, self.node_id, self.directory_id))
