@@ -149,7 +149,8 @@ def test_a_lost_quorum(tmp_path):
                 assert LOST not in done.stdout + done.stderr, done
 
             assert writer.wait(DEADLINE) == 1, "it gives up while its input is still open"
-            assert "cannot write to t: no acknowledgement for 4 s" in writer.stderr.read()
+            said = writer.stderr.read()
+            assert "no acknowledgement for 4 s" in said and said.count(LOST) == 1, said
             assert "still trying" in reader.stderr.readline() and reader.poll() is None
     for line, done in results.items():
         assert (done.stdout if line == "doctor" else done.stderr).count(LOST) == 1, done
