@@ -339,29 +339,25 @@ fn a_request_is_measured_as_far_as_it_is_decoded() {
                 let mut decoder = Decoder::new(Bytes::copy_from_slice(body), DecodeLimits::default()).expect("short");
                 with_request_type!(api, R => R::decode(&mut decoder, ApiVersion::new(version)).map(|_| decoder.offset()))
             };
-            let mut decoded = 0;
-            for _ in 0..40 {
-                // Grows a valid body: a byte is raised if the decoder still accepts the whole.
-                let mut body = [0; 400];
-                for _ in 0..60 {
-                    let outcome = decoded_size(&body);
-                    if let Err(DecodeError::NullNotAllowed { offset, .. }) = outcome {
-                        body[offset] = 1 + draw(2) as u8;
-                    } else if let Ok(size @ 1..) = outcome {
-                        let (before, at) = (body, draw(size as u64) as usize);
-                        body[at] += 1;
-                        if !matches!(decoded_size(&body), Ok(_) | Err(DecodeError::NullNotAllowed { .. })) {
-                            body = before;
-                        }
+            // A random walk over valid bodies: it raises one byte at a time, and starts over at each multiple of 200.
+            let (mut body, mut valid, mut compared) = ([0; 400], [0; 400], 0);
+            for step in 0..1000 {
+                if step % 200 == 0 {
+                    (body, valid) = ([0; 400], [0; 400]);
+                }
+                match decoded_size(&body) {
+                    Err(DecodeError::NullNotAllowed { offset, .. }) => body[offset] = 1 + draw(2) as u8,
+                    Err(_) => body = valid,
+                    Ok(size) => {
+                        let is_whole = |size| MeasuredBody::new(&header, Bytes::copy_from_slice(&body[..size])).is_ok();
+                        assert!(is_whole(size), "{api:?} {version}: {:?}", &body[..size]);
+                        assert!(size == 0 || !is_whole(size - 1), "{api:?} {version}: {:?}", &body[..size]);
+                        (valid, compared) = (body, compared + 1);
+                        body[draw(size.max(1) as u64) as usize] += 1;
                     }
                 }
-                let Ok(size) = decoded_size(&body) else { continue };
-                let is_whole = |size| MeasuredBody::new(&header, Bytes::copy_from_slice(&body[..size])).is_ok();
-                assert!(is_whole(size), "{api:?} {version}: {:?}", &body[..size]);
-                assert!(size == 0 || !is_whole(size - 1), "{api:?} {version}: {:?}", &body[..size]);
-                decoded += 1;
             }
-            assert!(decoded >= 10, "{api:?} {version}: only {decoded} bodies were valid");
+            assert!(compared >= 100, "{api:?} {version}: only {compared} bodies were valid");
         }
     }
 }
