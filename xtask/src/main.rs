@@ -187,6 +187,9 @@ pub struct LongRuns {
     /// Switch the rules of replication off, one at a time, and tell after how many seeds it was noticed.
     #[arg(long)]
     mutations: bool,
+    /// Draw changes of the quorum instead: voters, lost disks, new addresses and stale settings.
+    #[arg(long, conflicts_with = "mutations")]
+    quorum_changes: bool,
     /// Switch this one rule off: runs have to fail.
     #[arg(long, conflicts_with = "mutations")]
     without: Option<String>,
@@ -218,7 +221,7 @@ impl LongRuns {
         command.args(self.minutes.map(|minutes| format!("--minutes={minutes}")));
         command.args(self.without.as_ref().map(|rule| format!("--without={rule}")));
         command.args(self.trace.then_some("--trace")).args(self.mutations.then_some("--mutations"));
-        run(&mut command)
+        run(command.args(self.quorum_changes.then_some("--quorum-changes")))
     }
 }
 

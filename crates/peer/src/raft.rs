@@ -20,9 +20,9 @@ use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
 pub use messages::append_entries_response::{Conflict, Outcome, PartialSuccess, Success};
 pub use messages::{
-    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, Entry, Envelope, JoinRequest, JoinResponse, LogId,
-    MemberStatus, SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
-    Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, Entry, EntryDigest, Envelope, JoinRequest,
+    JoinResponse, LogId, MemberStatus, SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest,
+    TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
 
 /// The longest snapshot a node accepts, in bytes: far above an image of a million partitions.

@@ -59,12 +59,13 @@ impl Admission {
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), CallError> {
         // A deposed leader may hold entries that were never committed. Raft tells it of the newer term.
-        let is_deposed = request.vote.leader_id.term < self.raft.metrics().borrow_watched().current_term;
-        let log_store = &self.identity.log_store;
-        if !is_deposed && let Some(index) = history::contradicted_index(request, |index| log_store.committed(index)) {
+        let term = request.vote.leader_id.term;
+        let is_deposed = term < self.raft.metrics().borrow_watched().current_term;
+        let required = |index| self.identity.log_store.required_entry(index, term);
+        if !is_deposed && let Some(index) = history::contradicted_index(request, required) {
             let sender_id = envelope.sender_id;
-            self.report(format_args!("refused to let node {sender_id} replace committed entry {index}"));
-            return Err(CallError::Refused(format!("this node has committed another entry at index {index}")));
+            self.report(format_args!("refused to let node {sender_id} replace entry {index} of the metadata log"));
+            return Err(CallError::Refused(format!("this node has another history at index {index}")));
         }
         self.admit(Some(envelope)).await
     }

@@ -124,15 +124,15 @@ async fn announce_new_address(identity: &Identity, raft: &Raft, answers: &[Answe
 }
 
 async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), String> {
-    let commit_point = identity.log_store.commit_point();
+    let log = identity.log_store.summary();
     // Addressed to nobody in particular: this node may not know the leader's directory.
     let request = JoinRequest {
         envelope: Some(identity.envelope(0, DirectoryId::ZERO)),
         host: identity.endpoint.host.clone(),
         port: u32::from(identity.endpoint.port),
         security_protocol: identity.endpoint.security_protocol.clone(),
-        committed: commit_point.map(|point| wire::log_id_to_wire(&point.log_id)),
-        committed_crc: commit_point.and_then(|point| point.crc),
+        committed: log.committed.map(wire::digest_to_wire),
+        last: log.last.map(wire::digest_to_wire),
     };
     let reason = match RaftClient::new(leader).join(request, JOIN_DEADLINE).await {
         Ok(response) if response.accepted => return Ok(()),

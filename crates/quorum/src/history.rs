@@ -5,8 +5,8 @@
 //!
 //! - Each formation has a random id. A node stores it before its first vote or entry, and then refuses every request that
 //!   carries another one. A cluster formed by an earlier release gains an id with `controller.version` 2.
-//! - A node never follows a leader whose log lacks or contradicts an entry that the node knows to be committed. This covers
-//!   clusters without an id, and a sole voter that was restored from a backup and therefore has the right id.
+//! - A node never follows a leader whose log lacks or contradicts a committed entry, or one of the leader's own term.
+//!   This covers clusters without an id, and a sole voter that was restored from a backup and therefore has the right id.
 
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -15,7 +15,7 @@ use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_types::{Uuid, mutation};
 
 use crate::encoding::encode_payload;
-use crate::types::{Entry, LogId, StoredMembership, TypeConfig};
+use crate::types::{Entry, LogId, StoredMembership, TypeConfig, term_of};
 
 /// The level of `controller.version` from which every cluster has a formation id.
 const FORMATION_ID_LEVEL: i16 = 2;
@@ -49,15 +49,15 @@ pub(crate) fn id_from_upgrade(records: &[MetadataRecord], membership: &StoredMem
     Some(membership.get_node(&membership.voter_ids().min()?)?.directory_id.0)
 }
 
-/// The last entry that a node knows to be committed, as it describes it to a leader that it asks to join.
+/// An entry, as a node describes it to a leader that it asks to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CommitPoint {
+pub(crate) struct EntryDigest {
     pub log_id: LogId,
     /// Of the payload. `None` if the entry has been purged.
     pub crc: Option<u32>,
 }
 
-impl CommitPoint {
+impl EntryDigest {
     pub fn of(entry: &Entry) -> Self {
         Self { log_id: entry.log_id, crc: Some(crc32c::crc32c(&encode_payload(&entry.payload))) }
     }
@@ -73,17 +73,32 @@ impl CommitPoint {
     }
 }
 
-/// The index of the first committed entry that a leader's request contradicts. `committed` looks one up by index.
+/// What a node that asks to join says of its log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogSummary {
+    /// The last entry known to be committed. After a crash, that knowledge may be a second old.
+    pub committed: Option<EntryDigest>,
+    pub last: Option<EntryDigest>,
+}
+
+impl LogSummary {
+    /// The entries that the leader of this term must hold.
+    pub fn required(self, term: u64) -> impl Iterator<Item = EntryDigest> {
+        self.committed.into_iter().chain(self.last.filter(|last| term_of(&last.log_id) >= term))
+    }
+}
+
+/// The index of the first entry that a leader's request contradicts, of those that it must hold. `required` looks one up.
 pub(crate) fn contradicted_index(
     request: &AppendEntriesRequest<TypeConfig>,
-    committed: impl Fn(u64) -> Option<Entry>,
+    required: impl Fn(u64) -> Option<Entry>,
 ) -> Option<u64> {
     if mutation::is_off("committed-entries") {
         return None;
     }
-    let previous = request.prev_log_id.filter(|id| committed(id.index).is_some_and(|own| own.log_id != *id));
+    let previous = request.prev_log_id.filter(|id| required(id.index).is_some_and(|own| own.log_id != *id));
     let is_replaced = |entry: &&Entry| {
-        committed(entry.log_id.index).is_some_and(|own| own.log_id != entry.log_id || own.payload != entry.payload)
+        required(entry.log_id.index).is_some_and(|own| own.log_id != entry.log_id || own.payload != entry.payload)
     };
     previous.or_else(|| request.entries.iter().find(is_replaced).map(|entry| entry.log_id)).map(|id| id.index)
 }
@@ -126,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_leader_must_hold_the_commit_point_of_a_node_that_joins() {
-        let point = CommitPoint::of(&entry(2, 7, "ours"));
+        let point = EntryDigest::of(&entry(2, 7, "ours"));
         assert!(point.is_contained(Some(&entry(2, 7, "ours")), None));
         assert!(!point.is_contained(Some(&entry(2, 7, "theirs")), None));
         assert!(!point.is_contained(Some(&entry(1, 7, "ours")), None));
@@ -134,7 +149,15 @@ mod tests {
         assert!(!point.is_contained(None, Some(log_id(3, 7))));
         assert!(point.is_contained(None, Some(log_id(2, 7))));
         assert!(point.is_contained(None, Some(log_id(2, 8))));
-        assert!(CommitPoint { crc: None, ..point }.is_contained(Some(&entry(2, 7, "any")), None));
+        assert!(EntryDigest { crc: None, ..point }.is_contained(Some(&entry(2, 7, "any")), None));
+    }
+
+    #[test]
+    fn a_leader_must_hold_every_entry_of_its_own_term() {
+        let [committed, last] = [entry(1, 3, ""), entry(2, 9, "")].map(|entry| Some(EntryDigest::of(&entry)));
+        let required = |term| LogSummary { committed, last }.required(term).map(|entry| entry.log_id.index);
+        assert!(required(2).eq([3, 9]));
+        assert!(required(3).eq([3]), "a later leader may truncate what was not committed");
     }
 
     #[test]

@@ -27,7 +27,7 @@ use vltava_types::{DirectoryId, IncarnationId, Uuid};
 use crate::history::{self, FormationId};
 use crate::log_store::LogStore;
 use crate::peers::Peers;
-use crate::types::{Member, Raft, StoredMembership};
+use crate::types::{Raft, StoredMembership};
 
 /// Shared by everything that talks to other nodes.
 pub(crate) struct Identity {
@@ -111,12 +111,6 @@ impl Identity {
     /// The bootstrap servers without this node.
     pub fn other_bootstrap_servers(&self) -> impl Iterator<Item = &Endpoint> {
         self.bootstrap_servers.iter().filter(|server| **server != self.endpoint)
-    }
-
-    /// How the membership should record this node.
-    #[cfg(test)]
-    pub fn member(&self) -> Member {
-        Member { directory_id: self.directory_id, endpoint: self.endpoint.clone() }
     }
 
     /// Whether the membership may record this node with this endpoint. Other nodes' settings may be out of date, so the

@@ -29,7 +29,7 @@ use vltava_storage::{Log, LogConfig, LogOptions, ReadLimits, StorageError};
 use vltava_types::{LeaderEpoch, Offset, TopicId, Uuid, mutation};
 
 use crate::encoding::{decode_payload, encode_payload};
-use crate::history::{CommitPoint, FormationId};
+use crate::history::{EntryDigest, FormationId, LogSummary};
 use crate::reserve::{ROOM_PAUSE, Reserve, TAKE_INTERVAL, is_full};
 use crate::state_file::{STATE_FILE, StateFile};
 use crate::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
@@ -152,22 +152,28 @@ impl LogStore {
         self.shared.lock().state.formation_id
     }
 
-    /// The entry at this index, if it is known to be committed and has not been purged.
-    pub fn committed(&self, index: u64) -> Option<Entry> {
-        self.shared.lock().committed(index).cloned()
+    /// The entry at this index, if the leader of `term` must hold it too: it is committed, or that leader has written the end
+    /// of this log.
+    pub fn required_entry(&self, index: u64, term: u64) -> Option<Entry> {
+        let shared = self.shared.lock();
+        let ends_in_term = shared.entries.last_key_value().is_some_and(|(_, last)| term_of(&last.log_id) == term);
+        if ends_in_term { shared.entries.get(&index) } else { shared.committed(index) }.cloned()
     }
 
-    /// The last entry that is known to be committed.
-    pub fn commit_point(&self) -> Option<CommitPoint> {
+    pub fn summary(&self) -> LogSummary {
         let shared = self.shared.lock();
-        let log_id = shared.state.committed.max(shared.state.purged)?;
-        Some(shared.committed(log_id.index).map_or(CommitPoint { log_id, crc: None }, CommitPoint::of))
+        let digest =
+            |log_id: LogId| shared.committed(log_id.index).map_or(EntryDigest { log_id, crc: None }, EntryDigest::of);
+        LogSummary {
+            committed: shared.state.committed.max(shared.state.purged).map(digest),
+            last: shared.entries.last_key_value().map(|(_, last)| EntryDigest::of(last)),
+        }
     }
 
-    /// Whether this log contains another node's commit point, as far as that can be told.
-    pub fn contains(&self, point: CommitPoint) -> bool {
+    /// Whether this log contains another node's entry, as far as that can be told.
+    pub fn contains(&self, digest: EntryDigest) -> bool {
         let shared = self.shared.lock();
-        point.is_contained(shared.entries.get(&point.log_id.index), shared.state.purged)
+        digest.is_contained(shared.entries.get(&digest.log_id.index), shared.state.purged)
     }
 
     /// If the entries in memory take more than `max` bytes: the last one of those that have to go so that `kept` bytes

@@ -25,7 +25,7 @@ use vltava_peer::raft::{JoinResponse, RaftClient};
 use vltava_types::BrokerId;
 
 use crate::handle::{broker_id, successor};
-use crate::history::{CommitPoint, REMEDY};
+use crate::history::{LogSummary, REMEDY};
 use crate::identity::{Identity, directory_from_wire};
 use crate::types::{Member, Raft, RaftMetrics};
 
@@ -51,7 +51,7 @@ const ALIVE_DEADLINE: Duration = Duration::from_millis(500);
 pub(crate) struct Join {
     pub node_id: u64,
     pub member: Member,
-    pub commit_point: Option<CommitPoint>,
+    pub log: LogSummary,
     pub reply: oneshot::Sender<JoinResponse>,
 }
 
@@ -101,11 +101,11 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             join = joins.recv() => {
-                let Some(Join { node_id, member, commit_point, reply }) = join else { return };
+                let Some(Join { node_id, member, log, reply }) = join else { return };
                 // Whoever asks is not gone, though this node may not reach it.
                 asked_at.insert(node_id, Instant::now());
                 let image = images.borrow().clone();
-                let outcome = match check_join(&identity, &raft, &image, commit_point) {
+                let outcome = match check_join(&identity, &raft, &image, log) {
                     Ok(()) => take_in(&raft, node_id, member).await,
                     refused => refused,
                 };
@@ -130,12 +130,7 @@ pub(crate) async fn run(
     }
 }
 
-fn check_join(
-    identity: &Identity,
-    raft: &Raft,
-    image: &ClusterImage,
-    commit_point: Option<CommitPoint>,
-) -> Result<(), String> {
+fn check_join(identity: &Identity, raft: &Raft, image: &ClusterImage, log: LogSummary) -> Result<(), String> {
     let metrics = current(raft);
     if metrics.state != ServerState::Leader {
         return Err("this node is not the leader".to_owned());
@@ -144,12 +139,15 @@ fn check_join(
     if !leads_with_current_image(&metrics, image) || voters_to_record(identity, image).is_some() {
         return Err("the leader has only just been elected".to_owned());
     }
-    match commit_point {
-        Some(point) if !identity.log_store.contains(point) => {
-            Err(format!("the leader's log lacks committed entry {}; {REMEDY}", point.log_id.index))
-        }
-        _ => Ok(()),
+    let Some(missing) = log.required(metrics.current_term).find(|entry| !identity.log_store.contains(*entry)) else {
+        return Ok(());
+    };
+    // A deposed leader lacks entries too, and needs no repair.
+    let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+    if voters.iter().filter(|id| is_live(&metrics, **id)).count() * 2 <= voters.len() {
+        return Err("the leader has lost its majority".to_owned());
     }
+    Err(format!("the leader's log lacks entry {} of this node's log; {REMEDY}", missing.log_id.index))
 }
 
 /// Without `controller.quorum.voters`, only the log can say who should vote. It must, or a voter that lost its disk would

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use vltava_types::{DirectoryId, Uuid};
 
-use crate::history::CommitPoint;
+use crate::history::EntryDigest;
 use crate::log_store::Shared;
 use crate::types::term_of;
 
@@ -47,7 +47,7 @@ pub fn logs() -> Vec<ObservedLog> {
 
 fn observe(log: &Shared) -> ObservedLog {
     let committed = log.state.committed;
-    let summary = |point: CommitPoint| (point.log_id.index, term_of(&point.log_id), point.crc.unwrap_or_default());
+    let summary = |point: EntryDigest| (point.log_id.index, term_of(&point.log_id), point.crc.unwrap_or_default());
     ObservedLog {
         node_id: log.state.node_id,
         directory_id: log.state.directory_id,
@@ -55,6 +55,6 @@ fn observe(log: &Shared) -> ObservedLog {
         commit_index: committed.map(|last| last.index),
         holds_commit_point: committed
             .is_none_or(|last| log.committed(last.index).is_some() || committed <= log.state.purged),
-        entries: log.entries.values().map(CommitPoint::of).map(summary).collect(),
+        entries: log.entries.values().map(EntryDigest::of).map(summary).collect(),
     }
 }

@@ -23,7 +23,7 @@ use crate::active_controller::{Event, LeaderContact, Request};
 use crate::admission::Admission;
 use crate::encoding::decode_snapshot_meta;
 use crate::features::FeatureService;
-use crate::history::{self, CommitPoint};
+use crate::history::{self, LogSummary};
 use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index};
 use crate::membership::Join;
 use crate::pre_vote::{Backing, Candidacy};
@@ -123,8 +123,10 @@ impl RaftHandler for Service {
     async fn join(&self, request: JoinRequest) -> Result<JoinResponse, CallError> {
         let envelope = request.envelope.ok_or_else(|| wire::malformed("nobody asks to join"))?;
         self.identity.check_cluster(&envelope.cluster_id, &envelope.formation_id)?;
-        let log_id = wire::log_id_from_wire(request.committed.as_ref())?;
-        let commit_point = log_id.map(|log_id| CommitPoint { log_id, crc: request.committed_crc });
+        let log = LogSummary {
+            committed: wire::digest_from_wire(request.committed)?,
+            last: wire::digest_from_wire(request.last)?,
+        };
         let directory_id = directory_from_wire(&envelope.sender_directory_id)
             .filter(|directory_id| !directory_id.is_zero())
             .ok_or_else(|| wire::malformed("a node without a directory"))?;
@@ -136,7 +138,7 @@ impl RaftHandler for Service {
         }
         self.features.check_joining(envelope.sender_id, &endpoint).await?;
         let (reply, answer) = oneshot::channel();
-        let join = Join { node_id: envelope.sender_id, member: Member { directory_id, endpoint }, commit_point, reply };
+        let join = Join { node_id: envelope.sender_id, member: Member { directory_id, endpoint }, log, reply };
         let busy = || CallError::Unreachable("too many nodes are joining".to_owned());
         self.joins.try_send(join).map_err(|_| busy())?;
         answer.await.map_err(|_| busy())

@@ -15,9 +15,16 @@ use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::pre_vote::Backing;
 use crate::state_machine::StateMachine;
-use crate::types::Raft;
+use crate::types::{Member, Raft};
 
 pub(crate) type Images = watch::Receiver<Arc<ClusterImage>>;
+
+impl Identity {
+    /// How the membership should record this node.
+    pub fn member(&self) -> Member {
+        Member { directory_id: self.directory_id, endpoint: self.endpoint.clone() }
+    }
+}
 
 /// Raft on node 1, in an empty directory. It belongs to no quorum yet.
 pub(crate) async fn start_raft(directory: &Path, config: openraft::Config) -> (Arc<Identity>, Raft, LogStore, Images) {

@@ -5,6 +5,7 @@ use vltava_peer::CallError;
 use vltava_peer::raft as wire;
 
 use crate::encoding::{decode_payload, encode_payload};
+use crate::history::EntryDigest;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, term_of};
 
 pub(crate) fn vote_to_wire(vote: &Vote) -> wire::Vote {
@@ -36,6 +37,15 @@ pub(crate) fn log_id_from_wire(id: Option<&wire::LogId>) -> Result<Option<LogId>
         Some(id) if i32::try_from(id.term).is_ok() && id.index < i64::MAX as u64 => Ok(Some(log_id(id.term, id.index))),
         Some(_) => Err(malformed("a log id out of range")),
     }
+}
+
+pub(crate) fn digest_to_wire(digest: EntryDigest) -> wire::EntryDigest {
+    wire::EntryDigest { log_id: Some(log_id_to_wire(&digest.log_id)), crc: digest.crc }
+}
+
+pub(crate) fn digest_from_wire(digest: Option<wire::EntryDigest>) -> Result<Option<EntryDigest>, CallError> {
+    let Some(wire::EntryDigest { log_id, crc }) = digest else { return Ok(None) };
+    Ok(log_id_from_wire(log_id.as_ref())?.map(|log_id| EntryDigest { log_id, crc }))
 }
 
 pub(crate) fn append_to_wire(
