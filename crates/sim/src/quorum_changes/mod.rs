@@ -33,7 +33,7 @@ pub type Counts = BTreeMap<&'static str, usize>;
 /// Runs one seed. An error holds the violation and the steps that led to it.
 pub fn run(seed: u64) -> Result<Counts, String> {
     let mut run = Run::new(seed);
-    let outcome = run.recover().and_then(|()| (0..ROUNDS).try_for_each(|_| run.round()));
+    let outcome = run.recover().and_then(|()| run.grow()).and_then(|()| (0..ROUNDS).try_for_each(|_| run.round()));
     match outcome {
         Ok(()) => Ok(run.counts),
         Err(violation) => Err(format!("  {violation}\nhistory:\n{}", run.notes.join("\n"))),
@@ -89,11 +89,26 @@ impl Run {
         run
     }
 
+    /// Most founders grow to three voters undisturbed, so that they can lose their disks while their settings name only them.
+    fn grow(&mut self) -> Result<(), String> {
+        if self.voters.len() > 1 || self.random.below(3) == 0 {
+            return Ok(());
+        }
+        for node in [2, 3] {
+            let directory_id = self.checker.log_of(node).ok_or("a member has no log")?.directory_id;
+            self.requests.push(Operation::AddVoter { node, directory_id, port: FIRST_PORT });
+            self.note("add-controller", node);
+        }
+        self.recover()
+    }
+
     fn round(&mut self) -> Result<(), String> {
         let changed = self.change_voter();
         let pause = [0, 30, 300, 3000][self.random.below(4) as usize];
         self.wait(Duration::from_millis(pause))?;
-        let mut stopped: Vec<i32> = (1..=NODES).filter(|_| self.random.below(3) > 0).collect();
+        // After an outage the nodes return slowly, so that some run without the majority.
+        let is_outage = self.random.below(3) == 0;
+        let mut stopped: Vec<i32> = (1..=NODES).filter(|_| is_outage || self.random.below(3) > 0).collect();
         for node in &stopped {
             if self.random.below(3) == 0 {
                 self.cluster.crash(*node);
@@ -117,7 +132,7 @@ impl Run {
             let node = stopped.swap_remove(self.random.below(stopped.len() as u64) as usize);
             self.cluster.restart(node);
             self.note("start", node);
-            let pause = self.random.below(2) * self.random.below(6000);
+            let pause = if is_outage { 4000 } else { self.random.below(2) * self.random.below(6000) };
             self.wait(Duration::from_millis(pause))?;
         }
         if let Some(node) = isolated {
