@@ -4,6 +4,7 @@ import re
 import shutil
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import create_topic
 from harness import wire
 from harness.history import read_all
@@ -80,12 +81,34 @@ def test_a_survivor_refuses_the_founders_other_history(nodes, accident):
     first.start()
     nodes.wait_ready()
     third.start()
-    wait_for("the survivor's refusal", lambda: "Stop that node, empty its directories" in third.log_text())
+    wait_for("the survivor's refusal", lambda: "stop that node, empty its directories" in third.log_text())
     assert (formation_id(first) == formation_id(third)) == (accident == "restored backup")
     assert set(quorum(first)) == {1}
     assert nodes.live_brokers(first) == [1]
     assert metadata_log(third) == before
     assert_recovers_after_emptying(nodes, first)
+
+
+def test_a_broker_is_unready_under_a_sole_controller_that_was_restored(make_cluster):
+    cluster = make_cluster(1, separate_controller=True)
+    [broker], [controller] = cluster.brokers, cluster.controllers
+    controller.stop()
+    backup = shutil.copytree(controller.data, controller.directory / "backup")
+    create_topic(cluster.start(), "orders", replicas=1)
+    controller.kill()
+    before = metadata_log(broker)
+    controller.wipe()
+    backup.rename(controller.data)
+    controller.start()
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+
+    def is_unready():
+        admin.create_topics([NewTopic("other", 1, 1)], request_timeout=1)["other"].exception()
+        return "leader 100 contradicts this node's" in broker.get("/readyz")[1]
+
+    wait_for("the broker to refuse the controller", is_unready, 60)
+    assert "Otherwise delete nothing" in broker.log_text()
+    assert metadata_log(broker) == before
 
 
 def test_a_wiped_founder_stops_when_the_real_leader_reaches_it(nodes):

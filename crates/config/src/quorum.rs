@@ -39,7 +39,11 @@ pub(super) fn read_quorum(
         .list("controller.quorum.bootstrap.servers")
         .iter()
         .filter_map(|server| {
-            let address = bare_host_port(server);
+            let without_id = server.split_once('@').map(|(_, address)| address);
+            if without_id.is_some() {
+                reader.warning(format!("controller.quorum.bootstrap.servers has {server:?}; the node id is ignored"));
+            }
+            let address = bare_host_port(without_id.unwrap_or(server));
             if address.is_none() {
                 reader.problem(format!("controller.quorum.bootstrap.servers has {server:?}; it is written host:port"));
             }
@@ -63,7 +67,8 @@ pub(super) fn read_quorum(
                 let own = bootstrap_servers.iter_mut().filter(|server| is_own(server));
                 own.for_each(|server| server.clone_from(&peer.advertised));
             }
-            (false, _) if !bootstrap_servers.is_empty() => {}
+            // A broker that found itself there would take part in forming the quorum.
+            (false, _) if !bootstrap_servers.iter().all(is_own) => bootstrap_servers.retain(|server| !is_own(server)),
             _ => reader.problem(
                 "controller.quorum.voters is needed: list every voter as id@host:port, separated by commas".to_owned(),
             ),

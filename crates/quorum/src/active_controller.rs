@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{LinearizerOption, ServerState};
 use parking_lot::Mutex;
@@ -25,6 +24,7 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
 use crate::membership;
+use crate::metrics;
 use crate::probe::is_gone;
 use crate::standing::Standing;
 use crate::types::{Applied, Raft, RecordSet, term_of};
@@ -156,13 +156,9 @@ impl ActiveController {
     async fn wait_until_elected(&mut self) -> Option<u64> {
         let mut standing = self.standing.clone();
         loop {
-            let led_term = {
-                let metrics = self.raft.metrics();
-                let metrics = metrics.borrow_watched();
-                (metrics.state == ServerState::Leader).then_some(metrics.current_term)
-            };
-            if led_term.is_some() {
-                return led_term;
+            let current = metrics::standing(&self.raft);
+            if current.state == ServerState::Leader {
+                return Some(current.term);
             }
             tokio::select! {
                 biased;
@@ -405,9 +401,8 @@ impl ActiveController {
     }
 
     fn leads(&self, term: u64) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.state == ServerState::Leader && metrics.current_term == term
+        let current = metrics::standing(&self.raft);
+        current.state == ServerState::Leader && current.term == term
     }
 
     /// Whether a majority has acknowledged this leader so recently that no other can have been elected when this is asked. If
@@ -483,7 +478,6 @@ mod tests {
     use std::time::Duration;
 
     use futures::FutureExt as _;
-    use openraft::async_runtime::watch::WatchReceiver as _;
     use tokio::sync::{mpsc, oneshot, watch};
     use tokio::time::{Instant, advance, sleep, timeout};
     use vltava_host::task;
@@ -494,7 +488,7 @@ mod tests {
     use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset};
 
     use super::{ActiveController, Event, LeaderContact, REFUSED_PAUSE, Request, Turn, next_turn, ticks};
-    use crate::standing::{Standing, follow};
+    use crate::standing::follow;
     use crate::testing::start_raft;
 
     const fn ms(millis: u64) -> Duration {
@@ -554,7 +548,7 @@ mod tests {
             let (identity, raft, _log_store, images) = start_raft(directory.path(), openraft::Config::default()).await;
             identity.log_store.bind("cluster", None).await.expect("stored");
             raft.initialize(BTreeMap::from([(1, identity.member())])).await.expect("a quorum of one");
-            let (standing_sender, standing) = watch::channel(Standing::of(&raft.metrics().borrow_watched()));
+            let (standing_sender, standing) = watch::channel(crate::metrics::standing(&raft));
             task::spawn(follow(raft.clone(), standing_sender, watch::channel(None).0));
             let (requests, request_queue) = mpsc::channel(10);
             let (event_sender, events) = mpsc::channel(10);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -12,9 +11,10 @@ use vltava_metadata::ClusterImage;
 use vltava_peer::CallError;
 use vltava_peer::raft::Envelope;
 
-use crate::history::{self, REMEDY};
+use crate::history::{self, REMEDY, RefusedLeader};
 use crate::identity::Identity;
 use crate::membership::leads_with_current_image;
+use crate::metrics;
 use crate::types::{Raft, TypeConfig};
 
 /// A refused leader retries many times a second.
@@ -60,12 +60,19 @@ impl Admission {
     ) -> Result<(), CallError> {
         // A deposed leader may hold entries that were never committed. Raft tells it of the newer term.
         let term = request.vote.leader_id.term;
-        let is_deposed = term < self.raft.metrics().borrow_watched().current_term;
+        let is_deposed = term < metrics::standing(&self.raft).term;
         let required = |index| self.identity.log_store.required_entry(index, term);
-        if !is_deposed && let Some(index) = history::contradicted_index(request, required) {
-            let sender_id = envelope.sender_id;
-            self.report(format_args!("refused to let node {sender_id} replace entry {index} of the metadata log"));
-            return Err(CallError::Refused(format!("this node has another history at index {index}")));
+        let node_id = envelope.sender_id;
+        let leader = RefusedLeader { node_id, directory_id: envelope.sender_directory_id.clone(), term };
+        if !is_deposed {
+            let is_contradicted = history::contradicted_index(request, required).is_some();
+            let mut refused = self.identity.refused_leader.lock();
+            if is_contradicted || refused.as_ref() == Some(&leader) {
+                *refused = Some(leader);
+                self.report(format_args!("the metadata log of leader {node_id} contradicts this node's"));
+                return Err(CallError::Refused("this node's metadata log has another history".to_owned()));
+            }
+            refused.take_if(|refused| refused.node_id == node_id);
         }
         self.admit(Some(envelope)).await
     }
@@ -95,8 +102,7 @@ impl Admission {
     /// Such a cluster is an accident, and every record that it acknowledges is lost when the node rejoins its own.
     fn has_just_formed_alone(&self) -> bool {
         let image = self.images.borrow().clone();
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = metrics::current(&self.raft);
         let is_unused = leads_with_current_image(&metrics, &image) && image.topics.is_empty();
         metrics.membership_config.voter_ids().eq([self.identity.node_id])
             && image.voters.is_empty()

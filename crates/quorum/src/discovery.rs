@@ -37,7 +37,7 @@ pub(crate) enum Step {
     },
     /// Ask the leader at this address.
     Join(Endpoint),
-    Wait(&'static str),
+    Wait(String),
     /// The only leader found belongs to another formation.
     ForeignLeader(u64),
 }
@@ -49,7 +49,9 @@ pub(crate) fn decide(own: &Own<'_>, answers: &[Answer]) -> Step {
         answers.iter().partition(|answer| history::may_join(own.formation_id, formation_of(answer)));
     let formations: BTreeSet<_> = related.iter().copied().filter(leads).filter_map(formation_of).collect();
     if formations.len() > 1 {
-        return Step::Wait("the configured nodes lead different clusters; remove the wrong one from the settings");
+        return Step::Wait(
+            "the configured nodes lead different clusters; remove the wrong one from the settings".to_owned(),
+        );
     }
     if let Some(leader) = find_leader(own, &related) {
         return Step::Join(leader);
@@ -85,22 +87,10 @@ fn find_leader(own: &Own<'_>, answers: &[&Answer]) -> Option<Endpoint> {
 
 /// The first voters are those of `controller.quorum.voters`, or else the bootstrap servers if this node is one of them.
 fn decide_formation(own: &Own<'_>, answers: &[Answer]) -> Step {
+    if let Err(reason) = check_founder(own, answers) {
+        return Step::Wait(reason);
+    }
     let is_static = !own.voters.is_empty();
-    let is_founder = if is_static {
-        own.voters.keys().next() == Some(&own.node_id)
-    } else {
-        own.bootstrap_servers.contains(own.endpoint)
-            && answers.iter().all(|answer| answer.description.node_id >= own.node_id)
-    };
-    if !is_founder {
-        return Step::Wait("another voter forms the quorum, or is being elected");
-    }
-    if !own.is_pristine {
-        return Step::Wait("this node has a log and waits for a leader");
-    }
-    if answers.iter().any(|answer| !answer.description.pristine) {
-        return Step::Wait("another voter has a log, so this node lost its own: it waits for a leader to take it in");
-    }
     let endpoint = own.voters.get(&own.node_id).unwrap_or(own.endpoint).clone();
     let mut voters = BTreeMap::from([(own.node_id, Member { directory_id: own.directory_id, endpoint })]);
     for Answer { endpoint, description } in answers {
@@ -108,18 +98,45 @@ fn decide_formation(own: &Own<'_>, answers: &[Answer]) -> Step {
         if let Some((endpoint, directory_id)) = endpoint.zip(directory_from_wire(&description.directory_id)) {
             let member = Member { directory_id, endpoint: endpoint.clone() };
             if voters.entry(description.node_id).or_insert(member).directory_id != directory_id {
-                return Step::Wait("two voters have the same node.id");
+                return Step::Wait(format!("two voters have node.id {}", description.node_id));
             }
         }
     }
-    let has_answered =
-        |server: &Endpoint| server == own.endpoint || answers.iter().any(|answer| answer.endpoint == *server);
-    let is_complete =
-        if is_static { voters.len() == own.voters.len() } else { own.bootstrap_servers.iter().all(has_answered) };
-    if !is_complete {
-        return Step::Wait("a new quorum is formed when every voter can be reached");
+    if let Some(missing) = own.voters.keys().find(|id| !voters.contains_key(id)) {
+        return Step::Wait(format!("another node answers at the address of voter {missing}"));
     }
     Step::Form { voters, with_id: answers.iter().all(|answer| answer.description.supports_formation_id) }
+}
+
+/// Fails with what this node waits for, unless it should form the quorum now.
+fn check_founder(own: &Own<'_>, answers: &[Answer]) -> Result<(), String> {
+    let is_static = !own.voters.is_empty();
+    let voters = own.voters.iter().filter(|(id, _)| **id != own.node_id).map(|(_, endpoint)| endpoint);
+    let servers = own.bootstrap_servers.iter().filter(|server| !is_static && *server != own.endpoint);
+    let silent = voters.chain(servers).filter(|endpoint| answers.iter().all(|answer| answer.endpoint != **endpoint));
+    let silent: Vec<String> = silent.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)).collect();
+    let silent =
+        if silent.is_empty() { String::new() } else { format!("; no controller answers at {}", silent.join(", ")) };
+    if !own.is_pristine {
+        return Err(format!("this node has a log and waits for a leader{silent}"));
+    }
+    if answers.iter().any(|answer| !answer.description.pristine) {
+        return Err(format!("another node has a log, so this one waits for a leader to take it in{silent}"));
+    }
+    if !silent.is_empty() {
+        return Err(format!("a new quorum is formed when every voter can be reached{silent}"));
+    }
+    if let Some(other) = answers.iter().find(|answer| !is_static && !answer.description.may_be_first_voter) {
+        return Err(format!(
+            "bootstrap server {} cannot be a first voter: it needs the controller role, and its own address in its \
+             controller.quorum.bootstrap.servers",
+            other.description.node_id
+        ));
+    }
+    let others = answers.iter().map(|answer| answer.description.node_id);
+    let is_listed = own.bootstrap_servers.contains(own.endpoint);
+    let founder = own.voters.keys().next().copied().or_else(|| others.chain(is_listed.then_some(own.node_id)).min());
+    if founder == Some(own.node_id) { Ok(()) } else { Err("the voter with the lowest id forms the quorum".to_owned()) }
 }
 
 #[cfg(test)]
@@ -146,6 +163,7 @@ mod tests {
             leader_host: "leader".to_owned(),
             leader_port: 1,
             supports_formation_id: true,
+            may_be_first_voter: true,
             ..DescribeResponse::default()
         };
         Answer { endpoint: endpoint(id), description }
@@ -197,13 +215,17 @@ mod tests {
 
     #[test]
     fn nothing_is_formed_while_a_voter_is_silent_or_remembers() {
-        check((1, true), &[answer(2, true, None)], "wait: a new quorum is formed when every voter can be reached");
+        check(
+            (1, true),
+            &[answer(2, true, None)],
+            "wait: a new quorum is formed when every voter can be reached; no controller answers at node3:9093",
+        );
         check(
             (1, true),
             &[answer(2, true, None), answer(3, false, None)],
-            "wait: another voter has a log, so this node lost its own: it waits for a leader to take it in",
+            "wait: another node has a log, so this one waits for a leader to take it in",
         );
-        let others = "wait: another voter forms the quorum, or is being elected";
+        let others = "wait: the voter with the lowest id forms the quorum";
         check((2, true), &[answer(1, true, None), answer(3, true, None)], others);
         let fresh = [answer(2, true, None), answer(3, true, None)];
         check((1, false), &fresh, "wait: this node has a log and waits for a leader");
@@ -215,7 +237,15 @@ mod tests {
         let mut twin = answer(3, true, None);
         twin.description.node_id = 2;
         let answers = [answer(2, true, None), twin];
-        assert_eq!(step((1, true, None), &[], &[1, 2, 3], &answers), "wait: two voters have the same node.id");
+        assert_eq!(step((1, true, None), &[], &[1, 2, 3], &answers), "wait: two voters have node.id 2");
+    }
+
+    #[test]
+    fn a_bootstrap_server_without_the_controller_role_is_named() {
+        let mut answers = [answer(2, true, None), answer(3, true, None)];
+        answers[1].description.may_be_first_voter = false;
+        let step = step((1, true, None), &[], &[1, 2, 3], &answers);
+        assert!(step.starts_with("wait: bootstrap server 3 cannot be a first voter"), "{step}");
     }
 
     #[test]

@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 use vltava_host::random;
 use vltava_metadata::Endpoint;
@@ -31,6 +30,7 @@ use crate::active_controller::LeaderContact;
 use crate::discovery::{Answer, Own, Step, decide};
 use crate::history::REMEDY;
 use crate::identity::Identity;
+use crate::metrics;
 use crate::peers::{describe, dial};
 use crate::standalone::is_only_voter;
 use crate::types::{Member, Raft, RaftMetrics};
@@ -57,7 +57,7 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
     let configured: Vec<_> = configured.chain(identity.other_bootstrap_servers()).map(dial).collect();
     let mut reported: Option<(String, Instant)> = None;
     loop {
-        if is_recorded(&identity, &raft.metrics().borrow_watched()) {
+        if is_recorded(&identity, &metrics::current(&raft)) {
             sleep(RECHECK_INTERVAL).await;
             if is_led(&raft, &leader_contact) {
                 continue;
@@ -82,7 +82,7 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
             Step::ForeignLeader(leader_id) => {
                 Err(format!("node {leader_id} leads another cluster than the one in this node's log; {REMEDY}"))
             }
-            Step::Wait(reason) => Err(reason.to_owned()),
+            Step::Wait(reason) => Err(reason),
         };
         if let Err(reason) = outcome
             && reported.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= REPORT_INTERVAL)
@@ -115,7 +115,7 @@ async fn form(identity: &Identity, raft: &Raft, voters: BTreeMap<u64, Member>, w
 /// A member that has moved tells the nodes that do not lead, too: they may need its vote to elect a leader. They refuse the
 /// request, and remember the address.
 async fn announce_new_address(identity: &Identity, raft: &Raft, answers: &[Answer]) {
-    let is_recorded = is_recorded(identity, &raft.metrics().borrow_watched());
+    let is_recorded = is_recorded(identity, &metrics::current(raft));
     if !is_recorded && identity.is_member(identity.node_id, identity.directory_id) {
         let others = answers.iter().filter(|answer| answer.description.leader_id != Some(answer.description.node_id));
         let requests: Vec<_> = others.map(|other| join(identity, &other.endpoint)).collect();
@@ -158,7 +158,7 @@ fn is_led(raft: &Raft, leader_contact: &LeaderContact) -> bool {
 }
 
 fn leads(raft: &Raft) -> bool {
-    raft.metrics().borrow_watched().state == ServerState::Leader
+    metrics::standing(raft).state == ServerState::Leader
 }
 
 /// The voters in this node's log, at addresses that its settings do not name. All the configured ones may have been replaced.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -29,6 +28,7 @@ use crate::formation;
 use crate::identity::Identity;
 use crate::log_store::LogStore;
 use crate::membership::{self, MAX_QUEUED_JOINS};
+use crate::metrics;
 use crate::network::Network;
 use crate::peers;
 use crate::pre_vote::Backing;
@@ -241,7 +241,7 @@ impl Handle {
     ) -> Result<Result<(), ControllerError>, Unavailable> {
         let attempts = async {
             loop {
-                let leader = self.inner.raft.metrics().borrow_watched().current_leader;
+                let leader = metrics::standing(&self.inner.raft).leader;
                 if let Some(leader) = leader
                     && let Some(outcome) =
                         self.inner.features.send_update(leader, request.clone(), ATTEMPT_DEADLINE).await
@@ -262,13 +262,19 @@ impl Handle {
     /// What this node knows of the quorum.
     #[must_use]
     pub fn status(&self) -> QuorumStatus {
-        status::current(self.inner.identity.node_id, &self.inner.raft.metrics().borrow_watched().clone())
+        status::current(self.inner.identity.node_id, &metrics::current(&self.inner.raft))
+    }
+
+    /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.
+    #[must_use]
+    pub fn refused_leader(&self) -> Option<BrokerId> {
+        metrics::standing(&self.inner.raft).leader.filter(|id| self.inner.identity.refuses(*id)).map(broker_id)
     }
 
     /// Who may vote, as far as this node knows.
     #[must_use]
     pub fn voters(&self) -> Voters {
-        voters::current(&self.inner.identity, &self.inner.raft.metrics().borrow_watched().clone())
+        voters::current(&self.inner.identity, &metrics::current(&self.inner.raft))
     }
 
     /// What the leader knows of the quorum, asked of it wherever it is, until `deadline`.
@@ -294,7 +300,7 @@ impl Handle {
             if let Some(reason) = stop_reason.borrow_and_update().clone() {
                 return reason;
             }
-            if let Err(fatal) = &self.inner.raft.metrics().borrow_watched().running_state {
+            if let Err(fatal) = &metrics::current(&self.inner.raft).running_state {
                 return fatal.to_string();
             }
             tokio::select! {
@@ -339,7 +345,7 @@ impl Inner {
         encoded: &Bytes,
         deadline: Instant,
     ) -> Option<ControllerResponse> {
-        let leader_id = self.raft.metrics().borrow_watched().current_leader?;
+        let leader_id = metrics::standing(&self.raft).leader.filter(|id| !self.identity.refuses(*id))?;
         let mut leader = self.leader.clone();
         tokio::select! {
             biased;
@@ -389,8 +395,8 @@ impl Inner {
 
     /// What the leader says of itself, if the node that this one takes for the leader agrees that it is.
     async fn leader_status(&self, deadline: Instant) -> Option<QuorumStatus> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let leader_id = metrics.current_leader?;
+        let metrics = metrics::current(&self.raft);
+        let leader_id = metrics.current_leader.filter(|id| !self.identity.refuses(*id))?;
         let status = if leader_id == self.identity.node_id {
             status::current(leader_id, &metrics)
         } else {
@@ -404,7 +410,7 @@ impl Inner {
 
     /// Lets the voter that is furthest along take over, so that nobody has to wait for an election timeout.
     async fn hand_over(&self) {
-        let metrics = self.raft.metrics().borrow_watched().clone();
+        let metrics = metrics::current(&self.raft);
         if metrics.state != ServerState::Leader {
             return;
         }
@@ -499,7 +505,7 @@ async fn start(
     let (events, event_queue) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let (joins, join_queue) = mpsc::channel(MAX_QUEUED_JOINS);
     let (session, session_queue) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
-    let (standing_sender, standing) = watch::channel(Standing::of(&raft.metrics().borrow_watched()));
+    let (standing_sender, standing) = watch::channel(metrics::standing(&raft));
     let (leader_sender, leader) = watch::channel(None);
     let features =
         Arc::new(FeatureService { identity: identity.clone(), images: images.clone(), events: events.clone() });
@@ -606,7 +612,7 @@ async fn hold_elections(identity: Arc<Identity>, raft: Raft, mut standing: watch
         if may_stand != is_enabled {
             is_enabled = may_stand;
             raft.runtime_config().elect(may_stand);
-            let is_alone = raft.metrics().borrow_watched().membership_config.voter_ids().count() == 1;
+            let is_alone = metrics::membership(&raft).voter_ids().count() == 1;
             if may_stand && is_alone && raft.trigger().elect(false).await.is_err() {
                 return;
             }

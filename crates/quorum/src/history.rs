@@ -22,8 +22,9 @@ const FORMATION_ID_LEVEL: i16 = 2;
 
 /// What to do with a node that belongs to another history than its quorum.
 pub(crate) const REMEDY: &str = "a node probably formed a new cluster after it lost its disk, or was restored from a \
-                                 backup. Stop that node, empty its directories, and list all controllers in its \
-                                 controller.quorum.bootstrap.servers";
+                                 backup. If a majority of the original voters still has its logs, stop that node, empty \
+                                 its directories, and list all controllers in its controller.quorum.bootstrap.servers. \
+                                 Otherwise delete nothing, and see \"Lost quorum\" in docs/quorum.md";
 
 /// Identifies one formation of a cluster, whatever its cluster id.
 pub(crate) type FormationId = Uuid;
@@ -71,6 +72,14 @@ impl EntryDigest {
         };
         is_contained || mutation::is_off("committed-entries")
     }
+}
+
+/// A leader whose log has contradicted this node's. Its heartbeats may not show that, so it is refused for its whole term.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RefusedLeader {
+    pub node_id: u64,
+    pub directory_id: Bytes,
+    pub term: u64,
 }
 
 /// What a node that asks to join says of its log.

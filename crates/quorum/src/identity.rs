@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_metadata::{ClusterImage, Endpoint};
@@ -24,8 +25,9 @@ use vltava_peer::controller::ControllerCall;
 use vltava_peer::raft::Envelope;
 use vltava_types::{DirectoryId, IncarnationId, Uuid};
 
-use crate::history::{self, FormationId};
+use crate::history::{self, FormationId, RefusedLeader};
 use crate::log_store::LogStore;
+use crate::metrics;
 use crate::peers::Peers;
 use crate::types::{Raft, StoredMembership};
 
@@ -43,6 +45,7 @@ pub(crate) struct Identity {
     pub bootstrap_servers: Vec<Endpoint>,
     pub peers: Peers,
     pub log_store: LogStore,
+    pub refused_leader: Mutex<Option<RefusedLeader>>,
     /// `cluster.id`.
     configured_cluster_id: Option<String>,
     raft: OnceLock<Raft>,
@@ -68,6 +71,7 @@ impl Identity {
             bootstrap_servers,
             peers,
             log_store,
+            refused_leader: Mutex::new(None),
             configured_cluster_id,
             raft,
             images: OnceLock::new(),
@@ -103,6 +107,11 @@ impl Identity {
         self.log_store.formation_id()
     }
 
+    /// Whether the log of this node, which Raft takes for the leader, has contradicted this one's.
+    pub fn refuses(&self, leader_id: u64) -> bool {
+        self.refused_leader.lock().as_ref().is_some_and(|refused| refused.node_id == leader_id)
+    }
+
     /// Whether this node is a controller that finds the voters through bootstrap servers, and is one of them.
     pub fn is_bootstrap_server(&self) -> bool {
         self.voters.is_empty() && self.bootstrap_servers.contains(&self.endpoint)
@@ -122,7 +131,7 @@ impl Identity {
 
     /// The membership that this node follows: the latest in its log, committed or not.
     pub fn membership(&self) -> Option<Arc<StoredMembership>> {
-        Some(Arc::clone(&self.raft.get()?.metrics().borrow_watched().membership_config))
+        self.raft.get().map(metrics::membership)
     }
 
     /// Whether that membership records a node with this directory.
@@ -142,10 +151,10 @@ impl Identity {
         let Some(raft) = self.raft.get() else {
             return false;
         };
-        let mut metrics = raft.metrics();
+        let mut changes = raft.metrics();
         let recorded = async {
             while !self.may_stand_for_election() {
-                if metrics.changed().await.is_err() {
+                if changes.changed().await.is_err() {
                     return false;
                 }
             }

@@ -28,6 +28,7 @@ mod history;
 mod identity;
 mod log_store;
 mod membership;
+mod metrics;
 mod network;
 #[cfg(vltava_sim)]
 pub mod observer;

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -27,6 +26,7 @@ use vltava_types::BrokerId;
 use crate::handle::{broker_id, successor};
 use crate::history::{LogSummary, REMEDY};
 use crate::identity::{Identity, directory_from_wire};
+use crate::metrics::current;
 use crate::types::{Member, Raft, RaftMetrics};
 
 /// Join requests that wait.
@@ -326,8 +326,7 @@ async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
 /// Nodes whose settings do not name a voter find it in the membership.
 async fn record_endpoints(identity: &Identity, raft: &Raft) {
     let moved = {
-        let watched = raft.metrics();
-        let metrics = watched.borrow_watched();
+        let metrics = current(raft);
         let moved = |(node_id, member): (&u64, &Member)| {
             let endpoint = if *node_id == identity.node_id && !identity.is_own_address(&member.endpoint) {
                 &identity.endpoint
@@ -367,10 +366,6 @@ fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) 
     // The leader goes last, so that two removed voters do not hand the leadership back and forth.
     let removed = membership.voter_ids().filter(|id| !voters.contains(id)).filter(leaves_a_majority);
     removed.min_by_key(|id| *id == metrics.id).map(VoterChange::Demote)
-}
-
-fn current(raft: &Raft) -> RaftMetrics {
-    raft.metrics().borrow_watched().clone()
 }
 
 #[cfg(test)]

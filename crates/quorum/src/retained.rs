@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::sleep;
 
 use crate::log_store::LogStore;
+use crate::metrics;
 use crate::types::Raft;
 
 /// More than this is not retained once it has been applied.
@@ -43,11 +43,8 @@ fn decide(oversized: Option<u64>, applied: Option<u64>, snapshot: Option<u64>) -
 pub(crate) async fn run(raft: Raft, log_store: LogStore, max_bytes: usize) {
     loop {
         sleep(INTERVAL).await;
-        let (applied, snapshot) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            (metrics.last_applied.map(|log_id| log_id.index), metrics.snapshot.map(|log_id| log_id.index))
-        };
+        let metrics = metrics::current(&raft);
+        let [applied, snapshot] = [metrics.last_applied, metrics.snapshot].map(|log_id| log_id.map(|id| id.index));
         let done = match decide(log_store.oversized(max_bytes, max_bytes / KEPT_PART), applied, snapshot) {
             Step::None => Ok(()),
             Step::Snapshot => raft.trigger().snapshot().await,
@@ -91,7 +88,7 @@ mod tests {
         let (raft, log_store) = start(directory.path()).await;
         let records = Bytes::from(codec::encode_records(&vec![MetadataRecord::NoOp; 5_000]));
         assert!(records.len() > 5_000);
-        let term = raft.metrics().borrow_watched().current_term;
+        let term = crate::metrics::standing(&raft).term;
         for _ in 0..20 {
             raft.client_write(RecordSet { term, records: records.clone() }).await.expect("written");
         }

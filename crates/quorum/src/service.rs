@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::AppendEntriesResponse as RaftAppendEntriesResponse;
 use parking_lot::Mutex;
@@ -26,6 +25,7 @@ use crate::features::FeatureService;
 use crate::history::{self, LogSummary};
 use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index};
 use crate::membership::Join;
+use crate::metrics;
 use crate::pre_vote::{Backing, Candidacy};
 use crate::types::{Member, Raft, Snapshot, SnapshotMeta, TypeConfig};
 use crate::{status, wire};
@@ -97,7 +97,7 @@ impl RaftHandler for Service {
     }
 
     async fn describe(&self) -> DescribeResponse {
-        let metrics = self.raft.metrics().borrow_watched().clone();
+        let metrics = metrics::current(&self.raft);
         let leader = metrics.current_leader.and_then(|leader| self.identity.endpoint_of(leader));
         DescribeResponse {
             node_id: self.identity.node_id,
@@ -111,11 +111,13 @@ impl RaftHandler for Service {
             incarnation_id: incarnation_to_wire(self.identity.incarnation_id),
             formation_id: history::id_to_wire(self.identity.formation_id()),
             supports_formation_id: true,
+            may_be_first_voter: self.identity.is_bootstrap_server()
+                || self.identity.voters.contains_key(&self.identity.node_id),
         }
     }
 
     async fn status(&self) -> StatusResponse {
-        let metrics = self.raft.metrics().borrow_watched().clone();
+        let metrics = metrics::current(&self.raft);
         let formation_id = history::id_to_wire(self.identity.formation_id());
         StatusResponse { formation_id, ..status::to_wire(&status::current(self.identity.node_id, &metrics)) }
     }
@@ -174,7 +176,7 @@ impl ControllerHandler for Service {
         self.requests.try_send(Request { request, reply }).map_err(|_| overloaded())?;
         Ok(match answer.await.ok().flatten() {
             Some(response) => ControllerReply::Response(codec::encode_response(&response).into()),
-            None => ControllerReply::NotController { leader_id: self.raft.metrics().borrow_watched().current_leader },
+            None => ControllerReply::NotController { leader_id: metrics::standing(&self.raft).leader },
         })
     }
 

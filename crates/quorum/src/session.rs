@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -19,6 +18,7 @@ use vltava_peer::controller::{ControllerReply, Session};
 use vltava_types::IncarnationId;
 
 use crate::identity::Identity;
+use crate::metrics;
 use crate::probe::{incarnation_of, is_gone};
 use crate::standing::Standing;
 use crate::types::{Raft, Vote};
@@ -94,7 +94,7 @@ enum Held {
 
 /// Waits until this node does not take that one for the leader any more.
 async fn leader_changes(raft: &Raft, mut standing: watch::Receiver<Standing>, leader_id: u64) {
-    while raft.metrics().borrow_watched().current_leader == Some(leader_id) {
+    while metrics::standing(raft).leader == Some(leader_id) {
         if standing.changed().await.is_err() {
             return;
         }
@@ -178,7 +178,7 @@ async fn stand_for_election(identity: &Identity, raft: &Raft, dead_leader: u64, 
     });
     let rank = u32::try_from(rank).expect("voters are few");
     sleep(STAGGER * rank).await;
-    if raft.metrics().borrow_watched().vote != vote {
+    if metrics::standing(raft).vote != vote {
         // Somebody else has been voted for meanwhile.
         return;
     }
@@ -191,11 +191,8 @@ async fn stand_for_election(identity: &Identity, raft: &Raft, dead_leader: u64, 
 
 /// Another node that leads, with its vote and address.
 fn other_leader(identity: &Identity, raft: &Raft) -> Option<(u64, Vote, Endpoint)> {
-    let (leader_id, vote) = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        (metrics.current_leader?, metrics.vote)
-    };
+    let Standing { leader, vote, .. } = metrics::standing(raft);
+    let leader_id = leader?;
     if leader_id == identity.node_id {
         return None;
     }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use vltava_metadata::ClusterImage;
@@ -16,6 +15,7 @@ use crate::handle::broker_id;
 use crate::history;
 use crate::identity::{Identity, is_recorded_voter};
 use crate::membership::leads_with_current_image;
+use crate::metrics;
 use crate::peers::{describe, dial};
 use crate::types::Raft;
 
@@ -75,7 +75,7 @@ pub(crate) async fn confirm_voters(
         if !image.voters.is_empty() {
             return Ok(());
         }
-        if leads_with_current_image(&raft.metrics().borrow_watched(), &image) {
+        if leads_with_current_image(&metrics::current(raft), &image) {
             break;
         }
         sleep(REPLAY_POLL_INTERVAL).await;

@@ -10,16 +10,17 @@ use tokio::sync::watch;
 use vltava_types::BrokerId;
 
 use crate::handle::broker_id;
+use crate::metrics;
 use crate::types::{LogId, Raft, RaftMetrics, Vote};
 
 /// What changes by elections, by changes of the membership and by Raft's end only. Whoever is woken by a change finds all
 /// of it in Raft's own metrics, which are published before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
-    state: ServerState,
-    term: u64,
-    vote: Vote,
-    leader: Option<u64>,
+    pub state: ServerState,
+    pub term: u64,
+    pub vote: Vote,
+    pub leader: Option<u64>,
     /// The entry that the membership is from, committed or not.
     membership: Option<LogId>,
 }
@@ -38,9 +39,9 @@ impl Standing {
 
 /// Publishes the standing and the leader, until Raft ends.
 pub(crate) async fn follow(raft: Raft, standing: watch::Sender<Standing>, leader: watch::Sender<Option<BrokerId>>) {
-    let mut metrics = raft.metrics();
+    let mut changes = raft.metrics();
     loop {
-        let current = Standing::of(&metrics.borrow_watched());
+        let current = metrics::standing(&raft);
         let current_leader = current.leader.map(broker_id);
         leader.send_if_modified(|known| std::mem::replace(known, current_leader) != current_leader);
         standing.send_if_modified(|known| {
@@ -48,7 +49,7 @@ pub(crate) async fn follow(raft: Raft, standing: watch::Sender<Standing>, leader
             *known = current;
             is_new
         });
-        if metrics.changed().await.is_err() {
+        if changes.changed().await.is_err() {
             return;
         }
     }

@@ -124,6 +124,14 @@ fn bootstrap_servers_may_name_all_controllers() {
 }
 
 #[test]
+fn a_broker_is_never_its_own_bootstrap_server_and_ids_are_ignored() {
+    let properties = "process.roles=broker\nlisteners=PLAINTEXT://a:9092\ncontroller.quorum.bootstrap.servers=";
+    let servers = read(&format!("{properties}a:9092,2@b:9093")).unwrap().config.quorum.bootstrap_servers;
+    assert_eq!(servers.iter().map(ToString::to_string).collect::<Vec<_>>(), ["b:9093"]);
+    assert!(read(&format!("{properties}a:9092")).is_err());
+}
+
+#[test]
 fn a_loopback_listener_with_a_public_address_is_reported() {
     let warnings = read("advertised.listeners=PLAINTEXT://broker:9092").unwrap().warnings;
     assert!(warnings[0].contains("set listeners=PLAINTEXT://:9092"), "{warnings:?}");

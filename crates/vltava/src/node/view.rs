@@ -101,6 +101,11 @@ impl NodeView {
     pub fn health(&self) -> Health {
         let mut health =
             Health { problem: self.readiness().err().map(|unready| unready.to_string()), warnings: vec![] };
+        if let Some(leader) = self.quorum.refused_leader() {
+            health.problem = Some(format!(
+                "the metadata log of leader {leader} contradicts this node's, so its metadata is stale; its log has the remedy"
+            ));
+        }
         // Advice from stale metadata could be wrong, and no election is possible anyway.
         let Some(running) = self.broker.as_ref().filter(|_| !self.is_quorum_lost()) else { return health };
         let replicas = &running.broker.replicas;

@@ -1,0 +1,42 @@
+//! Copies of Raft's metrics.
+//!
+//! They are published behind a read-write lock. A thread that takes it twice deadlocks if Raft writes in between, and stops
+//! the node. Only this module takes the lock, and no guard leaves it.
+
+use std::sync::Arc;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use crate::standing::Standing;
+use crate::types::{Raft, RaftMetrics, StoredMembership};
+
+/// Everything, with each member's progress.
+pub(crate) fn current(raft: &Raft) -> RaftMetrics {
+    raft.metrics().borrow_watched().clone()
+}
+
+/// The role, term, vote and leader.
+pub(crate) fn standing(raft: &Raft) -> Standing {
+    Standing::of(&raft.metrics().borrow_watched())
+}
+
+/// The latest membership in the log, committed or not.
+pub(crate) fn membership(raft: &Raft) -> Arc<StoredMembership> {
+    Arc::clone(&raft.metrics().borrow_watched().membership_config)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use vltava_host::fs;
+
+    #[test]
+    fn no_other_module_takes_the_lock() {
+        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).expect("the sources") {
+            let path = file.expect("a source file").path();
+            let takes_lock = fs::read_to_string(&path).expect("a source file").contains("borrow_watched");
+            assert_eq!(takes_lock, path.ends_with("metrics.rs"), "{}", path.display());
+        }
+    }
+}
