@@ -84,6 +84,29 @@ def test_the_topic_is_deleted(shell, cluster, operation, is_created_again):
         assert replicas(cluster) == [[2], [2]]
 
 
+def test_the_topic_is_deleted_in_a_resumed_rebalance(shell):
+    with slow_move(shell, REBALANCE) as (process, _):
+        process.kill()
+    with shell.background(REBALANCE) as process:
+        assert "0 of 1 partitions moved\n" in iter(process.stderr.readline, "")
+        shell.run("topics delete t")
+        said = finish(process, 0)
+    assert "topic t was deleted" in said and "0 of 0 partitions moved" in said
+
+
+def test_a_rebalance_names_the_throttles_that_it_removes_and_leaves(shell):
+    shell.create("t", "1,2")
+    shell.run("configs set topic t leader.replication.throttled.replicas=*")
+    shell.run(f"configs set broker 1 {RATE}=99000000")
+    shell.run(f"configs set broker default {RATE}=77000000")
+    said = shell.run("brokers rebalance").stderr
+    shell.run(f"configs unset broker default {RATE}")
+    assert f"broker 1 will be removed: {RATE}=99000000" in said and "broker 2" not in said
+    assert "topic t will be removed: leader.replication.throttled.replicas=*" in said
+    assert f"the default throttle of all brokers stays: {RATE}=77000000" in said
+    assert_clean(shell, REBALANCE)
+
+
 def test_somebody_cancels_the_move(shell, cluster):
     with slow_move(shell, DRAIN) as (process, partition):
         shell.run(f"reassign cancel t {partition}")
@@ -93,7 +116,8 @@ def test_somebody_cancels_the_move(shell, cluster):
     assert replicas(cluster)[partition] == [1]
 
 
-@pytest.mark.parametrize(("operation", "number"), [(REBALANCE, signal.SIGINT), (DRAIN, signal.SIGTERM)])
+@pytest.mark.parametrize(("operation", "number"), [(REBALANCE, signal.SIGINT), (DRAIN, signal.SIGTERM),
+                                                   (REBALANCE, signal.SIGHUP)])
 def test_an_interruption_cancels_the_moves(shell, cluster, operation, number):
     with slow_move(shell, operation) as (process, partition):
         process.send_signal(number)

@@ -5,6 +5,7 @@ import shlex
 import socket
 import subprocess
 import tarfile
+import time
 from pathlib import Path
 
 from confluent_kafka import Producer
@@ -78,6 +79,24 @@ def test_throttles_transactions_and_disks(tmp_path):
         shell.run("doctor", code=1)
 
 
+def test_the_age_of_a_transaction_does_not_depend_on_its_timestamps(tmp_path):
+    with running(Cluster(tmp_path, 1)) as cluster:
+        shell = Shell(cluster.bootstrap)
+        shell.run("topics create t")
+        producers = []
+        for name, seconds in {"far": 1800, "near": 58, "past": -1800}.items():
+            producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name,
+                                 "transaction.timeout.ms": 600_000})
+            producer.init_transactions(DEADLINE)
+            producer.begin_transaction()
+            producer.produce("t", b"x", timestamp=int((time.time() + seconds) * 1000))
+            assert producer.flush(DEADLINE) == 0
+            producers.append(producer)
+        assert findings(shell) == []
+        for name in ("far", "near", "past"):
+            find(shell, f"the transaction of {name} has been open", "--max-transaction-age 1")
+
+
 def test_voters_brokers_and_partitions(tmp_path):
     with running(Cluster(tmp_path, 4)) as cluster:
         shell = Shell(cluster.bootstrap)
@@ -99,7 +118,8 @@ def test_voters_brokers_and_partitions(tmp_path):
 
         cluster.broker(4).wipe()
         cluster.start()
-        follow(wait_for("the advice to elect", lambda: [row for row in findings(shell) if "LOSES" in row["fix"]])[0])
+        follow(wait_for("the advice to elect",
+                        lambda: [row for row in findings(shell) if "elect unclean" in (row["command"] or "")])[0])
         wait_healthy(shell)
 
         for topic in ("alone", "pair", "triple"):
@@ -132,6 +152,7 @@ def test_advertised_addresses_that_lead_nowhere_or_elsewhere(tmp_path):
         with running(cluster):
             found = findings(Shell(cluster.broker(1).address))
     assert [row["check"] for row in found if row["severity"] == "critical"] == ["addresses"] * 2
+    assert [row["fix"].startswith("It has probably stopped") for row in found[:2]] == [True, False]
     assert "refused" in found[0]["problem"] and "another broker" in found[1]["problem"]
     assert {"severity": "unknown", "check": "disks"}.items() <= found[2].items()
     assert "not checked for broker 2, broker 3" in found[2]["problem"]
@@ -174,3 +195,4 @@ def test_an_upgrade_that_is_not_finalized(tmp_path):
         shell = Shell(cluster.bootstrap)
         follow(find(shell, "an upgrade is not finalized"))
         wait_healthy(shell)
+        assert "this broker's release supports no newer level" in shell.run("features upgrade").stderr

@@ -35,6 +35,11 @@ impl Progress {
         self.show(self.total - left, console)
     }
 
+    /// So many of the steps that were left will not be done.
+    pub fn skip(&mut self, steps: u64) {
+        self.total = self.total.saturating_sub(steps).max(self.done);
+    }
+
     /// So many steps are done.
     pub fn show(&mut self, done: u64, console: &mut Console<'_>) -> io::Result<()> {
         let has_moved = done != self.done || self.last_line.is_none();

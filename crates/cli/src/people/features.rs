@@ -79,6 +79,12 @@ async fn update(arguments: Update, upgrade_type: UpgradeType, console: &mut Cons
         }
         outcome => outcome.map_err(cannot("update features"))?,
     }
+    if arguments.levels.is_empty() && before.values().all(|levels| levels.finalized >= levels.max) {
+        console.complain(
+            "nothing to upgrade: this broker's release supports no newer level; for the levels of a newer release, run it \
+             on every node first",
+        )?;
+    }
     let mut report = Report::new(&["feature", "from", "to", "result"]);
     for (name, level) in levels {
         let from = before.get(&name).map_or(0, |levels| levels.finalized);

@@ -11,6 +11,7 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_types::Offset;
 
 use super::failures::Failures;
+use super::probe::Probe;
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
@@ -86,7 +87,9 @@ pub(super) fn place(text: &str) -> Result<Place, String> {
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List { common } => {
-            let groups = common.admin(console).await?.list_groups(&[], &[]).await.map_err(cannot("list groups"))?;
+            let mut admin = common.admin(console).await?;
+            let probe = Probe::new(&mut admin, "list groups").await?;
+            let groups = probe.watch(admin.list_groups(&[], &[])).await?;
             common.show(&list(&groups), console)
         }
         Command::Describe { common, group } => {

@@ -13,6 +13,7 @@ pub(crate) mod groups;
 mod moves;
 mod partitions;
 mod perf;
+mod probe;
 mod produce;
 mod quotas;
 mod rebalance;

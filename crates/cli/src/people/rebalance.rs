@@ -4,6 +4,7 @@
 //! reads the throttles back from the cluster, so running it again resumes an interrupted run.
 
 mod plan;
+mod standing;
 mod throttle;
 
 use std::collections::BTreeSet;
@@ -64,10 +65,12 @@ pub async fn run(arguments: RebalanceArguments, console: &mut Console<'_>) -> Ou
     if arguments.dry_run {
         return arguments.common.show(&moves::report(&moves), console);
     }
+    standing::announce_removal(&mut admin, &assignment, &throttle, console).await?;
     let execution = Execution::new(&arguments.common, throttle, moves, &assignment, arguments.at_a_time);
     execution.run(&mut admin, began, console).await?;
     elect_preferred_leaders(&mut admin, console).await?;
-    Ok(console.complain("the rebalance is complete, and no replication throttle is left")?)
+    standing::report_default(&mut admin, console).await?;
+    Ok(console.complain("the rebalance is complete")?)
 }
 
 /// The brokers that lose replicas in reassignments without a throttle, which is how a drain moves them.

@@ -9,6 +9,7 @@ use vltava_host::clock;
 use vltava_protocol::messages::describe_transactions_response::TransactionState;
 use vltava_types::ErrorCode;
 
+use super::probe::Probe;
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
@@ -58,7 +59,8 @@ async fn list(admin: &mut Admin, only_open: bool) -> anyhow::Result<Report> {
     let states = if only_open { OPEN_STATES.map(str::to_owned).into() } else { vec![] };
     let filter = TransactionFilter { states, ..TransactionFilter::default() };
     let mut report = Report::new(&["transactional_id", "state", "open_ms", "producer_id", "coordinator"]);
-    for listed in admin.list_transactions(&filter).await.map_err(cannot("list transactions"))? {
+    let probe = Probe::new(admin, "list transactions").await?;
+    for listed in probe.watch(admin.list_transactions(&filter)).await? {
         let is_open = OPEN_STATES.contains(&listed.state.as_str());
         let open_ms = if is_open { open_ms(&look_up(admin, &listed.transactional_id).await?.1) } else { None };
         report.push(vec![

@@ -47,6 +47,11 @@ pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age
     quorum(admin, quorum_wait, &mut facts).await;
     let cluster_id = brokers(admin, &mut facts).await;
     partitions(admin, &mut facts).await;
+    // Partitions also look offline if the quorum was lost a moment after its check.
+    if matches!(facts.quorum, Quorum::Available(_)) && facts.partitions.values().any(|state| state.leader.is_none()) {
+        facts.quorum = Quorum::Unknown;
+        quorum(admin, quorum_wait, &mut facts).await;
+    }
 
     let live = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
     let visits = live.map(|(id, broker)| {

@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::facts::{Cause, Check, Facts};
+use super::facts::{Cause, Check, Facts, Quorum};
 use super::finding::{Finding, Severity};
 use crate::people::failures::some_of;
 
@@ -28,8 +28,30 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         gaps,
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(facts)).collect();
+    findings.iter_mut().for_each(|finding| defer_to_quorum(finding, &facts.quorum));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
+}
+
+/// Without a quorum the metadata is stale, and healthy partitions look offline. Advice that rests on it could lose data.
+fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
+    let restore = match quorum {
+        Quorum::Available(_) => return,
+        Quorum::Lost => "Restore the quorum first, and run the doctor again: this may be stale.",
+        Quorum::Unknown => {
+            "The quorum could not be checked, so this may be stale. Restore the quorum first, or fix what prevents its \
+             check, and run the doctor again."
+        }
+    };
+    let harmless = match finding.check {
+        _ if finding.severity == Severity::Unknown => return,
+        Check::Connection | Check::Quorum | Check::Addresses | Check::Certificates => return,
+        // Either may be why the quorum is lost.
+        Check::Brokers => "Start it on its own data with `vltava serve FILE`. ",
+        Check::Disks => "Repair or enlarge the disk, and keep its data. ",
+        Check::Partitions | Check::Transactions | Check::Reassignments | Check::Throttles | Check::Upgrade => "",
+    };
+    (finding.fix, finding.command) = (format!("{harmless}{restore}"), None);
 }
 
 fn connection(facts: &Facts) -> Vec<Finding> {

@@ -84,6 +84,8 @@ pub struct Broker {
     pub is_fenced: bool,
     /// Why the address does not lead to this broker. A fenced broker is not tried.
     pub address_failure: Option<String>,
+    /// Whether that is because nothing answers there.
+    pub is_silent: bool,
     pub certificates: Vec<CertificateInfo>,
     pub directories: Option<Vec<Directory>>,
     /// `vltava.disk.reserve.bytes`, or 0.

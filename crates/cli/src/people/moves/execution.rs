@@ -5,12 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use vltava_client::Admin;
 use vltava_client::admin::{Partition, QuorumState};
 use vltava_types::ErrorCode;
 
+use super::signals::Signals;
 use super::tracker::{Round, Tracker, name, names};
 use super::{Assignment, Move};
 use crate::console::Console;
@@ -57,8 +57,8 @@ impl<'a, O: Operation> Execution<'a, O> {
         }
     }
 
-    /// Returns when all moves are complete, when none could advance for `--timeout`, or on SIGINT or SIGTERM. The
-    /// timeout first runs from `began`.
+    /// Returns when all moves are complete, when none could advance for `--timeout`, or on SIGINT, SIGTERM or SIGHUP.
+    /// The timeout first runs from `began`.
     pub async fn run(mut self, admin: &mut Admin, began: Instant, console: &mut Console<'_>) -> Outcome {
         let mut signals = Signals::new()?;
         let outcome = tokio::select! {
@@ -67,7 +67,7 @@ impl<'a, O: Operation> Execution<'a, O> {
         };
         let cleaned = tokio::select! {
             cleaned = self.clean_up(admin, console) => cleaned,
-            () = signals.next() => Err(anyhow!("interrupted")),
+            () = signals.interruption() => Err(anyhow!("interrupted")),
         };
         let cleaned = cleaned.map_err(|error| {
             anyhow!("moves or throttles may be left ({error:#}); run the command again, or see `vltava doctor`")
@@ -100,7 +100,7 @@ impl<'a, O: Operation> Execution<'a, O> {
                 continue;
             }
             let assignment = Assignment::read(admin).await?;
-            let round = self.decide(&assignment, console)?;
+            let round = self.decide(&assignment, &mut progress, console)?;
             progress.show_left((round.left + self.tracker.failed().len()) as u64, console)?;
             if round.left == 0 {
                 return Ok(progress.finish(console)?);
@@ -121,8 +121,15 @@ impl<'a, O: Operation> Execution<'a, O> {
         }
     }
 
-    fn decide(&mut self, assignment: &Assignment, console: &mut Console<'_>) -> io::Result<Round> {
-        for topic in self.tracker.observe(assignment) {
+    fn decide(
+        &mut self,
+        assignment: &Assignment,
+        progress: &mut Progress,
+        console: &mut Console<'_>,
+    ) -> io::Result<Round> {
+        let deleted = self.tracker.observe(assignment);
+        progress.skip(deleted.len() as u64);
+        for topic in deleted.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
             console.complain(format_args!("topic {topic} was deleted, and its moves are skipped"))?;
         }
         if let Some(plan) = self.operation.replan(assignment) {
@@ -181,20 +188,4 @@ fn stuck(round: &Round, limit: Duration) -> anyhow::Error {
     let blocked = names(round.blocked.values().flatten());
     let seconds = limit.as_secs();
     anyhow!("gave up on {blocked} after {seconds} s without progress; see `vltava doctor`, then run the command again")
-}
-
-struct Signals([Signal; 2]);
-
-impl Signals {
-    fn new() -> io::Result<Self> {
-        Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
-    }
-
-    async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    }
 }

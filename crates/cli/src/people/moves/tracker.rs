@@ -21,6 +21,8 @@ pub struct Tracker {
     failed: BTreeMap<Partition, String>,
     /// The topic ids of the previous round.
     topic_ids: BTreeMap<String, TopicId>,
+    /// The reassignments that the previous round waited for, whoever started them.
+    awaited: BTreeSet<Partition>,
     has_started: bool,
 }
 
@@ -55,8 +57,8 @@ impl Tracker {
         self.pending = plan;
     }
 
-    /// Accounts for what has happened in the cluster. Returns the topics that were deleted before their moves completed.
-    pub fn observe(&mut self, assignment: &Assignment) -> BTreeSet<String> {
+    /// Accounts for what has happened in the cluster. Returns the partitions that were deleted before their moves completed.
+    pub fn observe(&mut self, assignment: &Assignment) -> BTreeSet<Partition> {
         let before = std::mem::replace(&mut self.topic_ids, assignment.topic_ids.clone());
         let mut deleted = BTreeSet::new();
         // A topic that was created again under its name is another topic.
@@ -64,13 +66,14 @@ impl Tracker {
             let is_same = before.get(&partition.0) == assignment.topic_ids.get(&partition.0);
             let exists = is_same && assignment.hosted.contains_key(partition);
             if !exists {
-                deleted.insert(partition.0.clone());
+                deleted.insert(partition.clone());
             }
             exists
         };
         self.pending.retain(|m| exists(&m.partition));
         self.started.retain(|partition, _| exists(partition));
         self.failed.retain(|partition, _| exists(partition));
+        self.awaited.retain(exists);
 
         let failed = &mut self.failed;
         let mut overridden = |partition: &Partition| {
@@ -101,6 +104,7 @@ impl Tracker {
     /// them. A blocked move copies nothing, so it does not count towards `at_a_time`.
     pub fn next_round(&mut self, assignment: &Assignment, awaited: &BTreeSet<Partition>, at_a_time: usize) -> Round {
         let mut round = Round::default();
+        self.awaited.clone_from(awaited);
         let mut in_progress: BTreeMap<&Partition, Vec<i32>> =
             awaited.iter().map(|partition| (partition, assignment.hosted[partition].destination())).collect();
         in_progress.extend(self.started.iter().map(|(partition, (m, _))| (partition, m.to.clone())));

@@ -11,7 +11,12 @@ use crate::kafka::reassign_partitions::throttles::{self, Ends, FOLLOWER_REPLICAS
 use crate::people::moves::{Assignment, Move, Operation, names};
 use crate::people::{Outcome, cannot};
 
+/// By topic, the name and the value of each list of throttled replicas that is not empty.
+type Lists = BTreeMap<String, Vec<(String, String)>>;
+
 pub struct Throttle {
+    /// As they were before this run.
+    found: Lists,
     bytes_per_second: i64,
     /// The partitions that this run or an interrupted one has throttled.
     partitions: BTreeSet<Partition>,
@@ -23,11 +28,17 @@ impl Throttle {
     /// Finds the partitions that are throttled already. Changes nothing.
     pub async fn read(admin: &mut Admin, assignment: &Assignment, bytes_per_second: i64) -> anyhow::Result<Self> {
         let mut partitions = BTreeSet::new();
-        for (topic, replicas) in throttled_replicas(admin, assignment).await? {
-            let indexes = replicas.split(',').filter_map(|replica| replica.split_once(':')?.0.trim().parse().ok());
+        let found = throttled_replicas(admin, assignment).await?;
+        for (topic, lists) in &found {
+            let replicas = lists.iter().flat_map(|(_, list)| list.split(','));
+            let indexes = replicas.filter_map(|replica| replica.split_once(':')?.0.trim().parse().ok());
             partitions.extend(indexes.map(|index| (topic.clone(), index)));
         }
-        Ok(Self { bytes_per_second, partitions, is_rate_set: false })
+        Ok(Self { found, bytes_per_second, partitions, is_rate_set: false })
+    }
+
+    pub const fn found(&self) -> &Lists {
+        &self.found
     }
 
     pub fn covers(&self, partition: &Partition) -> bool {
@@ -86,8 +97,8 @@ impl Operation for Throttle {
     }
 }
 
-/// The topics that have throttled replicas, with these as `partition:broker,...`.
-async fn throttled_replicas(admin: &mut Admin, assignment: &Assignment) -> anyhow::Result<BTreeMap<String, String>> {
+/// A list is `*` or `partition:broker,...`.
+async fn throttled_replicas(admin: &mut Admin, assignment: &Assignment) -> anyhow::Result<Lists> {
     let topics: BTreeSet<&String> = assignment.hosted.keys().map(|(topic, _)| topic).collect();
     let topics: Vec<_> = topics.into_iter().map(|topic| (ConfigResourceType::Topic, topic.clone())).collect();
     let mut throttled = BTreeMap::new();
@@ -99,10 +110,10 @@ async fn throttled_replicas(admin: &mut Admin, assignment: &Assignment) -> anyho
             }
             let lists =
                 topic.configs.iter().filter(|c| [LEADER_REPLICAS, FOLLOWER_REPLICAS].contains(&c.name.as_str()));
-            let lists: Vec<&str> =
-                lists.filter_map(|config| Some(config.value.as_ref()?.as_str())).filter(|v| !v.is_empty()).collect();
+            let lists = lists.filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
+            let lists: Vec<_> = lists.filter(|(_, list)| !list.is_empty()).collect();
             if !lists.is_empty() {
-                throttled.insert(topic.resource_name.to_string(), lists.join(","));
+                throttled.insert(topic.resource_name.to_string(), lists);
             }
         }
     }

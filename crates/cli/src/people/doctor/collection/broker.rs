@@ -45,6 +45,7 @@ pub async fn visit(
         return visit;
     }
     let greeted = timeout(wait, visit.greet(target)).await.unwrap_or(Err(ClientError::TimedOut));
+    visit.broker.is_silent = matches!(greeted, Err(ClientError::Io(_) | ClientError::TimedOut | ClientError::Closed));
     visit.broker.address_failure = match greeted {
         Ok(found) if found == cluster_id => None,
         Ok(found) => Some(format!("a broker of cluster {found} answers there")),

@@ -1,5 +1,6 @@
 //! Compares the transactions that are open in partitions with what their coordinators know (KIP-664).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use vltava_client::admin::{Partition, TransactionFilter};
@@ -12,16 +13,14 @@ use crate::people::doctor::facts::{Cause, Check, Facts, Quorum, Transaction};
 use crate::people::moves::name;
 
 const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+const DESCRIBE_IDS: &str = "Describe on all transactional ids";
+
+/// A record's timestamp that is further ahead than this says nothing about its age.
+const MAX_CLOCK_SKEW_MS: i64 = 60_000;
 
 /// Adds the transactions that have been open for longer than `max_age`.
-pub async fn examine(
-    admin: &mut Admin,
-    mut open: Vec<(Partition, ProducerState)>,
-    max_age: Duration,
-    facts: &mut Facts,
-) {
+pub async fn examine(admin: &mut Admin, open: Vec<(Partition, ProducerState)>, max_age: Duration, facts: &mut Facts) {
     let max_age_ms = i64::try_from(max_age.as_millis()).unwrap_or(i64::MAX);
-    open.retain(|(_, producer)| facts.now_ms.saturating_sub(producer.last_timestamp) >= max_age_ms);
     // Every transaction of a coordinator that is away would look like a hanging one.
     let is_coordinator_away = matches!(facts.quorum, Quorum::Lost)
         || facts.brokers.values().any(|broker| broker.address_failure.is_some())
@@ -29,18 +28,46 @@ pub async fn examine(
             .partitions
             .iter()
             .any(|((topic, _), state)| topic == TRANSACTION_STATE_TOPIC && state.leader.is_none());
+    let old = if is_coordinator_away {
+        Err(Cause::Outage("a coordinator may be unavailable"))
+    } else {
+        old_producers(admin, &open, max_age_ms).await.map_err(|error| cause(error, DESCRIBE_IDS))
+    };
     for (partition, producer) in open {
-        if is_coordinator_away {
-            facts.add_gap(Check::Transactions, name(&partition), Cause::Outage("a coordinator may be unavailable"));
-            continue;
-        }
-        match look_up(admin, &partition, &producer, facts.now_ms).await {
-            Ok(found) => facts.transactions.extend(found.filter(|transaction| transaction.age_ms >= max_age_ms)),
-            Err(error) => {
-                facts.add_gap(Check::Transactions, name(&partition), cause(error, "Describe on all transactional ids"));
+        match &old {
+            Err(cause) => facts.add_gap(Check::Transactions, name(&partition), cause.clone()),
+            Ok(old) if old.contains(&producer.producer_id) || idle_ms(&producer, facts.now_ms) >= max_age_ms => {
+                match look_up(admin, &partition, &producer, facts.now_ms).await {
+                    Ok(found) => facts.transactions.extend(found.filter(|found| found.age_ms >= max_age_ms)),
+                    Err(error) => facts.add_gap(Check::Transactions, name(&partition), cause(error, DESCRIBE_IDS)),
+                }
             }
+            Ok(_) => {}
         }
     }
+}
+
+/// The ids of the producers in `open` whose transactions are old by their coordinators' clocks.
+async fn old_producers(
+    admin: &mut Admin,
+    open: &[(Partition, ProducerState)],
+    max_age_ms: i64,
+) -> Result<BTreeSet<i64>, AdminError> {
+    if open.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let filter = TransactionFilter {
+        producer_ids: open.iter().map(|(_, producer)| ProducerId(producer.producer_id)).collect(),
+        min_duration_ms: Some(max_age_ms),
+        ..TransactionFilter::default()
+    };
+    Ok(admin.list_transactions(&filter).await?.iter().map(|listed| listed.producer_id.0).collect())
+}
+
+/// The time since the producer's last record, by its own timestamp. One from the future may be of any age.
+const fn idle_ms(producer: &ProducerState, now_ms: i64) -> i64 {
+    let idle_ms = now_ms.saturating_sub(producer.last_timestamp);
+    if idle_ms < -MAX_CLOCK_SKEW_MS { i64::MAX } else { idle_ms }
 }
 
 /// `None` if the transaction has ended meanwhile.
@@ -54,7 +81,7 @@ async fn look_up(
         partition: partition.clone(),
         producer_id: producer.producer_id,
         start_offset: producer.current_txn_start_offset,
-        age_ms: now_ms.saturating_sub(producer.last_timestamp),
+        age_ms: idle_ms(producer, now_ms),
         owner: None,
     };
     let filter =

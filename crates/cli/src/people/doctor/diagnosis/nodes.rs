@@ -2,7 +2,7 @@
 
 use indicatif::HumanBytes;
 
-use crate::people::doctor::facts::{Broker, Check, Directory, Facts, Quorum, Voter};
+use crate::people::doctor::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
 use crate::people::doctor::finding::{Finding, Severity};
 
 /// A voter that lacks more committed entries than this is lagging.
@@ -20,7 +20,8 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
         Quorum::Lost => {
             let problem = "the metadata quorum is lost: no leader can be elected, and no topic or ISR can change";
             let fix = "Start the stopped voters on their own data with `vltava serve FILE`, until a majority runs. If they \
-                       run, check the network between their controller listeners.";
+                       run, check the network between their controller listeners. If their disks are gone, see \
+                       docs/quorum.md#lost-quorum.";
             return vec![Finding::critical(Check::Quorum, problem, fix)];
         }
         Quorum::Available(voters) => voters,
@@ -84,12 +85,15 @@ pub fn brokers(facts: &Facts) -> Vec<Finding> {
         }
         let (address, failure) = (&broker.address, broker.address_failure.as_ref()?);
         let problem = format!("broker {id} is not reachable at its advertised address {address}: {failure}");
-        let fix = match facts.quorum {
-            Quorum::Lost => "It has probably stopped. Start it with `vltava serve FILE`.",
-            _ => {
-                "If clients cannot reach it either, restart it with an address that they can reach: `vltava serve FILE \
-                 --override advertised.listeners=LISTENER://HOST:PORT`."
-            }
+        let advertise = "restart it with an address that they can reach: `vltava serve FILE --override \
+                         advertised.listeners=LISTENER://HOST:PORT`.";
+        let fix = if broker.is_silent {
+            format!(
+                "It has probably stopped or hangs. Start it with `vltava serve FILE`. Only if it runs and clients cannot \
+                 reach it either, {advertise}"
+            )
+        } else {
+            format!("If clients cannot reach it either, {advertise}")
         };
         Some(Finding::critical(Check::Addresses, problem, fix))
     };
@@ -100,7 +104,17 @@ fn fenced(id: i32, facts: &Facts) -> Finding {
     let problem = format!("broker {id} is fenced: it is stopped, starting, or cut off from the quorum");
     let start = "Start it with `vltava serve FILE`. Only if it is gone for good,";
     let id_text = id.to_string();
-    if facts.partitions.values().any(|state| state.replicas.contains(&id)) {
+    let hosted: Vec<&PartitionState> = facts.partitions.values().filter(|state| state.replicas.contains(&id)).collect();
+    // A drain copies from the leader to a live broker that has no replica yet.
+    let can_move = |state: &&PartitionState| {
+        state.leader.is_some()
+            && facts.brokers.iter().any(|(other, broker)| !broker.is_fenced && !state.replicas.contains(other))
+    };
+    if !hosted.iter().all(can_move) {
+        let fix = format!("{start} start a new broker with node.id={id} and an empty directory in its place.");
+        return Finding::warning(Check::Brokers, problem, fix);
+    }
+    if !hosted.is_empty() {
         let fix = format!("{start} move its replicas to other brokers:");
         return Finding::warning(Check::Brokers, problem, fix).with_command(["brokers", "drain", &id_text]);
     }

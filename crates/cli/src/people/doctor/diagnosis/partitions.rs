@@ -64,7 +64,18 @@ fn finding(Group { condition, down, behind }: &Group, partitions: &[&Partition])
     let problem = format!("{state}: {}", names(partitions.iter().copied()));
     let finding = |fix: String| Finding::new(severity, Check::Partitions, &problem, fix);
     if !down.is_empty() {
-        return finding(format!("Start {} with `vltava serve FILE`.", brokers(down)));
+        let last_resort = match (condition, behind.is_empty()) {
+            (Condition::Offline, true) => {
+                " Only if the data is gone for good, start a new broker with the same node.id and an empty directory, and \
+                 run `vltava elect unclean TOPIC:PARTITION`, which LOSES all records of the partition."
+            }
+            (Condition::Offline, false) => {
+                " Only if the data is gone for good, run `vltava elect unclean TOPIC:PARTITION`, which LOSES the records \
+                 that the remaining replicas lack."
+            }
+            _ => "",
+        };
+        return finding(format!("Start {} with `vltava serve FILE`.{last_resort}", brokers(down)));
     }
     if *condition == Condition::Offline {
         let fix = format!(

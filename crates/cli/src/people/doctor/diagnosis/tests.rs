@@ -3,7 +3,7 @@ use vltava_client::admin::FeatureLevels;
 use vltava_security::tls::{CertificateInfo, StoreKind};
 use vltava_types::TimestampMs;
 
-use super::diagnose;
+use super::{Finding, diagnose};
 use crate::people::doctor::facts::{
     Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
 };
@@ -12,7 +12,7 @@ const GIB: i64 = 1 << 30;
 const DAY_MS: i64 = 86_400_000;
 
 /// Diagnoses three healthy brokers with the partition t-0, after `change`.
-fn check(change: impl FnOnce(&mut Facts), expected: Expect) {
+fn findings(change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
     let directory = Directory { path: "/data".to_owned(), space: Some((50 * GIB, 100 * GIB)), ..Directory::default() };
     let broker = Broker { directories: Some(vec![directory]), reserve_bytes: 64 << 20, ..Broker::default() };
     let state = PartitionState { leader: Some(1), replicas: vec![1, 2, 3], isr: vec![1, 2, 3], ..Default::default() };
@@ -26,7 +26,11 @@ fn check(change: impl FnOnce(&mut Facts), expected: Expect) {
         ..Facts::default()
     };
     change(&mut facts);
-    let lines = diagnose(&facts).into_iter().map(|finding| {
+    diagnose(&facts)
+}
+
+fn check(change: impl FnOnce(&mut Facts), expected: Expect) {
+    let lines = findings(change).into_iter().map(|finding| {
         let command = finding.command.map(|words| format!("  $ {}\n", words.join(" "))).unwrap_or_default();
         format!("{} {}: {}\n{command}", finding.severity.name(), finding.check.name(), finding.problem)
     });
@@ -107,7 +111,6 @@ fn the_worst_comes_first_and_unknowns_last() {
         critical addresses: broker 2 is not reachable at its advertised address b2:9092: connection refused
         critical partitions: under min.insync.replicas, refusing acks=all writes: t-0
         warning brokers: broker 3 is fenced: it is stopped, starting, or cut off from the quorum
-          $ brokers drain 3
         unknown quorum: not checked: permission denied
         unknown disks: not checked for broker 1, broker 2: no answer in time
     "#]],
@@ -132,7 +135,6 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
         expect![[r#"
         critical partitions: offline, without a leader: t-0
         warning brokers: broker 3 is fenced: it is stopped, starting, or cut off from the quorum
-          $ brokers drain 3
     "#]],
     );
 }
@@ -249,4 +251,55 @@ fn an_upgrade_is_incomplete_and_then_not_finalized() {
           $ features upgrade
     "#]],
     );
+}
+
+#[test]
+fn nothing_destructive_is_advised_without_a_quorum() {
+    for quorum in [Quorum::Lost, Quorum::Unknown] {
+        let found = findings(|facts| {
+            facts.quorum = quorum;
+            partition(facts).leader = None;
+            facts.brokers.insert(4, Broker { is_fenced: true, ..Broker::default() });
+            directory(facts, 1).space = Some((GIB, 100 * GIB));
+            directory(facts, 1).largest_replicas.insert("t".to_owned(), 80 * GIB);
+            directory(facts, 2).is_offline = true;
+            let partition = ("t".to_owned(), 0);
+            facts.transactions =
+                vec![Transaction { partition, producer_id: 7, start_offset: 0, age_ms: 1, owner: None }];
+        });
+        let (of_quorum, others): (Vec<_>, Vec<_>) = found.iter().partition(|finding| finding.check == Check::Quorum);
+        assert!(of_quorum.iter().all(|finding| finding.fix.contains("docs/quorum.md#lost-quorum")));
+        assert_eq!(others.len(), 5);
+        for finding in others {
+            assert!(finding.command.is_none() && finding.fix.contains("Restore the quorum first"), "{finding:?}");
+            assert!(!["LOSES", "DELETES", "replace", "abort"].iter().any(|word| finding.fix.contains(word)));
+        }
+    }
+}
+
+#[test]
+fn a_silent_broker_has_probably_stopped() {
+    for is_silent in [true, false] {
+        let found = findings(|facts| {
+            (broker(facts, 2).address_failure, broker(facts, 2).is_silent) = (Some("failure".to_owned()), is_silent);
+        });
+        assert_eq!(found[0].fix.starts_with("It has probably stopped"), is_silent);
+    }
+}
+
+#[test]
+fn a_drain_is_advised_only_if_it_can_complete() {
+    let advice = |replicas: &[i32], leader| {
+        findings(|facts| {
+            broker(facts, 3).is_fenced = true;
+            *partition(facts) = PartitionState { leader, replicas: replicas.to_vec(), ..PartitionState::default() };
+        })
+    };
+    let of_broker = |found: Vec<Finding>| found.into_iter().find(|finding| finding.check == Check::Brokers).unwrap();
+    assert_eq!(of_broker(advice(&[1, 3], Some(1))).command.unwrap(), ["brokers", "drain", "3"]);
+    for finding in [advice(&[1, 2, 3], Some(1)), advice(&[3], None)].map(of_broker) {
+        assert!(finding.command.is_none() && finding.fix.contains("a new broker with node.id=3"), "{finding:?}");
+    }
+    assert!(advice(&[3], None)[0].fix.contains("LOSES all records"));
+    assert!(advice(&[1, 3], None)[0].fix.contains("LOSES the records that the remaining replicas lack"));
 }

@@ -58,7 +58,7 @@ fn a_topic_that_is_created_again_is_left_alone() {
     let (mut tracker, mut cluster) = one_move_in_progress();
     settle(&mut cluster, 0, 1);
     cluster.topic_ids.insert("t".to_owned(), TopicId(Uuid([2; 16])));
-    assert_eq!(tracker.observe(&cluster), BTreeSet::from(["t".to_owned()]));
+    assert_eq!(tracker.observe(&cluster), BTreeSet::from([t(0), t(1)]));
     assert_eq!(round(&mut tracker, &cluster).left, 0);
     assert!(tracker.failed().is_empty());
 }
@@ -107,4 +107,13 @@ fn a_partition_without_a_leader_does_not_start() {
     assert!(next.is_stuck() && next.start.is_empty());
     cluster.leaderless.clear();
     assert_eq!(started(&round(&mut tracker, &cluster)), [1]);
+}
+
+#[test]
+fn the_deletion_of_a_move_that_an_earlier_run_started_is_reported() {
+    let (_, cluster) = one_move_in_progress();
+    let mut resumed = Tracker::new(vec![], &cluster);
+    assert_eq!(round(&mut resumed, &cluster).left, 1);
+    assert_eq!(resumed.observe(&Assignment::default()), BTreeSet::from([t(0)]));
+    assert!(resumed.observe(&Assignment::default()).is_empty());
 }
