@@ -6,3 +6,5 @@ pub(crate) mod shard;
 mod slice;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use slice::for_large_request;

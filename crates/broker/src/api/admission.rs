@@ -5,9 +5,12 @@
 
 mod budget;
 mod error_responses;
+mod metrics;
+mod pool;
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,9 +21,11 @@ use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
 use crate::api::{Answer, Caller, Refusal, RequestContext, begin};
+use crate::shards::for_large_request;
 use budget::PRIVATE_BYTES;
 pub(crate) use budget::{Budget, RequestMemory};
 use error_responses::ErrorResponse;
+pub(crate) use pool::{Lease, READ_TIMEOUT};
 
 /// An entry's decoded form, its part of the response, and what the handler keeps in between. Fetch needs the most.
 pub(super) const ENTRY_BYTES: usize = 1024;
@@ -37,11 +42,11 @@ const INHERITED_COPIES: usize = 3;
 /// For JoinGroup's protocols and ListGroups' filters, which the coordinators compare with every member or group.
 const MAX_COMPARED_ENTRIES: usize = 100;
 
-/// A request of this size computes for milliseconds, so another thread takes over its worker's other tasks.
-const BLOCKING_BYTES: usize = 16 << 20;
+/// After a request of this size its connection yields, so that pipelined requests do not add up to a long stall.
+const YIELD_BYTES: usize = 256 << 10;
 
-/// How long a request waits for shared memory.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request waits for shared memory. Clients give up after 30 s by default, and would miss a later refusal.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A JoinGroup or SyncGroup may wait for minutes. After this long it is part of its group's state and leaves the pool.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,13 +64,12 @@ pub(crate) async fn serve(
     let body = MeasuredBody::new(header, body)?;
     let footprint = body.footprint();
     if footprint.entries > max_entries(header.api) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        return Box::pin(refuse(caller, context, header, &body, Cause::Entries, deadline)).await;
+        return Box::pin(refuse(caller, context, header, &body, Cause::Entries)).await;
     }
     let mut wanted = estimate(footprint);
     if wanted <= PRIVATE_BYTES {
         caller.budget.restart(wanted);
-        let answer = begin(caller, context, header, &body).await;
+        let answer = run(caller.budget, pin!(begin(caller, context, header, &body))).await;
         match caller.budget.shortage() {
             None => return answer.map(Some),
             Some(needed) => wanted = needed,
@@ -94,11 +98,8 @@ async fn serve_large(
         budget.restart(estimate(body.footprint()));
         // A permission may have been revoked during the wait.
         let context = RequestContext { image: context.broker.image(), ..*context };
-        let mut begun = pin!(begin(caller, &context, header, body));
-        let mut served = poll_fn(|waker| match wanted {
-            ..BLOCKING_BYTES => begun.as_mut().poll(waker),
-            _ => task::block_in_place(|| begun.as_mut().poll(waker)),
-        });
+        let begun = pin!(begin(caller, &context, header, body));
+        let mut served = pin!(run(budget, begun));
         if matches!(header.api, ApiKey::JoinGroup | ApiKey::SyncGroup) {
             match tokio::time::timeout(HANDOVER_TIMEOUT, &mut served).await {
                 Ok(answer) => return answer.map(Some),
@@ -111,7 +112,20 @@ async fn serve_large(
             Some(needed) => wanted = needed,
         }
     };
-    refuse(caller, context, header, body, cause, deadline).await
+    refuse(caller, context, header, body, cause).await
+}
+
+/// Runs a handler, off the async workers whenever its budget says that it is large.
+async fn run<T>(budget: &Budget<'_>, mut handler: Pin<&mut impl Future<Output = T>>) -> T {
+    let outcome = poll_fn(|waker| {
+        let mut poll = || handler.as_mut().poll(waker);
+        if budget.is_blocking() { task::block_in_place(|| for_large_request(poll)) } else { poll() }
+    });
+    let outcome = outcome.await;
+    if budget.used() >= YIELD_BYTES {
+        tokio::task::yield_now().await;
+    }
+    outcome
 }
 
 /// The most memory that a request takes by its own shape.
@@ -164,20 +178,27 @@ enum Cause {
 
 impl Cause {
     /// Clients retry the codes of [`Self::Busy`], and report the others.
-    const fn code(self, api: ApiKey) -> ErrorCode {
+    const fn code(self, api: ApiKey, version: i16) -> ErrorCode {
         use ApiKey::*;
         match (self, api) {
             (Self::Entries | Self::Memory, OffsetCommit | TxnOffsetCommit) => ErrorCode::InvalidCommitOffsetSize,
             (Self::Entries | Self::Memory, _) => ErrorCode::InvalidRequest,
-            (Self::Busy, FindCoordinator) => ErrorCode::CoordinatorNotAvailable,
+            // COORDINATOR_LOAD_IN_PROGRESS is fatal to a Java consumer in these responses.
+            (Self::Busy, FindCoordinator | Heartbeat | SyncGroup) => ErrorCode::CoordinatorNotAvailable,
+            // So is REQUEST_TIMED_OUT for a fetched partition. Later versions have an error code for the whole response.
+            (Self::Busy, Fetch) if version < 7 => ErrorCode::NotLeaderOrFollower,
+            (Self::Busy, Metadata) => ErrorCode::LeaderNotAvailable,
             (
                 Self::Busy,
-                AddPartitionsToTxn
+                AddOffsetsToTxn
+                | AddPartitionsToTxn
                 | ConsumerGroupDescribe
                 | ConsumerGroupHeartbeat
                 | DeleteGroups
                 | DescribeGroups
                 | DescribeTransactions
+                | EndTxn
+                | InitProducerId
                 | JoinGroup
                 | LeaveGroup
                 | ListGroups
@@ -185,7 +206,6 @@ impl Cause {
                 | OffsetCommit
                 | OffsetDelete
                 | OffsetFetch
-                | SyncGroup
                 | TxnOffsetCommit,
             ) => ErrorCode::CoordinatorLoadInProgress,
             (Self::Busy, _) => ErrorCode::RequestTimedOut,
@@ -201,7 +221,7 @@ impl Cause {
                  send fewer entries in each request, or raise the setting"
             ),
             Self::Busy => format!(
-                "other large requests and their unread responses held twice {SETTING} ({limit}) for {} s; \
+                "other requests of this size held their part of {SETTING} ({limit}) for {} s; \
                  try again, or raise the setting",
                 WAIT_TIMEOUT.as_secs()
             ),
@@ -215,24 +235,48 @@ async fn refuse(
     header: &Header,
     body: &MeasuredBody,
     cause: Cause,
-    deadline: Instant,
 ) -> Result<Option<Answer>, Refusal> {
     let (budget, Footprint { entries, value_bytes, .. }) = (caller.budget, body.footprint());
     budget.release();
+    context.broker.request_memory.refusals(cause).fetch_add(1, Ordering::Relaxed);
     let message = cause.message(header.api, entries, budget.limit());
     if let Some(suppressed) = context.broker.request_memory.take_turn_to_log(Instant::now()) {
         let client_id = context.client_id.map(|id| &id[..id.floor_char_boundary(100)]);
         let (api, peer, principal) = (header.api.name(), context.connection.peer, caller.principal.as_str());
         tracing::warn!(api, %peer, principal, client_id, suppressed, "refused a request: {message}");
     }
-    let response = ErrorResponse::new(header, cause.code(header.api), message, caller.meter.throttle_time_ms());
+    let code = cause.code(header.api, header.version);
+    let response = ErrorResponse::new(header, code, message, caller.meter.throttle_time_ms());
     if let Some(answer) = response.for_whole_request() {
         return answer.map(Some);
     }
     // Without entries there would be no place for the error, and the response would read as a success.
     let needed = entries.saturating_mul(REFUSED_ENTRY_BYTES).saturating_add(value_bytes);
-    if !(1..=MAX_ENTRIES).contains(&entries) || needed > budget.limit() || !budget.reserve(needed, deadline).await {
+    if !(1..=MAX_ENTRIES).contains(&entries)
+        || needed > budget.limit()
+        || !budget.reserve_for_refusal(needed, Instant::now() + WAIT_TIMEOUT).await
+    {
         return Ok(None);
     }
     task::block_in_place(|| response.for_each_entry(body))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ApiKey, Cause, ErrorCode};
+
+    #[test]
+    fn a_busy_pool_gives_consumers_codes_that_they_retry() {
+        for (api, version, code) in [
+            (ApiKey::SyncGroup, 5, ErrorCode::CoordinatorNotAvailable),
+            (ApiKey::Heartbeat, 4, ErrorCode::CoordinatorNotAvailable),
+            (ApiKey::OffsetFetch, 9, ErrorCode::CoordinatorLoadInProgress),
+            (ApiKey::LeaveGroup, 5, ErrorCode::CoordinatorLoadInProgress),
+            (ApiKey::Fetch, 6, ErrorCode::NotLeaderOrFollower),
+            (ApiKey::Fetch, 7, ErrorCode::RequestTimedOut),
+            (ApiKey::Metadata, 12, ErrorCode::LeaderNotAvailable),
+        ] {
+            assert_eq!(Cause::Busy.code(api, version), code, "{} v{version}", api.name());
+        }
+    }
 }

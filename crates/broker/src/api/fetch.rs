@@ -36,8 +36,8 @@ use crate::quotas::Meter;
 /// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
 const FUTURE_REPLICA: i32 = -3;
 
-/// A request that holds shared memory waits no longer for records, whatever it asks for.
-const MAX_SHARED_WAIT: Duration = Duration::from_secs(5);
+/// What a partition takes, besides its topic's name, while its request waits for records.
+const WAITING_PARTITION_BYTES: usize = 512;
 
 /// Every request of a session authorizes all of the session's partitions again.
 pub const ACCESS: Access<FetchRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
@@ -99,16 +99,15 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
     }
     // The request has paid for the partitions that it names, but not for the others of its session. If it is served
     // again, its session epoch is stale, and the client sends a full request.
-    if !context.budget.charge(plan.partitions.len().saturating_sub(named) * ENTRY_BYTES) {
+    if !context.budget.charge_and_continue(plan.partitions.len().saturating_sub(named) * ENTRY_BYTES).await {
         return FetchResponse::default().into();
     }
-    let deadline = begun + if context.budget.is_shared() { max_wait.min(MAX_SHARED_WAIT) } else { max_wait };
     let mut targets: Vec<Target> = plan.partitions.iter().map(|(key, at)| Target::new(context, key, *at)).collect();
     authorize(context, &plan, &mut targets);
     if let Some(client_rack) = &limits.client_rack {
         targets.iter_mut().for_each(|target| target.choose_replica(context, client_rack));
     }
-    read_until(context.broker, &mut targets, &limits, deadline).await;
+    read_until(context, &plan, &mut targets, &limits, begun + max_wait).await;
     if context.broker.authorizer.is_some() {
         // The client chooses how long it waits, so a permission may have been revoked since.
         let image = context.broker.image();
@@ -350,22 +349,41 @@ struct BytesLeft {
     copied: usize,
 }
 
-/// Reads until there is enough, something to be told at once, or no time left.
-async fn read_until(broker: &Broker, targets: &mut [Target], limits: &Limits, deadline: Instant) {
+/// Reads until there is enough, something to be told at once, no time left, or another request needs the memory.
+async fn read_until(
+    context: &AccessContext<'_>,
+    plan: &Plan,
+    targets: &mut [Target],
+    limits: &Limits,
+    deadline: Instant,
+) {
+    let broker = context.broker;
     read_all(broker, targets, limits, |_| true).await;
     if is_enough(broker, targets, limits) || Instant::now() >= deadline {
         return;
     }
+    context.budget.shrink_to(waiting_bytes(plan));
+    let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, context.budget.contended()));
     let changed = Arc::new(Notify::new());
     // Subscribed first and checked then, so that no change is missed.
     let partitions: Vec<Arc<Partition>> = targets.iter().filter_map(|target| target.partition.clone()).collect();
     let _subscriptions: Vec<_> = partitions.iter().map(|partition| partition.subscribe(&changed)).collect();
     loop {
         read_all(broker, targets, limits, Target::has_changed).await;
-        if is_enough(broker, targets, limits) || tokio::time::timeout_at(deadline, changed.notified()).await.is_err() {
+        if is_enough(broker, targets, limits) {
             return;
         }
+        tokio::select! {
+            biased;
+            _ = &mut ended => return,
+            () = changed.notified() => {}
+        }
     }
+}
+
+fn waiting_bytes(plan: &Plan) -> usize {
+    let name_bytes = |key: &PartitionKey| if let TopicKey::Name(name) = &key.topic { name.len() } else { 0 };
+    plan.partitions.iter().map(|(key, _)| WAITING_PARTITION_BYTES + name_bytes(key)).sum()
 }
 
 /// Reads in order while there are bytes left. The first partition that has any records gives at least one batch, however

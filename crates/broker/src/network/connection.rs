@@ -38,7 +38,7 @@ use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
 pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
-use crate::network::connection::writer::{AnswerQueue, answer_queue};
+use crate::network::connection::writer::{AnswerQueue, WriteError, answer_queue};
 use crate::network::stopped;
 use crate::quotas::Meter;
 
@@ -87,6 +87,8 @@ pub(crate) async fn serve(
 enum Ended {
     #[error(transparent)]
     Read(#[from] ReadError),
+    #[error(transparent)]
+    Write(#[from] WriteError),
     #[error("{refusal} (client id {client_id:?})")]
     Refused { refusal: Refusal, client_id: String },
     #[error("no request came for too long")]
@@ -121,8 +123,10 @@ async fn exchange(
             let (read_half, mut write_half) = tokio::io::split(encrypted);
             let writer = async move {
                 let written = writer::write_answers(queued, EncryptedSink::new(&mut write_half), idle).await;
-                // Sends close_notify. The client may be gone already.
-                let _ = write_half.shutdown().await;
+                if !matches!(written, Err(WriteError::SlowReader)) {
+                    // Sends close_notify. The client may be gone already.
+                    let _ = write_half.shutdown().await;
+                }
                 written
             };
             (Box::new(read_half), task::spawn(writer))
@@ -138,7 +142,7 @@ async fn exchange(
     };
     drop(answers);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
-        Ok(Ok(written)) => written.map_err(|refusal| Ended::Refused { refusal, client_id: String::new() })?,
+        Ok(Ok(written)) => written?,
         Ok(Err(failed)) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
         Ok(Err(_)) => {}
         // Its client takes nothing, and is not to keep a file and memory that others may have.
@@ -208,8 +212,10 @@ async fn answer_requests<R: AsyncRead + Unpin>(
                 let answer = begin(&caller, &context, &header, body)
                     .await
                     .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
-                let (answer, is_shared) = budget.attach(answer.ok_or(Ended::OverBudget)?);
-                answers.set_urgent(is_shared);
+                let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
+                if let Some(lease) = lease {
+                    answers.add_lease(lease);
+                }
                 answer
             }
             Ok(Incoming::NotBuilt { api_key, version, response }) => {

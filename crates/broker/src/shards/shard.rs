@@ -18,7 +18,7 @@ use vltava_host::{clock, task};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 
 use super::log::{CoordinatorLog, LoadError, Marker, Transaction, replay, replay_batches, to_batches};
-use super::slice::{Pace, Slice};
+use super::slice::{Pace, Slice, is_large_request};
 
 /// Requests that wait for the task. Beyond this, clients' connections wait.
 const QUEUE_LENGTH: usize = 256;
@@ -54,9 +54,16 @@ pub(crate) enum Request<C: Coordinator> {
         /// Whether to answer although another broker may coordinate by now.
         even_if_replaced: bool,
         transaction: Option<Transaction>,
+        is_large: bool,
     },
     Tell(C::Event),
     WriteMarker(Marker, oneshot::Sender<Outcome<()>>),
+}
+
+impl<C: Coordinator> Request<C> {
+    const fn is_large(&self) -> bool {
+        matches!(self, Self::Ask { is_large: true, .. })
+    }
 }
 
 /// The way to a running shard. Dropping it ends the shard.
@@ -155,7 +162,7 @@ impl<C: Coordinator> Asker<C> {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let (answer, answered) = oneshot::channel();
-        let request = Request::Ask { event, answer, even_if_replaced, transaction };
+        let request = Request::Ask { event, answer, even_if_replaced, transaction, is_large: is_large_request() };
         if self.requests.send(request).await.is_err() {
             return Err(ErrorCode::NotCoordinator);
         }
@@ -312,6 +319,9 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             if self.leadership() != Some(ControlFlow::Continue(())) {
                 return;
             }
+            if received.as_ref().is_some_and(Request::is_large) {
+                pace.expect_large_request();
+            }
             let is_idle = pace.run(|| self.work(&mut received, &mut requests));
             // Waiting below does not yield if something is ready at once.
             if !is_idle || pace.is_yield_due() {
@@ -348,10 +358,12 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     }
 
     /// Returns whether no more can be taken for now. A request that the slice does not admit stays in `received`.
+    /// So does a large one, until the next turn has left the async worker for it.
     fn take_requests(&mut self, received: &mut Option<Request<C>>, requests: &mut mpsc::Receiver<Request<C>>) -> bool {
         let mut slice = Slice::begin();
+        let is_large_expected = received.as_ref().is_some_and(Request::is_large);
         while let Some(request) = received.take().or_else(|| self.has_room().then(|| requests.try_recv().ok())?) {
-            if !slice.admit() {
+            if !slice.admit() || (request.is_large() && !is_large_expected) {
                 *received = Some(request);
                 return false;
             }

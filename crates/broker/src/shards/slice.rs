@@ -15,6 +15,23 @@ pub(super) const SLOW_WORK: Duration = Duration::from_millis(100);
 /// For how long after slow work more of it is expected.
 const SLOW_PERIOD: Duration = Duration::from_secs(60);
 
+/// For how long after a large request slow work is expected, so that its completion is covered too.
+const LARGE_REQUEST_PERIOD: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    static LARGE_REQUEST: ();
+}
+
+/// Runs a part of a large request's handler. Shards expect whatever it asks of them to be slow.
+pub(crate) fn for_large_request<T>(work: impl FnOnce() -> T) -> T {
+    LARGE_REQUEST.sync_scope((), work)
+}
+
+/// Whether the caller runs inside [`for_large_request`].
+pub(super) fn is_large_request() -> bool {
+    LARGE_REQUEST.try_with(|()| ()).is_ok()
+}
+
 /// Accounts for all of a shard's work.
 #[derive(Default)]
 pub(super) struct Pace {
@@ -23,7 +40,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Runs `work`. If recent work was slow, another thread takes over this thread's other tasks first.
+    /// Runs `work`. If it is expected to be slow, another thread takes over this thread's other tasks first.
     pub fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let outcome = if self.slow_until.is_some_and(|end| began < end) { task::block_in_place(work) } else { work() };
@@ -33,6 +50,10 @@ impl Pace {
             self.slow_until = Some(began + took + SLOW_PERIOD);
         }
         outcome
+    }
+
+    pub fn expect_large_request(&mut self) {
+        self.slow_until = self.slow_until.max(Some(Instant::now() + LARGE_REQUEST_PERIOD));
     }
 
     pub fn is_yield_due(&self) -> bool {

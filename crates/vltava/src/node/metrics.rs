@@ -30,6 +30,7 @@ pub fn encode(view: Option<&NodeView>) -> String {
             "From the last byte of a request to its answer, waiting that the client asked for included",
             broker.broker.metrics.request_duration.clone(),
         );
+        broker.broker.register_request_metrics(&mut registry);
         registry.register("vltava_sasl_logins", "SASL logins of clients, by outcome", broker.broker.logins.0.clone());
         registry.register(
             "vltava_quota_throttle_seconds",

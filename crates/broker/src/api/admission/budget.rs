@@ -1,24 +1,26 @@
-//! Accounts for the memory of requests: a limit for each, and a pool that the large ones share.
+//! Accounts for the memory of requests: a limit for each, and a pool for each size class.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use vltava_protocol::messages::RetainedSize;
 
+use super::Cause;
+use super::pool::{Lease, Pool, Share};
 use crate::api::{Answer, Piece};
 
-/// Every request may take this much without asking the pool, so that large requests never delay ordinary ones.
+/// Every request may take this much without asking a pool, so that large requests never delay ordinary ones.
 pub(super) const PRIVATE_BYTES: usize = 1 << 20;
 
-/// The pool holds this many requests of the largest size.
-const POOL_REQUESTS: usize = 2;
+/// A request above this size computes for milliseconds, so another thread takes over its worker's other tasks.
+const BLOCKING_BYTES: usize = 2 << 20;
 
-/// The unit of the pool's permits.
-const PERMIT_BYTES: usize = 1024;
+/// A long poll waits this long even if its pool is contended. Otherwise consumers would end each other's polls in a loop.
+const MIN_POLL_WAIT: Duration = Duration::from_millis(250);
 
 /// What the allocator adds to a small allocation.
 const ALLOCATION_BYTES: usize = 24;
@@ -32,15 +34,48 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct RequestMemory {
     /// `vltava.request.max.memory.bytes`
     limit: usize,
-    pool: Arc<Semaphore>,
+    /// Smallest first. A request waits only behind requests of its own class.
+    classes: [SizeClass; 3],
+    /// For error responses, so that a request can be told that its own pool is busy.
+    refusal_pool: Arc<Pool>,
+    refusals: [AtomicU64; 3],
     /// When the last refusal was logged, and how many have been suppressed since.
     logged: Mutex<(Option<Instant>, u64)>,
 }
 
+struct SizeClass {
+    max_request_bytes: usize,
+    pool: Arc<Pool>,
+}
+
 impl RequestMemory {
+    /// The pools add up to twice `limit`.
     pub(crate) fn new(limit: usize) -> Self {
-        let permits = limit.div_ceil(PERMIT_BYTES).saturating_mul(POOL_REQUESTS).min(Semaphore::MAX_PERMITS);
-        Self { limit, pool: Arc::new(Semaphore::new(permits)), logged: Mutex::default() }
+        let class = |name, max_request_bytes, bytes| SizeClass { max_request_bytes, pool: Pool::new(name, bytes) };
+        Self {
+            limit,
+            classes: [
+                class("small", PRIVATE_BYTES + limit / 32, limit / 4),
+                class("medium", PRIVATE_BYTES + limit / 4, limit / 2),
+                class("large", limit, limit),
+            ],
+            refusal_pool: Pool::new("refusals", limit / 4),
+            refusals: Default::default(),
+            logged: Mutex::default(),
+        }
+    }
+
+    pub(super) fn pools(&self) -> impl Iterator<Item = &Pool> {
+        self.classes.iter().map(|class| &*class.pool).chain([&*self.refusal_pool])
+    }
+
+    pub(super) const fn refusals(&self, cause: Cause) -> &AtomicU64 {
+        &self.refusals[cause as usize]
+    }
+
+    fn class_of(&self, bytes: usize) -> &SizeClass {
+        let [smaller @ .., largest] = &self.classes;
+        smaller.iter().find(|class| bytes <= class.max_request_bytes).unwrap_or(largest)
     }
 
     /// If a refusal may be logged now, how many were suppressed before it.
@@ -69,7 +104,9 @@ pub struct Budget<'a> {
 struct Account {
     used: usize,
     /// Covers at least what `used` has above [`PRIVATE_BYTES`].
-    share: Option<OwnedSemaphorePermit>,
+    share: Option<Share>,
+    /// Whether the handler is polled off the async workers.
+    is_blocking: bool,
     shortage: Option<usize>,
 }
 
@@ -78,15 +115,30 @@ impl<'a> Budget<'a> {
         Self { memory, account: Mutex::default() }
     }
 
-    /// Whether the handler may go on and take `bytes` more.
+    /// Whether the handler may go on and take `bytes` more. A request that grows too large for an async worker may not,
+    /// and is served again off the workers.
     #[must_use]
     pub fn charge(&self, bytes: usize) -> bool {
         let mut account = self.account.lock();
-        if account.shortage.is_none() && !self.take(&mut account, bytes) {
-            let needed = account.used.saturating_add(bytes);
-            account.shortage = Some(needed.saturating_mul(GROWTH).min(self.limit()).max(needed));
+        if !account.is_blocking && account.used.saturating_add(bytes) > BLOCKING_BYTES {
+            self.fail(&mut account, bytes);
         }
-        account.shortage.is_none()
+        self.take_or_fail(&mut account, bytes)
+    }
+
+    /// As [`Self::charge`], for a handler that should not begin again. It continues off the async workers if it has to.
+    pub(in crate::api) async fn charge_and_continue(&self, bytes: usize) -> bool {
+        let must_move = {
+            let mut account = self.account.lock();
+            if !self.take_or_fail(&mut account, bytes) {
+                return false;
+            }
+            account.used > BLOCKING_BYTES && !std::mem::replace(&mut account.is_blocking, true)
+        };
+        if must_move {
+            tokio::task::yield_now().await;
+        }
+        true
     }
 
     /// Charges for what a part of the response points to, `copies` times. The request's entry has paid for the part itself.
@@ -107,48 +159,61 @@ impl<'a> Budget<'a> {
         self.shortage().is_some()
     }
 
-    /// Whether the request holds memory that others may be waiting for.
-    pub fn is_shared(&self) -> bool {
-        self.account.lock().share.is_some()
+    /// Gives back all but `bytes`.
+    pub(in crate::api) fn shrink_to(&self, bytes: usize) {
+        let mut account = self.account.lock();
+        account.used = account.used.min(bytes);
+        account.share = account.share.take().and_then(|share| share.shrink_to(shared(account.used)));
+    }
+
+    /// Completes when a long poll should end because another request waits for its memory.
+    pub(in crate::api) async fn contended(&self) {
+        let pool = self.account.lock().share.as_ref().map(|share| Arc::clone(&share.pool));
+        let Some(pool) = pool else { return std::future::pending().await };
+        tokio::time::sleep(MIN_POLL_WAIT).await;
+        pool.contended().await;
     }
 
     /// Charges for the encoded response, up to the limit only: a listing cannot be split, and the state bounds its size.
+    /// Most of the work is done by now, so the request stays on its thread.
     #[must_use]
     pub(in crate::api) fn charge_frame(&self, bytes: usize) -> bool {
-        let left = self.limit().saturating_sub(self.account.lock().used);
-        self.charge(bytes.min(left))
+        let mut account = self.account.lock();
+        let left = self.limit().saturating_sub(account.used);
+        self.take_or_fail(&mut account, bytes.min(left))
     }
 
-    /// Ends the request. What its answer needs of the pool stays taken until the answer is written; the flag says if any does.
-    pub(crate) fn attach(self, answer: Answer) -> (Answer, bool) {
-        let Some(mut share) = self.account.into_inner().share else { return (answer, false) };
+    /// Ends the request. What its answer needs of a pool stays taken until the answer is written.
+    pub(crate) fn attach(self, answer: Answer) -> (Answer, Option<Lease>) {
+        let Some(share) = self.account.into_inner().share else { return (answer, None) };
+        let lease = share.lease();
         let answer = match answer {
-            Answer::Frame(frame) => {
-                let Some(share) = share_for(&mut share, frame.len()) else { return (Answer::Frame(frame), false) };
-                Answer::Frame(Bytes::from_owner(Held { bytes: frame, _share: share }))
-            }
+            Answer::Frame(frame) => Answer::Frame(hold(frame.len(), frame, share)),
             Answer::Pieces(mut pieces) => {
                 let in_memory = pieces.iter().filter(|piece| matches!(piece, Piece::Bytes(_))).map(Piece::len).sum();
                 let last = pieces.iter_mut().rev().find_map(|piece| match piece {
                     Piece::Bytes(bytes) if !bytes.is_empty() => Some(bytes),
                     _ => None,
                 });
-                let Some((last, share)) = last.zip(share_for(&mut share, in_memory)) else {
-                    return (Answer::Pieces(pieces), false);
-                };
-                *last = Bytes::from_owner(Held { bytes: std::mem::take(last), _share: share });
+                if let Some(last) = last {
+                    *last = hold(in_memory, std::mem::take(last), share);
+                }
                 Answer::Pieces(pieces)
             }
-            Answer::Later(later) => Answer::Later(Box::pin(async move {
-                let frame = later.await?;
-                Ok(match share_for(&mut share, frame.len()) {
-                    Some(share) => Bytes::from_owner(Held { bytes: frame, _share: share }),
-                    None => frame,
-                })
-            })),
-            Answer::Nothing => return (Answer::Nothing, false),
+            Answer::Later(later) => {
+                Answer::Later(Box::pin(async move { later.await.map(|frame| hold(frame.len(), frame, share)) }))
+            }
+            Answer::Nothing => return (Answer::Nothing, None),
         };
-        (answer, true)
+        (answer, Some(lease).filter(Lease::is_held))
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.account.lock().used
+    }
+
+    pub(super) fn is_blocking(&self) -> bool {
+        self.account.lock().is_blocking
     }
 
     pub(in crate::api) const fn limit(&self) -> usize {
@@ -172,15 +237,39 @@ impl<'a> Budget<'a> {
 
     /// Gives back what is held, and waits in order of arrival until `bytes` are free. False at the deadline.
     pub(super) async fn reserve(&self, bytes: usize, deadline: Instant) -> bool {
+        self.reserve_from(&self.memory.class_of(bytes).pool, bytes, deadline).await
+    }
+
+    /// As [`Self::reserve`], for an error response.
+    pub(super) async fn reserve_for_refusal(&self, bytes: usize, deadline: Instant) -> bool {
+        let own = &self.memory.refusal_pool;
+        let pool = if shared(bytes) <= own.capacity { own } else { &self.memory.class_of(bytes).pool };
+        self.reserve_from(pool, bytes, deadline).await
+    }
+
+    async fn reserve_from(&self, pool: &Arc<Pool>, bytes: usize, deadline: Instant) -> bool {
         self.release();
-        let permits = permits_for(bytes);
-        if permits == 0 {
+        if shared(bytes) == 0 {
             return true;
         }
-        let acquired = tokio::time::timeout_at(deadline, Arc::clone(&self.memory.pool).acquire_many_owned(permits));
-        let Ok(Ok(share)) = acquired.await else { return false };
-        self.account.lock().share = Some(share);
+        let Some(share) = pool.take(shared(bytes), deadline).await else { return false };
+        let mut account = self.account.lock();
+        (account.share, account.is_blocking) = (Some(share), bytes > BLOCKING_BYTES);
         true
+    }
+
+    fn take_or_fail(&self, account: &mut Account, bytes: usize) -> bool {
+        if account.shortage.is_none() && !self.take(account, bytes) {
+            self.fail(account, bytes);
+        }
+        account.shortage.is_none()
+    }
+
+    /// The next attempt reserves room to grow, but not so much that it would wait with a larger class.
+    fn fail(&self, account: &mut Account, bytes: usize) {
+        let needed = account.used.saturating_add(bytes);
+        let most = self.memory.class_of(needed).max_request_bytes;
+        account.shortage.get_or_insert(needed.saturating_mul(GROWTH).min(most).max(needed));
     }
 
     fn take(&self, account: &mut Account, bytes: usize) -> bool {
@@ -188,13 +277,14 @@ impl<'a> Budget<'a> {
         if used > self.limit() {
             return false;
         }
-        let held = account.share.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let missing = permits_for(used).saturating_sub(u32::try_from(held).unwrap_or(u32::MAX));
-        if missing > 0 {
-            let Ok(more) = Arc::clone(&self.memory.pool).try_acquire_many_owned(missing) else { return false };
-            match &mut account.share {
-                Some(share) => share.merge(more),
-                None => account.share = Some(more),
+        if shared(used) > account.share.as_ref().map_or(0, Share::bytes) {
+            let pool = &self.memory.class_of(used).pool;
+            let has_grown = match &mut account.share {
+                Some(share) if Arc::ptr_eq(&share.pool, pool) => share.try_grow_to(shared(used)),
+                other => pool.try_take(shared(used)).map(|share| *other = Some(share)).is_some(),
+            };
+            if !has_grown {
+                return false;
             }
         }
         account.used = used;
@@ -202,10 +292,10 @@ impl<'a> Budget<'a> {
     }
 }
 
-/// Bytes that keep their share of the pool as long as anybody holds a part of them.
+/// Bytes that keep their share of a pool as long as anybody holds a part of them.
 struct Held {
     bytes: Bytes,
-    _share: OwnedSemaphorePermit,
+    _share: Share,
 }
 
 impl AsRef<[u8]> for Held {
@@ -214,80 +304,18 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-fn permits_for(bytes: usize) -> u32 {
-    u32::try_from(bytes.saturating_sub(PRIVATE_BYTES).div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX)
+/// What a request of `bytes` needs from a pool.
+const fn shared(bytes: usize) -> usize {
+    bytes.saturating_sub(PRIVATE_BYTES)
 }
 
-/// Splits off what an answer of `bytes` needs, if anything.
-fn share_for(share: &mut OwnedSemaphorePermit, bytes: usize) -> Option<OwnedSemaphorePermit> {
-    let permits = share.num_permits().min(permits_for(bytes) as usize);
-    share.split(permits).filter(|_| permits > 0)
+/// Ties what an answer of `answer_bytes` needs of `share` to the answer's last part.
+fn hold(answer_bytes: usize, last: Bytes, share: Share) -> Bytes {
+    match share.shrink_to(shared(answer_bytes)) {
+        Some(share) => Bytes::from_owner(Held { bytes: last, _share: share }),
+        None => last,
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use bytes::Bytes;
-    use tokio::time::Instant;
-
-    use super::{Budget, PRIVATE_BYTES, RequestMemory};
-    use crate::api::Answer;
-
-    const MIB: usize = 1 << 20;
-    const LIMIT: usize = 64 * MIB;
-
-    async fn reserved(memory: &RequestMemory, bytes: usize) -> Option<Budget<'_>> {
-        let budget = Budget::new(memory);
-        budget.reserve(bytes, Instant::now() + Duration::from_secs(1)).await.then_some(budget)
-    }
-
-    #[test]
-    fn a_request_over_the_limit_stays_failed() {
-        let memory = RequestMemory::new(LIMIT);
-        let budget = Budget::new(&memory);
-        assert!(budget.charge(LIMIT));
-        assert!(!budget.try_charge(1));
-        assert!(budget.charge_frame(LIMIT), "a listing may be larger");
-        assert_eq!(budget.shortage(), None);
-        assert!(!budget.charge(1));
-        assert!(!budget.charge(0));
-        assert_eq!(budget.shortage(), Some(LIMIT + 1));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn large_requests_wait_for_each_other_and_small_ones_never_wait() {
-        let memory = RequestMemory::new(LIMIT);
-        let first = reserved(&memory, LIMIT).await.expect("the pool is free");
-        let _others = (reserved(&memory, LIMIT).await, reserved(&memory, 3 * MIB).await);
-        assert_eq!(memory.pool.available_permits(), 0);
-        assert!(reserved(&memory, 2 * MIB).await.is_none());
-
-        let growing = Budget::new(&memory);
-        assert!(growing.charge(PRIVATE_BYTES));
-        assert!(!growing.is_shared());
-        assert!(!growing.charge(MIB));
-        assert_eq!(growing.shortage(), Some(8 * MIB), "within the limit, so it is served again");
-        drop(first);
-        assert!(reserved(&memory, 8 * MIB).await.is_some());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_unwritten_response_keeps_its_own_size() {
-        let memory = RequestMemory::new(LIMIT);
-        let free = memory.pool.available_permits();
-        let budget = reserved(&memory, LIMIT).await.expect("the pool is free");
-        let (answer, is_shared) = budget.attach(Answer::Frame(Bytes::from(vec![0; 3 * MIB])));
-        assert!(is_shared);
-        assert_eq!(memory.pool.available_permits(), free - 2048);
-        drop(answer);
-        assert_eq!(memory.pool.available_permits(), free);
-    }
-
-    #[test]
-    fn refusals_are_logged_once_a_second() {
-        let (memory, start) = (RequestMemory::new(LIMIT), Instant::now());
-        let turns = [0, 1, 999, 1000, 1001].map(|ms| memory.take_turn_to_log(start + Duration::from_millis(ms)));
-        assert_eq!(turns, [Some(0), None, None, Some(2), None]);
-    }
-}
+mod tests;

@@ -3,22 +3,37 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, mpsc};
 use vltava_host::net::FileSink;
 
+use crate::api::admission::{Lease, READ_TIMEOUT};
 use crate::api::{Answer, Piece, Refusal};
 
 /// Frames handed to one system call.
 const MAX_SLICES: usize = 64;
 
-/// A client that reads nothing for this long is disconnected if its answers hold memory that other requests may need.
-const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a blocked write checks whether other requests need the memory of its answers.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why the broker stopped writing to a client that is still there.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WriteError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(
+        "the client has not read a large response within {} s, and other requests wait for its memory \
+         (vltava.request.max.memory.bytes)",
+        READ_TIMEOUT.as_secs()
+    )]
+    SlowReader,
+}
 
 /// Where the reading side of a connection puts answers, in the order of the requests.
 pub(super) struct AnswerQueue {
@@ -44,17 +59,19 @@ struct Backlog {
     /// Of frames that are ready, be they in memory or in files. Answers to come are small: only Produce is answered later.
     bytes: AtomicUsize,
     answers: AtomicUsize,
-    /// Whether one of the answers may hold shared memory.
-    is_urgent: AtomicBool,
+    /// The shared memory that the answers hold.
+    leases: Mutex<Vec<Lease>>,
     shrank: Notify,
 }
 
 impl Backlog {
-    fn write_timeout(&self, idle: Option<Duration>) -> Option<Duration> {
-        if self.is_urgent.load(Ordering::Relaxed) {
-            Some(idle.unwrap_or(STALL_TIMEOUT).min(STALL_TIMEOUT))
-        } else {
-            idle
+    /// Completes when an answer has held memory for too long that another request needs.
+    async fn overdue(&self) {
+        loop {
+            tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+            if self.leases.lock().iter().any(Lease::revoke_if_overdue) {
+                return;
+            }
         }
     }
 }
@@ -87,11 +104,11 @@ impl AnswerQueue {
         let _ = self.answers.send(queued).await;
     }
 
-    /// Says whether the next answer holds shared memory. If so, [`STALL_TIMEOUT`] applies until the client has caught up.
-    pub(super) fn set_urgent(&self, is_urgent: bool) {
-        if is_urgent || !self.has_unanswered() {
-            self.backlog.is_urgent.store(is_urgent, Ordering::Relaxed);
-        }
+    /// Notes the shared memory that the next answer holds.
+    pub(super) fn add_lease(&self, lease: Lease) {
+        let mut leases = self.backlog.leases.lock();
+        leases.retain(Lease::is_held);
+        leases.push(lease);
     }
 
     /// Waits until the client has read all but `bytes` of its answers.
@@ -117,7 +134,7 @@ pub(super) async fn write_answers<W: FileSink>(
     mut queued: QueuedAnswers,
     mut stream: W,
     idle: Option<Duration>,
-) -> Result<(), Refusal> {
+) -> Result<(), WriteError> {
     let mut ready = Ready::default();
     loop {
         // Gather what is ready; wait for the first only.
@@ -130,13 +147,13 @@ pub(super) async fn write_answers<W: FileSink>(
             match queued.answers.try_recv() {
                 Ok(next) if ready.pieces.len() < MAX_SLICES => next,
                 Ok(next) => {
-                    if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await {
+                    if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await? {
                         return Ok(());
                     }
                     next
                 }
                 Err(_) => {
-                    if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await {
+                    if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await? {
                         return Ok(());
                     }
                     continue;
@@ -153,7 +170,7 @@ pub(super) async fn write_answers<W: FileSink>(
                 let frame = match futures::poll!(&mut later) {
                     std::task::Poll::Ready(frame) => frame?,
                     std::task::Poll::Pending => {
-                        if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await {
+                        if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await? {
                             return Ok(());
                         }
                         later.await?
@@ -189,10 +206,28 @@ impl Ready {
 }
 
 /// Whether the client took it all.
-async fn write_all<W: FileSink>(stream: &mut W, ready: &mut Ready, backlog: &Backlog, idle: Option<Duration>) -> bool {
+async fn write_all<W: FileSink>(
+    stream: &mut W,
+    ready: &mut Ready,
+    backlog: &Backlog,
+    idle: Option<Duration>,
+) -> Result<bool, WriteError> {
+    tokio::select! {
+        biased;
+        is_written = write_and_flush(stream, ready, backlog, idle) => Ok(is_written),
+        () = backlog.overdue() => Err(WriteError::SlowReader),
+    }
+}
+
+async fn write_and_flush<W: FileSink>(
+    stream: &mut W,
+    ready: &mut Ready,
+    backlog: &Backlog,
+    idle: Option<Duration>,
+) -> bool {
     while !ready.pieces.is_empty() {
         let write = write_some(stream, ready);
-        let written = match backlog.write_timeout(idle) {
+        let written = match idle {
             Some(idle) => tokio::time::timeout(idle, write).await.unwrap_or(Ok(0)),
             None => write.await,
         };

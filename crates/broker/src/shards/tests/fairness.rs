@@ -165,3 +165,19 @@ async fn after_a_slow_step_other_tasks_run_during_the_next() {
     };
     shard.asker().ask(needs_another_task).await.expect("an answer");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn other_tasks_run_during_the_first_large_request() {
+    let (shard, steps) = start_counting(&MemoryLog::led(), 1);
+    check_yields_until(&steps, 1).await;
+    let needs_another_task = |token| {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        tokio::spawn(async move { sender.send(()) });
+        receiver.recv_timeout(Duration::from_secs(60)).expect("another task runs during this step");
+        token
+    };
+    let mut large = std::pin::pin!(shard.asker().ask(needs_another_task));
+    let large = std::future::poll_fn(|waker| crate::shards::for_large_request(|| large.as_mut().poll(waker)));
+    let (small, large) = tokio::join!(shard.asker().ask(|token| token), large);
+    assert!(small.is_ok() && large.is_ok());
+}
