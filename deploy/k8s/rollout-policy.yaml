@@ -1,5 +1,5 @@
-# Pauses the rolling update of a Vltava StatefulSet while any of its pods is unready. With podManagementPolicy: Parallel, the
-# StatefulSet controller waits only for the ordinals above the pod that it replaces, and so would stop a second voter.
+# Pauses the rolling update of a Vltava StatefulSet while another of its pods is unready. With podManagementPolicy: Parallel,
+# the StatefulSet controller waits only for the ordinals above the pod that it replaces, and so would stop a second voter.
 #
 # Apply this once per Kubernetes cluster (1.30 or later). It covers the chart and these manifests, in every namespace.
 #
@@ -33,18 +33,29 @@ spec:
       expression: >-
         has(oldObject.metadata.ownerReferences) && !has(params.metadata.deletionTimestamp) &&
         oldObject.metadata.ownerReferences.exists(owner, owner.uid == params.metadata.uid)
-    # An unready pod may be replaced at any time, so that an update can repair it.
-    - name: ready
+    # A broker that runs may vote even if it is unready. One that does not run may be replaced at any time.
+    - name: running
       expression: >-
-        has(oldObject.status.conditions) &&
-        oldObject.status.conditions.exists(condition, condition.type == 'Ready' && condition.status == 'True')
+        has(oldObject.status.containerStatuses) &&
+        oldObject.status.containerStatuses.exists(container, container.name == 'broker' && has(container.state.running))
+    - name: one-of-several
+      expression: params.spec.replicas > 1
     - name: not-removed-by-scaling
       expression: int(oldObject.metadata.labels['apps.kubernetes.io/pod-index']) < params.spec.replicas
+  variables:
+    - name: readyPods
+      expression: "has(params.status.readyReplicas) ? params.status.readyReplicas : 0"
+    # The controller deletes before it updates its status, so readyReplicas may still count a pod that has just turned
+    # unready. Only a broker that has not been ready since it started is known to be among the uncounted pods.
+    - name: neverReady
+      expression: >-
+        oldObject.status.conditions.exists(condition, condition.type == 'Ready' && condition.status != 'True' &&
+          oldObject.status.containerStatuses.exists(container, container.name == 'broker' &&
+            timestamp(condition.lastTransitionTime) <= timestamp(container.state.running.startedAt)))
   validations:
     # status.replicas also counts the pods that scaling has yet to remove.
     - expression: >-
-        has(params.status.readyReplicas) &&
-        params.status.readyReplicas >= params.spec.replicas && params.status.readyReplicas >= params.status.replicas
+        [params.spec.replicas, params.status.replicas].all(pods, pods - variables.readyPods <= (variables.neverReady ? 1 : 0))
       reason: Forbidden
       message: the update waits until every broker is ready; if an unready pod needs the update, delete that pod
 ---

@@ -7,6 +7,7 @@ import celpy
 import kubernetes_validate
 import pytest
 import yaml
+from celpy import celtypes
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 POLICY, BINDING = yaml.safe_load_all((DEPLOY / "k8s/rollout-policy.yaml").read_text())
@@ -20,45 +21,78 @@ def compiled(expression):
     return environment.program(environment.compile(expression))
 
 
-def is_refused(pods, ordinal, replicas=3, user=CONTROLLER, owner="set", **metadata):
-    """`pods` has a character for each ordinal: + is ready, - is unready, and _ is missing."""
-    status = {"replicas": len(pods) - pods.count("_")}
-    if "+" in pods:
+def pod_status(state):
+    """The Ready condition dates from the pod's creation, unless the broker has been ready since."""
+    created, started, later = (f"2026-01-01T00:00:0{second}Z" for second in range(3))
+    scheduled = {"type": "PodScheduled", "status": "True", "lastTransitionTime": created}
+    if state == "p":
+        return {"conditions": [scheduled]}
+    ready = {"type": "Ready", "status": str(state == "+"), "lastTransitionTime": created if state == "s" else later}
+    running = {"running": {"startedAt": started}}
+    broker = {"waiting": {"reason": "CrashLoopBackOff"}} if state == "-" else running
+    return {"conditions": [scheduled, ready],
+            "containerStatuses": [{"name": "sidecar", "state": running}, {"name": "broker", "state": broker}]}
+
+
+def is_refused(pods, ordinal, replicas=3, user=CONTROLLER, owner="set", counted=None, **metadata):
+    """`pods` has a character for each ordinal: + is ready, s is running and has not been ready yet, u is running and no
+    longer ready, - has crashed, p is pending, and _ is missing. `counted` is what the StatefulSet's status last saw."""
+    counted = counted or pods
+    status = {"replicas": len(counted) - counted.count("_")}
+    if "+" in counted:
         # The API omits a zero.
-        status["readyReplicas"] = pods.count("+")
-    variables = celpy.json_to_cel({
+        status["readyReplicas"] = counted.count("+")
+    inputs = celpy.json_to_cel({
         "request": {"userInfo": {"username": user}},
         "params": {"metadata": {"uid": "set", **metadata}, "spec": {"replicas": replicas}, "status": status},
         "oldObject": {
             "metadata": {"ownerReferences": [{"uid": owner}], "labels": {"apps.kubernetes.io/pod-index": str(ordinal)}},
-            "status": {"conditions": [{"type": "PodScheduled", "status": "True"},
-                                      {"type": "Ready", "status": str(pods[ordinal] == "+")}]},
+            "status": pod_status(pods[ordinal]),
         },
     })
 
-    def hold(rules):
-        return all(compiled(rule["expression"]).evaluate(variables) for rule in rules)
+    def evaluate(rule):
+        return compiled(rule["expression"]).evaluate(inputs)
 
-    return hold(POLICY["spec"]["matchConditions"]) and not hold(POLICY["spec"]["validations"])
+    if not all(map(evaluate, POLICY["spec"]["matchConditions"])):
+        return False
+    variables = {celtypes.StringType(one["name"]): evaluate(one) for one in POLICY["spec"]["variables"]}
+    inputs[celtypes.StringType("variables")] = celtypes.MapType(variables)
+    return not all(map(evaluate, POLICY["spec"]["validations"]))
 
 
-@pytest.mark.parametrize(("pods", "ordinal"), [("-++", 2), ("+-+", 2), ("_++", 2), ("--+", 2), ("-++++", 2)])
+@pytest.mark.parametrize("pods", ["-++", "+-+", "_++", "--+", "s++", "-++++"])
 @pytest.mark.parametrize("user", [CONTROLLER, "system:kube-controller-manager"])
-def test_an_update_stops_no_ready_broker_while_another_is_down(pods, ordinal, user):
-    assert is_refused(pods, ordinal, user=user)
+def test_an_update_stops_no_ready_broker_while_another_is_down(pods, user):
+    assert is_refused(pods, 2, user=user)
 
 
-@pytest.mark.parametrize(("pods", "ordinal"), [("+++", 2), ("+++", 0), ("++-", 2), ("---", 2)])
-def test_an_update_replaces_an_unready_pod_or_any_pod_of_a_ready_cluster(pods, ordinal):
-    assert not is_refused(pods, ordinal)
+@pytest.mark.parametrize("pods", ["-+s", "-+u", "_+s", "+ss", "sss", "uuu", "-+s++"])
+def test_an_update_stops_no_unready_voter_while_another_is_unready(pods):
+    assert is_refused(pods, 2)
+
+
+def test_a_pod_that_has_just_turned_unready_is_not_taken_for_the_only_unready_one():
+    assert is_refused("-+u", 2, counted="-++")
+
+
+@pytest.mark.parametrize(("pods", "ordinal"), [("+++", 2), ("+++", 0), ("++s", 2), ("s++", 0), ("s", 0), ("u", 0)])
+def test_an_update_replaces_a_pod_if_all_others_are_ready(pods, ordinal):
+    assert not is_refused(pods, ordinal, replicas=len(pods))
+
+
+@pytest.mark.parametrize("pods", ["++-", "-+-", "---", "ppp", "ss-"])
+def test_an_update_replaces_a_broker_that_is_not_running(pods):
+    assert not is_refused(pods, 2)
 
 
 @pytest.mark.parametrize("case", [
     {"user": "admin"}, {"replicas": 0}, {"replicas": 2}, {"owner": "another"},
     {"deletionTimestamp": "2026-01-01T00:00:00Z"},
 ])
-def test_operators_scaling_and_uninstalling_are_not_held_up(case):
-    assert not is_refused("-++", 2, **case)
+@pytest.mark.parametrize("pods", ["-++", "sss"])
+def test_operators_scaling_and_uninstalling_are_not_held_up(pods, case):
+    assert not is_refused(pods, 2, **case)
 
 
 @pytest.mark.parametrize("version", ["1.30", "1.34"])
@@ -72,6 +106,7 @@ def test_the_policy_is_enforced_on_the_pods_of_the_manifests_and_of_the_chart():
     assert BINDING["spec"]["validationActions"] == ["Deny"]
     selected = POLICY["spec"]["matchConstraints"]["objectSelector"]["matchLabels"]
     assert selected.items() <= STATEFUL_SET["spec"]["template"]["metadata"]["labels"].items()
+    assert STATEFUL_SET["spec"]["template"]["spec"]["containers"][0]["name"] == "broker"
     chart = (DEPLOY / "helm/vltava/templates/_names.tpl").read_text().splitlines()
     assert all(f"{label}: {value}" in chart for label, value in selected.items())
 

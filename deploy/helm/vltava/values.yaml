@@ -12,7 +12,7 @@ replicas: 3
 # How many of the first pods vote in the metadata quorum: 1, 3 or 5. An upgrade cannot change it.
 voters: 3
 
-# An upgrade that would stop a ready broker while another is unready is refused, unless it creates this revision of the release.
+# An upgrade that would stop a running broker while another is unready is refused, unless it creates this revision of the release.
 allowUnreadyAtRevision: 0
 
 # The volume of each broker. An upgrade cannot change these.

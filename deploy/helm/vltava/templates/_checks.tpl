@@ -44,9 +44,9 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}
 {{- end }}
 
 {{/*
-Refuses an upgrade that would stop a ready broker while another is unready. The StatefulSet controller replaces pods from the
-highest ordinal down, and waits only for the higher ones. An unready pod is therefore safe if no ready pod is above it. That
-is the state which a bad setting leaves, so the upgrade that corrects the setting passes.
+Refuses an upgrade that would stop a running broker while another is unready. A broker that runs may vote even if it is unready.
+The StatefulSet controller replaces pods from the highest ordinal down, and waits only for the higher ones. An unready pod is
+therefore safe if no broker runs above it. That is the state in which a bad setting stops an update, so its correction passes.
 */}}
 {{- define "vltava.checkReadiness" -}}
 {{- $name := include "vltava.name" . }}
@@ -55,13 +55,22 @@ is the state which a bad setting leaves, so the upgrade that corrects the settin
 {{- if and $running $replacesPods (ne (int .Values.allowUnreadyAtRevision) .Release.Revision) }}
 {{- $unready := list }}
 {{- range until (int (min $running.spec.replicas .Values.replicas)) }}
-{{- $pod := printf "%s-%d" $name . }}
-{{- if not (include "vltava.isReady" (lookup "v1" "Pod" $.Release.Namespace $pod)) }}
-{{- $unready = append $unready $pod }}
-{{- else if $unready }}
-{{- fail (printf "this upgrade would stop %s, and these pods are not ready: %s. Repair them first, or add --set allowUnreadyAtRevision=%d if the upgrade is the repair; see docs/kubernetes.md" $pod (join ", " $unready) $.Release.Revision) }}
+{{- $podName := printf "%s-%d" $name . }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
+{{- if and $unready (include "vltava.isRunning" $pod) }}
+{{- fail (printf "this upgrade would stop %s, and these pods are not ready: %s. Repair them first, or add --set allowUnreadyAtRevision=%d if the upgrade is the repair; see docs/kubernetes.md" $podName (join ", " $unready) $.Release.Revision) }}
+{{- end }}
+{{- if not (include "vltava.isReady" $pod) }}
+{{- $unready = append $unready $podName }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Empty unless the given pod's broker is running. */}}
+{{- define "vltava.isRunning" -}}
+{{- range dig "status" "containerStatuses" list . }}
+{{- if and (eq .name "broker") (hasKey .state "running") }}true{{ end }}
 {{- end }}
 {{- end }}
 
