@@ -190,7 +190,8 @@ def test_an_upgrade_repairs_a_setting_that_leaves_brokers_running_but_unready(cl
         values = override(brokers, GOOD, unready="vltava-0")
         assert_no_pod_is_deleted(brokers, lambda: chart.install("vltava", "full", values))
         for pod in ("vltava-2", "vltava-1", "vltava-0"):
-            brokers.kubectl("delete", "pod", pod)
+            # The controller may already be replacing the last one.
+            brokers.kubectl("delete", "pod", pod, "--ignore-not-found")
             wait_for(f"{pod} to be ready", lambda pod=pod: is_updated(brokers, pod) and is_ready(brokers.pods()[pod]))
 
         # The only unready pod needs neither the exception nor a deletion.
