@@ -60,6 +60,10 @@ impl Cluster {
     }
 
     async fn start(&mut self, id: i32) {
+        self.start_with(id, DEFAULT_ELECTION_TIMEOUT).await;
+    }
+
+    async fn start_with(&mut self, id: i32, election_timeout: Duration) {
         let incarnation_id = IncarnationId::from_random(random::bytes());
         let config = QuorumConfig {
             node_id: BrokerId(id),
@@ -70,7 +74,7 @@ impl Cluster {
             metadata_log_dir: self.directory(id),
             reserve_bytes: 0,
             cluster_id: None,
-            election_timeout: DEFAULT_ELECTION_TIMEOUT,
+            election_timeout,
             snapshot_every: 50,
         };
         // Whatever is noticed here is noticed by other means.
@@ -286,21 +290,38 @@ async fn every_node_reaches_the_controller_and_sees_what_it_decided() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_death_of_the_leader_is_noticed_at_once_and_loses_nothing() {
+async fn the_death_of_the_leader_is_noticed_without_an_election_timeout() {
+    let mut cluster = Cluster::new(&[1, 2], &[]).await;
+    cluster.start_all().await;
+    let leader = cluster.leader().await;
+    let follower = 3 - leader;
+    cluster.converge().await;
+    cluster.kill(follower).await;
+    cluster.start_with(follower, Duration::from_secs(3600)).await;
+    register(cluster.handle(follower), 1, 1).await;
+    let term = cluster.handle(follower).status().term;
+    cluster.kill(cluster.leader().await).await;
+    let survivor = cluster.nodes.values().next().expect("one node runs");
+    let deadline = Instant::now() + PATIENCE;
+    while survivor.handle.status().term == term {
+        assert!(Instant::now() < deadline, "the survivor has not stood for election");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_death_of_the_leader_loses_nothing() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start_all().await;
     cluster.leader().await;
     let epoch = register(cluster.handle(1), 1, 1).await;
     let mut last = allocate(cluster.handle(1), 1, epoch).await;
-    let mut pauses = Vec::new();
     for _ in 0..4 {
         let leader = cluster.leader().await;
         let survivor = *cluster.nodes.keys().find(|id| **id != leader).expect("two others");
         let node = cluster.nodes.remove(&leader).expect("the leader runs");
-        let killed = Instant::now();
         drop(node);
         let next = allocate(cluster.handle(survivor), 1, epoch).await;
-        pauses.push(killed.elapsed());
         assert!(next > last);
         last = next;
         sleep(Duration::from_millis(100)).await;
@@ -308,8 +329,6 @@ async fn the_death_of_the_leader_is_noticed_at_once_and_loses_nothing() {
         cluster.leader().await;
         cluster.converge().await;
     }
-    println!("decisions paused for {pauses:?}");
-    assert!(pauses.iter().all(|pause| *pause < Duration::from_millis(1500)), "{pauses:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
