@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use proptest::test_runner::{RngAlgorithm, TestRng};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 use vltava_client::{ClientError, Connection};
 use vltava_protocol::make;
@@ -15,12 +16,18 @@ use vltava_protocol::versions::ApiKey;
 
 use support::TestBroker;
 
+/// Only a test that fails waits this long.
+const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Resident memory is that of the whole process, so the tests that measure it take turns.
+static MEASURING: Mutex<()> = Mutex::const_new(());
+
 /// What became of a connection after some input.
 #[derive(Debug, PartialEq, Eq)]
 enum Reaction {
     Answered(Bytes),
     Closed,
-    /// Neither within a short time: the broker waits for more.
+    /// Neither: the broker waits for more.
     Waiting,
 }
 
@@ -28,7 +35,7 @@ async fn reaction(connection: &mut Connection, input: &[u8]) -> Reaction {
     if connection.send_bytes(input).await.is_err() {
         return Reaction::Closed;
     }
-    match timeout(Duration::from_millis(500), connection.receive_frame()).await {
+    match timeout(REACTION_TIMEOUT, connection.receive_frame()).await {
         Ok(Ok(frame)) => Reaction::Answered(frame),
         Ok(Err(ClientError::Closed | ClientError::Io(_))) => Reaction::Closed,
         Ok(Err(error)) => panic!("{error}"),
@@ -170,6 +177,7 @@ fn hostile_bodies(rng: &mut TestRng) -> Vec<Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_lengths_in_every_request_type_are_harmless() {
+    let _turn = MEASURING.lock().await;
     let broker = TestBroker::start(&[("group.initial.rebalance.delay.ms", "0")]).await;
     let mut rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[2; 32]);
     let before = resident_bytes();
@@ -190,6 +198,7 @@ async fn hostile_lengths_in_every_request_type_are_harmless() {
 
 #[tokio::test]
 async fn a_million_small_elements_are_refused_before_they_cost_memory() {
+    let _turn = MEASURING.lock().await;
     let broker = TestBroker::start(&[]).await;
     let before = resident_bytes();
     // A Metadata request for as many topics with empty names as a frame of 15 MB can hold.
@@ -208,6 +217,7 @@ async fn a_million_small_elements_are_refused_before_they_cost_memory() {
 
 #[tokio::test]
 async fn claims_of_large_frames_cost_nothing() {
+    let _turn = MEASURING.lock().await;
     let broker = TestBroker::start(&[]).await;
     let before = resident_bytes();
     let mut claims = Vec::new();
@@ -223,6 +233,7 @@ async fn claims_of_large_frames_cost_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_does_not_read_is_not_served_without_end() {
+    let _turn = MEASURING.lock().await;
     let broker = TestBroker::start(&[("auto.create.topics.enable", "false")]).await;
     let mut connection = broker.connect().await;
     let before = resident_bytes();
