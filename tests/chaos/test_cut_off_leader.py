@@ -52,7 +52,7 @@ def check_sends_clients_away(broker, topic):
     wait_for("new connections to be served again", answers, interval=0.2)
     with broker.connect() as connection:
         metadata = wire.metadata(connection, [topic])
-        assert set(metadata["brokers"]) == {1, 2, 3} - {broker.node_id}
+        assert set(metadata["brokers"]) == {1, 2, 3}
         assert metadata["topics"][topic][0]["leader"] == -1
         heartbeat = wire.string("group") + struct.pack(">i", 1) + wire.string("member")
         assert connection.call(HEARTBEAT, 0, heartbeat).int16() == NOT_COORDINATOR

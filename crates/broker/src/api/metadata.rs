@@ -185,7 +185,8 @@ struct View<'a> {
     image: &'a ClusterImage,
     listener: &'a str,
     version: i16,
-    /// Neither listed nor named as a leader: see [`presumed_fenced`].
+    /// Not named as a leader: see [`presumed_fenced`]. It stays listed, because librdkafka 2.10 and later can deadlock when it
+    /// drops a broker that still has its partitions.
     hidden: Option<BrokerId>,
 }
 
@@ -193,8 +194,7 @@ impl View<'_> {
     /// Those that a client can reach and that serve, or did a moment ago.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let is_listed = |id: BrokerId, fenced: bool| !fenced || self.broker.fenced_lately.contains(id);
-        let brokers =
-            self.image.brokers.values().filter(|broker| broker.is_broker && Some(broker.broker_id) != self.hidden);
+        let brokers = self.image.brokers.values().filter(|broker| broker.is_broker);
         let listed = brokers.filter(|broker| is_listed(broker.broker_id, broker.fenced));
         listed
             .filter_map(|broker| {
