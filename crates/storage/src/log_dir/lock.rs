@@ -14,7 +14,16 @@ const LOCK_FILE: &str = ".lock";
 #[derive(Debug)]
 pub(crate) struct Lock {
     #[cfg(not(vltava_sim))]
-    _file: fs::File,
+    file: fs::File,
+}
+
+/// Closing is not enough: a child process that another thread is starting shares the descriptor until it executes its program.
+#[cfg(not(vltava_sim))]
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // If this fails, closing the last descriptor still releases the lock.
+        let _ = rustix::fs::flock(&self.file, rustix::fs::FlockOperation::Unlock);
+    }
 }
 
 impl Lock {
@@ -37,7 +46,7 @@ impl Lock {
     #[cfg(not(vltava_sim))]
     fn take_file(file: fs::File, directory: &Path) -> Result<Self, StorageError> {
         match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self { _file: file }),
+            Ok(()) => Ok(Self { file }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(StorageError::Locked { path: directory.to_owned() }),
             Err(error) => Err(std::io::Error::from(error)).at(&directory.join(LOCK_FILE)),
         }
@@ -53,5 +62,20 @@ impl Lock {
         let path = directory.join(LOCK_FILE);
         fs::write(&path, b"").at(&path)?;
         Ok(Self {})
+    }
+}
+
+#[cfg(all(test, not(vltava_sim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_while_a_copy_of_its_descriptor_is_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = Lock::take(directory.path()).unwrap();
+        let _inherited = lock.file.try_clone().unwrap();
+        assert!(matches!(Lock::take(directory.path()), Err(StorageError::Locked { .. })));
+        drop(lock);
+        Lock::take(directory.path()).unwrap();
     }
 }
