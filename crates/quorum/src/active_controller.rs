@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use vltava_host::{random, task};
-use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse};
+use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
@@ -351,9 +351,13 @@ impl ActiveController {
     /// will be.
     async fn propose(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Ended> {
         let set = RecordSet { term, records: Bytes::from(codec::encode_records(&records)) };
+        let (proposed_at, unclean) = (Instant::now(), unclean_elections(&self.images.borrow(), &records));
         loop {
             match self.write(term, set.clone()).await? {
-                Written::Applied => return Ok(self.images.borrow().clone()),
+                Written::Applied => {
+                    self.identity.commits.lock().record(records.len(), unclean, proposed_at, Instant::now());
+                    return Ok(self.images.borrow().clone());
+                }
                 Written::Refused => sleep(REFUSED_PAUSE).await,
             }
         }

@@ -30,6 +30,7 @@ use crate::active_controller::LeaderContact;
 use crate::discovery::{Answer, Own, Step, decide};
 use crate::history::REMEDY;
 use crate::identity::Identity;
+use crate::membership::JoinRefusal;
 use crate::metrics;
 use crate::peers::{describe, dial};
 use crate::standalone::is_only_voter;
@@ -55,7 +56,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(10);
 pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc<LeaderContact>) {
     let configured = identity.voters.iter().filter(|(id, _)| **id != identity.node_id).map(|(_, endpoint)| endpoint);
     let configured: Vec<_> = configured.chain(identity.other_bootstrap_servers()).map(dial).collect();
-    let mut reported: Option<(String, Instant)> = None;
+    let mut reported: Option<(JoinRefusal, Instant)> = None;
     loop {
         if is_recorded(&identity, &metrics::current(&raft)) {
             sleep(RECHECK_INTERVAL).await;
@@ -77,23 +78,25 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
         let outcome = match decide(&own, &answers) {
             // A leader records its own new address. For a sole voter, any other leader belongs to a separate cluster.
             _ if leads(&raft) || is_only_voter(&identity, &raft).await => Ok(()),
-            Step::Form { voters, with_id } => form(&identity, &raft, voters, with_id).await,
+            Step::Form { voters, with_id } => {
+                form(&identity, &raft, voters, with_id).await.map_err(JoinRefusal::Pending)
+            }
             Step::Join(leader) => join(&identity, &leader).await,
-            Step::ForeignLeader(leader_id) => {
-                Err(format!("node {leader_id} leads another cluster than the one in this node's log; {REMEDY}"))
-            }
-            Step::Wait(reason) => Err(reason),
+            Step::ForeignLeader(leader_id) => Err(JoinRefusal::HistoryConflict(format!(
+                "node {leader_id} leads another cluster than the one in this node's log; {REMEDY}"
+            ))),
+            Step::Wait(reason) => Err(JoinRefusal::Pending(reason)),
         };
-        if let Err(reason) = outcome
-            && reported.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= REPORT_INTERVAL)
+        if let Err(refusal) = outcome
+            && reported.as_ref().is_none_or(|(last, at)| *last != refusal || at.elapsed() >= REPORT_INTERVAL)
         {
-            // Only a conflict of histories needs an operator.
-            if reason.contains(REMEDY) {
-                tracing::error!("this node cannot join the metadata quorum: {reason}");
-            } else {
-                tracing::info!(reason, "waiting for the metadata quorum");
+            match &refusal {
+                JoinRefusal::HistoryConflict(reason) => {
+                    tracing::error!("this node cannot join the metadata quorum: {reason}")
+                }
+                JoinRefusal::Pending(reason) => tracing::info!(reason, "waiting for the metadata quorum"),
             }
-            reported = Some((reason, Instant::now()));
+            reported = Some((refusal, Instant::now()));
         }
         sleep(ATTEMPT_INTERVAL).await;
     }
@@ -123,7 +126,7 @@ async fn announce_new_address(identity: &Identity, raft: &Raft, answers: &[Answe
     }
 }
 
-async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), String> {
+async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), JoinRefusal> {
     let log = identity.log_store.summary();
     // Addressed to nobody in particular: this node may not know the leader's directory.
     let request = JoinRequest {
@@ -134,12 +137,14 @@ async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), String> {
         committed: log.committed.map(wire::digest_to_wire),
         last: log.last.map(wire::digest_to_wire),
     };
-    let reason = match RaftClient::new(leader).join(request, JOIN_DEADLINE).await {
-        Ok(response) if response.accepted => return Ok(()),
-        Ok(response) => response.message,
-        Err(error) => error.to_string(),
-    };
-    Err(format!("the leader at {}:{} does not take this node in: {reason}", leader.host, leader.port))
+    let explain =
+        |reason| format!("the leader at {}:{} does not take this node in: {reason}", leader.host, leader.port);
+    match RaftClient::new(leader).join(request, JOIN_DEADLINE).await {
+        Ok(response) if response.accepted => Ok(()),
+        Ok(response) if response.is_history_conflict => Err(JoinRefusal::HistoryConflict(explain(response.message))),
+        Ok(response) => Err(JoinRefusal::Pending(explain(response.message))),
+        Err(error) => Err(JoinRefusal::Pending(explain(error.to_string()))),
+    }
 }
 
 /// Whether it is committed that this node is a member, as it is. A leader writes to new members before that, and may be

@@ -22,6 +22,7 @@ use vltava_peer::{Plane, controller, raft, server};
 use vltava_types::{BrokerId, DirectoryId, IncarnationId};
 
 use crate::active_controller::{ActiveController, LeaderContact, MAX_QUEUED_REQUESTS, Request};
+use crate::activity::Activity;
 use crate::admission::Admission;
 use crate::features::FeatureService;
 use crate::formation;
@@ -263,6 +264,13 @@ impl Handle {
     #[must_use]
     pub fn status(&self) -> QuorumStatus {
         status::current(self.inner.identity.node_id, &metrics::current(&self.inner.raft))
+    }
+
+    /// This node's part in the quorum, for metrics.
+    #[must_use]
+    pub fn activity(&self) -> Activity {
+        let metrics = metrics::current(&self.inner.raft);
+        self.inner.identity.commits.lock().activity(&metrics, Instant::now())
     }
 
     /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.

@@ -25,6 +25,7 @@ use vltava_peer::controller::ControllerCall;
 use vltava_peer::raft::Envelope;
 use vltava_types::{DirectoryId, IncarnationId, Uuid};
 
+use crate::activity::Commits;
 use crate::history::{self, FormationId, RefusedLeader};
 use crate::log_store::LogStore;
 use crate::metrics;
@@ -46,6 +47,7 @@ pub(crate) struct Identity {
     pub peers: Peers,
     pub log_store: LogStore,
     pub refused_leader: Mutex<Option<RefusedLeader>>,
+    pub commits: Mutex<Commits>,
     /// `cluster.id`.
     configured_cluster_id: Option<String>,
     raft: OnceLock<Raft>,
@@ -72,6 +74,7 @@ impl Identity {
             peers,
             log_store,
             refused_leader: Mutex::new(None),
+            commits: Mutex::default(),
             configured_cluster_id,
             raft,
             images: OnceLock::new(),

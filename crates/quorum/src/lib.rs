@@ -16,6 +16,7 @@
 //! for the leader's, is turned down by those that still hear the leader.
 
 mod active_controller;
+mod activity;
 mod admission;
 mod discovery;
 mod encoding;
@@ -54,6 +55,7 @@ mod types;
 mod voters;
 mod wire;
 
+pub use activity::Activity;
 pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
 pub use standalone::SeparateCluster;
 pub use status::{QuorumStatus, ReplicaStatus};

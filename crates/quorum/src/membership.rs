@@ -106,12 +106,12 @@ pub(crate) async fn run(
                 asked_at.insert(node_id, Instant::now());
                 let image = images.borrow().clone();
                 let outcome = match check_join(&identity, &raft, &image, log) {
-                    Ok(()) => take_in(&raft, node_id, member).await,
+                    Ok(()) => take_in(&raft, node_id, member).await.map_err(JoinRefusal::Pending),
                     refused => refused,
                 };
                 let response = match outcome {
-                    Ok(()) => JoinResponse { accepted: true, message: String::new() },
-                    Err(message) => JoinResponse { accepted: false, message },
+                    Ok(()) => JoinResponse { accepted: true, ..JoinResponse::default() },
+                    Err(refusal) => refusal.into(),
                 };
                 // An error means that nobody waits any more; the node asks again.
                 let _ = reply.send(response);
@@ -130,14 +130,32 @@ pub(crate) async fn run(
     }
 }
 
-fn check_join(identity: &Identity, raft: &Raft, image: &ClusterImage, log: LogSummary) -> Result<(), String> {
+/// Why a node is not yet a member of the quorum.
+#[derive(PartialEq)]
+pub(crate) enum JoinRefusal {
+    /// A later attempt may succeed.
+    Pending(String),
+    /// The node's log has another history than the leader's. Only an operator can resolve that.
+    HistoryConflict(String),
+}
+
+impl From<JoinRefusal> for JoinResponse {
+    fn from(refusal: JoinRefusal) -> Self {
+        match refusal {
+            JoinRefusal::Pending(message) => Self { accepted: false, message, is_history_conflict: false },
+            JoinRefusal::HistoryConflict(message) => Self { accepted: false, message, is_history_conflict: true },
+        }
+    }
+}
+
+fn check_join(identity: &Identity, raft: &Raft, image: &ClusterImage, log: LogSummary) -> Result<(), JoinRefusal> {
     let metrics = current(raft);
     if metrics.state != ServerState::Leader {
-        return Err("this node is not the leader".to_owned());
+        return Err(JoinRefusal::Pending("this node is not the leader".to_owned()));
     }
     // A node that replaces its directory leaves the voters for a while, so they must be recorded first.
     if !leads_with_current_image(&metrics, image) || voters_to_record(identity, image).is_some() {
-        return Err("the leader has only just been elected".to_owned());
+        return Err(JoinRefusal::Pending("the leader has only just been elected".to_owned()));
     }
     let Some(missing) = log.required(metrics.current_term).find(|entry| !identity.log_store.contains(*entry)) else {
         return Ok(());
@@ -145,9 +163,12 @@ fn check_join(identity: &Identity, raft: &Raft, image: &ClusterImage, log: LogSu
     // A deposed leader lacks entries too, and needs no repair.
     let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
     if voters.iter().filter(|id| is_live(&metrics, **id)).count() * 2 <= voters.len() {
-        return Err("the leader has lost its majority".to_owned());
+        return Err(JoinRefusal::Pending("the leader has lost its majority".to_owned()));
     }
-    Err(format!("the leader's log lacks entry {} of this node's log; {REMEDY}", missing.log_id.index))
+    Err(JoinRefusal::HistoryConflict(format!(
+        "the leader's log lacks entry {} of this node's log; {REMEDY}",
+        missing.log_id.index
+    )))
 }
 
 /// Without `controller.quorum.voters`, only the log can say who should vote. It must, or a voter that lost its disk would
