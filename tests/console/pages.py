@@ -5,7 +5,7 @@ import os
 import shutil
 import urllib.error
 import urllib.request
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -37,6 +37,15 @@ def row(page: Page | Locator, text: str) -> Locator:
     return page.get_by_role("row").filter(has_text=text).get_by_role("cell")
 
 
+def offsets(page: Page) -> Locator:
+    """The offsets of the records shown."""
+    return page.locator("tr.record td:nth-child(4)")
+
+
+def numbers(first: int, end: int, step: int = 1) -> list[str]:
+    return [str(number) for number in range(first, end, step)]
+
+
 def request(broker: Broker, path: str, body: object = None, **headers: str) -> tuple[int, str]:
     """The status and text of a GET, or of a POST if there is a body."""
     data = None if body is None else json.dumps(body).encode()
@@ -47,6 +56,19 @@ def request(broker: Broker, path: str, body: object = None, **headers: str) -> t
             return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
+
+
+def read_pages(broker: Broker, **query: object) -> Iterator[list[dict[str, Any]]]:
+    """The records of each response of the API, following its cursors to the end."""
+    cursor = None
+    while True:
+        status, text = request(broker, "/api/records", {"limit": 50, **query, "cursor": cursor})
+        assert status == 200, text
+        *lines, last = map(json.loads, text.splitlines())
+        assert last == {"end": True}, last
+        yield [line["record"] for line in lines if "record" in line]
+        if not (cursor := lines[-1]["progress"]["cursor"]):
+            return
 
 
 def create_topic(cluster: Cluster, name: str, partitions: int = 1, configs: dict[str, str] | None = None) -> None:
@@ -84,3 +106,12 @@ def first_record(cluster: Cluster, topic: str, partition: int = 0) -> Any:
     record = wait_for("a record", lambda: consumer.consume(1, 0.2), 60)[0]
     consumer.close()
     return record
+
+
+def watermarks(cluster: Cluster, topic: str, partitions: int) -> list[tuple[int, int]]:
+    """Each partition's log start offset and high watermark."""
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused",
+                         "isolation.level": "read_uncommitted"})
+    found = [consumer.get_watermark_offsets(TopicPartition(topic, index), 60) for index in range(partitions)]
+    consumer.close()
+    return found

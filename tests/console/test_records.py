@@ -6,19 +6,11 @@ import re
 
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, first_record, produce, request, visit
+from console.pages import click, create_topic, first_record, numbers, offsets, produce, request, visit
 from harness.processes import wait_for
 
 MARKUP = '<script>alert("script")</script><img src=x onerror=alert("image")>'
 NUMBERS = '{"id":9223372036854775807,"odd":9007199254740993,"price":0.10000000000000000001,"none":[]}'
-
-
-def offsets(page):
-    return page.locator("tr.record td:nth-child(4)")
-
-
-def numbers(first, end, step=1):
-    return [str(number) for number in range(first, end, step)]
 
 
 def test_markup_stays_text_and_numbers_stay_exact_in_the_page_and_the_export(page, cluster, broker):
@@ -76,7 +68,7 @@ def test_seeking_paging_searching_and_sharing(page, cluster, broker):
     click(page, "Read")
     expect(offsets(page).first).to_have_text("101")
 
-    page.get_by_label("Start at").select_option("Newest")
+    page.get_by_label("Start at").select_option("Oldest")
     page.get_by_label("Search").fill("needle")
     click(page, "Read")
     expect(offsets(page)).to_have_text(numbers(0, 5000, 100))

@@ -3,6 +3,7 @@
 const TOKEN = "vltava-session";
 const TIMEOUT_MS = 30_000;
 const UNREACHABLE = `the broker that serves this console (${location.host}) does not answer`;
+const TOO_LARGE = "the request is too large: the console takes 2 MiB, or a record of about 1.5 MiB";
 
 /** Status 0 means that the console did not answer. */
 export class ApiError extends Error {
@@ -73,7 +74,7 @@ async function request(path, body, signal) {
   });
   nodeHasLostQuorum = response.headers.has("x-vltava-quorum-lost");
   if (response.ok) return response;
-  const error = new ApiError(response.status, await response.text());
+  const error = new ApiError(response.status, response.status === 413 ? TOO_LARGE : await response.text());
   if (error.status === 401 && path !== "login") dispatchEvent(new Event("session-ended"));
   throw error;
 }

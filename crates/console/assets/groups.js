@@ -3,8 +3,9 @@
 import { get, post } from "./api.js";
 import { h, render } from "./dom.js";
 import { UNKNOWN, count, duration, plural, some } from "./format.js";
+import { parseTime, timeField } from "./times.js";
 import {
-  brokerChip, button, card, dialog, field, filter, groupLink, heading, href, integer, live, notice, pagedTable, pager,
+  brokerChip, card, changeButton, dialog, field, filter, groupLink, heading, href, integer, live, notice, pagedTable, pager,
   select, stateBadge, table, tile, toast, topicLink,
 } from "./widgets.js";
 
@@ -61,8 +62,8 @@ export function groupPage(view) {
     ];
   });
   const actions = [
-    button("Delete group", () => deleteGroup(name), { class: "danger" }),
-    button("Reset offsets", () => resetOffsets(name, topics, content.refresh), { class: "primary" }),
+    changeButton("Delete group", () => deleteGroup(name), { class: "danger" }),
+    changeButton("Reset offsets", () => resetOffsets(name, topics, content.refresh), { class: "primary" }),
   ];
   return [heading(name, { parent: "Groups", actions }), content];
 }
@@ -71,11 +72,10 @@ export function groupPage(view) {
 function resetOffsets(name, topics, refresh) {
   const preview = h("div.preview");
   const number = field("Number", h("input", { name: "number", placeholder: "A negative shift goes back" }));
-  const moment = field("Local time", h("input", { name: "time", type: "datetime-local", step: 1 }));
+  const moment = timeField();
   let [previewed, edits] = [null, 0];
   const target = (values) => {
-    if (values.to === "time" && !values.time) throw new Error("enter a time");
-    if (values.to === "time") return String(new Date(values.time).getTime());
+    if (values.to === "time") return parseTime(values.time);
     return number.hidden ? undefined : integer(values.number, values.to);
   };
   const form = dialog({

@@ -1,7 +1,9 @@
 // The shell: session, navigation, theme and routing.
 
 import { get, pause, post, setToken } from "./api.js";
+import { brokerPage, brokersPage } from "./brokers.js";
 import { connectPage } from "./connect.js";
+import { connectorPage } from "./connector.js";
 import { h, render } from "./dom.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
@@ -12,7 +14,7 @@ import { securityPage } from "./security.js";
 import { topicPage } from "./topic.js";
 import { topicsPage } from "./topics.js";
 import { transactionsPage } from "./transactions.js";
-import { badge, button, failure, heading, href, toast } from "./widgets.js";
+import { badge, button, failure, heading, href, setReadOnly, toast } from "./widgets.js";
 
 const THEME = "vltava-theme";
 const RETRY_MS = 2000;
@@ -22,6 +24,8 @@ const QUORUM_LOST = "The metadata quorum is lost: a majority of its voters is do
 /** By path: the navigation entry and the page. */
 const ROUTES = new Map([
   ["", ["Overview", overviewPage]],
+  ["brokers", ["Brokers", brokersPage]],
+  ["broker", ["Brokers", brokerPage]],
   ["topics", ["Topics", topicsPage]],
   ["topic", ["Topics", topicPage]],
   ["groups", ["Groups", groupsPage]],
@@ -29,6 +33,7 @@ const ROUTES = new Map([
   ["transactions", ["Transactions", transactionsPage]],
   ["security", ["Security", securityPage]],
   ["connect", ["Connect", connectPage]],
+  ["connector", ["Connect", connectorPage]],
 ]);
 const NOT_FOUND = [null, () => [heading("Not found"), h("p.empty", "The console has no such page.")]];
 
@@ -59,10 +64,11 @@ async function start() {
 }
 
 function shell(session) {
-  const [navigation, health, banner] = [h("nav", { "aria-label": "Main" }), h("div"), h("div")];
+  const [navigation, health, banner] = [h("nav", { "aria-label": "Main" }), h("div.badges"), h("div")];
   const main = h("main.stack", { tabindex: -1 });
   const monitor = new Monitor();
   let page = new AbortController();
+  setReadOnly(session.read_only);
 
   const logOut = () => post("logout").then(() => {
     setToken(null);
@@ -70,7 +76,7 @@ function shell(session) {
   }, (error) => toast(sentence(error.message)));
   const footer = h("footer",
     session.user && h("div.user", h("span.name", { title: "Logged in" }, session.user), button("Log out", logOut)),
-    h("div.user", h("span.muted", `Version ${session.version}`), button("Theme", switchTheme)));
+    h("div.user", h("span.muted.version", `Version ${session.version}`), button("Theme", switchTheme)));
   const brand = h("a.brand", { href: href("") }, h("img", { src: "assets/icon.svg", alt: "" }), "Vltava");
   app.replaceChildren(
     button("Skip to content", () => main.focus(), { class: "skip" }),
@@ -78,7 +84,7 @@ function shell(session) {
 
   monitor.addEventListener("change", () => {
     const { text, tone } = monitor.health();
-    render(health, badge(text, `health ${tone}`));
+    render(health, badge(text, `health ${tone}`), session.read_only && badge("Read-only"));
     const noContact = monitor.error && `${sentence(monitor.error.message)} This page shows old data and keeps trying.`;
     const message = [monitor.isQuorumLost && QUORUM_LOST, noContact].filter(Boolean).join(" ");
     main.classList.toggle("stale", monitor.isQuorumLost);

@@ -1,9 +1,10 @@
 // The live picture of the cluster.
 
+import { brokerTable } from "./brokers.js";
 import { chart } from "./chart.js";
 import { h, render } from "./dom.js";
 import { UNKNOWN, bytes, compact, count, plural, time } from "./format.js";
-import { badge, brokerChip, brokerColor, card, heading, href, table, tile, topicLink } from "./widgets.js";
+import { brokerColor, card, heading, href, tile, topicLink } from "./widgets.js";
 
 const MAX_MAP_TOPICS = 12;
 const MAX_MAP_PARTITIONS = 64;
@@ -29,7 +30,7 @@ export function overviewPage(view) {
     volumeCard.hidden = !cluster.may_describe;
     render(identity, "Cluster ", h("code", cluster.id));
     render(tiles, summary(cluster, monitor.isQuorumLost));
-    render(brokers, brokerTable(cluster, monitor));
+    render(brokers, brokerTable(monitor, { "#Stored": ({ id }) => bytes(monitor.stored[id]) }));
     render(leaders, leaderMap(cluster));
     render(timeline, monitor.events.map(({ time: at, tone, text }) =>
       h("li", { class: tone }, h("time", time(at).slice(11, 21)), h("span", text))));
@@ -61,20 +62,6 @@ function summary({ brokers, quorum, may_describe, topics, partitions, underRepli
     status("Under-replicated", count(underReplicated), "partitions", underReplicated > 0 && "warn"),
     status("Offline", count(offline), "partitions", offline > 0 && "bad"),
   ];
-}
-
-function brokerTable({ brokers, quorum, load, partitions }, { stored, isQuorumLost }) {
-  const of = (id) => load.get(id) ?? { leaders: 0, replicas: 0, inSync: 0 };
-  return table(brokers, {
-    Broker: ({ id, address, rack }) => h("span.row", brokerChip(id), address, rack && badge(rack)),
-    State: ({ id, live }) => isQuorumLost ? badge("Unknown") : h("span.row",
-      live ? badge("Up", "good") : badge("Down", "bad"), quorum?.leader === id && badge("Controller", "accent")),
-    Leaders: ({ id }) => h("span.row",
-      h("progress", { class: brokerColor(id), max: partitions || 1, value: of(id).leaders, "aria-hidden": "true" }),
-      count(of(id).leaders)),
-    "#In sync": ({ id }) => `${count(of(id).inSync)} of ${count(of(id).replicas)}`,
-    "#Stored": ({ id }) => bytes(stored[id]),
-  });
 }
 
 /** One cell per partition, in its leader's color. Topics in trouble come first. */

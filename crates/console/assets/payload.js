@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
+const ESCAPES = /\\\\|(?:\\u[0-9a-fA-F]{4})+/g;
 const MAX_INDENT = 40;
 
 /** Longer JSON is laid out without colors, which take an element per token. */
@@ -31,7 +32,8 @@ export function preview(part, format, length = 240) {
   if (!part) return h("em.muted", "null");
   if (!part.size) return h("em.muted", "empty");
   const shown = decode({ ...part, base64: part.base64.slice(0, 4 * length) });
-  return isHex(shown, format) ? h("span.hex", hex(shown.bytes.subarray(0, length))) : lossyText(shown);
+  if (isHex(shown, format)) return h("span.hex", hex(shown.bytes.subarray(0, length)));
+  return format !== "text" && /^\s*[{["]/.test(shown.text) ? readable(shown.text) : lossyText(shown);
 }
 
 /** All of a part, for a `pre` element. */
@@ -50,6 +52,24 @@ export function isJson(text) {
   } catch {
     return false;
   }
+}
+
+/** The tokens of valid JSON. */
+export function tokenize(text) {
+  return text.match(JSON_TOKEN);
+}
+
+/** Valid JSON as indented text. */
+export function indented(text) {
+  return layOut(text, false);
+}
+
+/** Shows visible characters beyond ASCII in place of their escapes, which leaves the JSON's meaning unchanged. */
+function readable(json) {
+  return json.replace(ESCAPES, (escapes) => {
+    const characters = JSON.parse(`"${escapes}"`);
+    return /^(?:(?!\p{ASCII})[\p{L}\p{M}\p{N}\p{P}\p{S}])+$/u.test(characters) ? characters : escapes;
+  });
 }
 
 function isHex({ bytes, text }, format) {
@@ -75,10 +95,10 @@ function hexDump(bytes) {
   return rows.join("\n");
 }
 
-function layOut(text) {
-  const tokens = text.match(JSON_TOKEN);
+/** Valid JSON, indented, for a `pre` element. */
+export function layOut(text, isColored = text.length <= MAX_COLORED_LENGTH) {
+  const tokens = tokenize(readable(text));
   const [opens, closes] = [(token) => token === "{" || token === "[", (token) => token === "}" || token === "]"];
-  const isColored = text.length <= MAX_COLORED_LENGTH;
   let depth = 0;
   const newLine = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
   const parts = tokens.map((token, index) => {

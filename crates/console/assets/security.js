@@ -2,7 +2,7 @@
 
 import { get, post } from "./api.js";
 import { h, render } from "./dom.js";
-import { badge, button, dialog, field, filter, heading, live, pagedTable, select, tabs } from "./widgets.js";
+import { badge, changeButton, dialog, field, filter, heading, live, pagedTable, select, tabs } from "./widgets.js";
 
 export function securityPage(view) {
   return [heading("Security"), tabs(view, {}, { ACLs: aclsTab, Users: usersTab, Quotas: quotasTab })];
@@ -25,7 +25,7 @@ function aclsTab(view) {
       "#": (acl) => removal(view, list, describe(acl), "acls/delete", acl),
     }, "No ACLs found."));
   });
-  const add = button("Add ACL", () => addAcl(operations, (acl) => change(view, list, "acls", acl)), { class: "primary", disabled: true });
+  const add = changeButton("Add ACL", () => addAcl(operations, (acl) => change(view, list, "acls", acl)), { class: "primary", disabled: true });
   return [h("div.row.apart", filter(view, "Filter ACLs", list.refresh), add), list];
 }
 
@@ -72,7 +72,7 @@ function usersTab(view) {
     ],
     submit: (credential) => change(view, list, "users", credential),
   });
-  return [h("div.row.apart", filter(view, "Filter users", list.refresh), button("Add user", setPassword, { class: "primary" })), list];
+  return [h("div.row.apart", filter(view, "Filter users", list.refresh), changeButton("Add user", setPassword, { class: "primary" })), list];
 }
 
 function quotasTab(view) {
@@ -107,5 +107,5 @@ function removal(view, list, what, path, body) {
     content: h("p", "This deletes ", h("strong.name", what), "."),
     submit: () => change(view, list, path, body),
   });
-  return h("span.row.actions", button("Delete", confirm, { class: "danger", "aria-label": `Delete ${what}` }));
+  return h("span.row.actions", changeButton("Delete", confirm, { class: "danger", "aria-label": `Delete ${what}` }));
 }

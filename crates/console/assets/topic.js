@@ -1,22 +1,25 @@
 // One topic: its records, partitions, consumers and configuration.
 
 import { get, post } from "./api.js";
+import { configsTab } from "./configs.js";
 import { h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
 import { produceRecord } from "./produce.js";
+import { purgeRecords } from "./purge.js";
 import { recordsTab } from "./records.js";
 import {
-  badge, brokerChip, button, dialog, field, filter, groupLink, heading, href, live, notice, pagedTable, stateBadge,
-  table, tabs, toast,
+  badge, brokerChip, changeButton, dialog, field, groupLink, heading, href, live, notice, pagedTable, stateBadge,
+  tabs, toast,
 } from "./widgets.js";
 
 export function topicPage(view) {
   const name = (view.parameters.name ??= "");
-  const pages = { Records: recordsTab, Partitions: partitionsTab, Consumers: consumersTab, Configuration: configsTab };
+  const pages = { Records: recordsTab, Partitions: partitionsTab, Consumers: consumersTab, Configuration: topicConfigsTab };
   const [navigation, content] = tabs(view, { name }, pages);
   const actions = [
-    button("Delete topic", () => deleteTopic(name), { class: "danger" }),
-    button("Produce record", () => produceRecord(name, () => content.refresh?.()), { class: "primary" }),
+    changeButton("Delete topic", () => deleteTopic(name), { class: "danger" }),
+    changeButton("Purge records", () => purgeRecords(name, view.parameters.partition, () => content.restart?.()), { class: "danger" }),
+    changeButton("Produce record", () => produceRecord(name, () => content.refresh?.()), { class: "primary" }),
   ];
   return [heading(name, { parent: "Topics", actions }), navigation, content];
 }
@@ -35,7 +38,7 @@ function partitionsTab(view) {
       "#High watermark": (partition) => count(partition.end),
       "#Size": (partition) => bytes(partition.size),
     });
-    return [h("div.card", rows), h("div", button("Add partitions", () => addPartitions(name, partitions.length)))];
+    return [h("div.card", rows), h("div", changeButton("Add partitions", () => addPartitions(name, partitions.length)))];
   });
   return list;
 }
@@ -53,44 +56,13 @@ function consumersTab(view) {
   return list;
 }
 
-function configsTab(view) {
+function topicConfigsTab(view) {
   const { name } = view.parameters;
-  let configs = null;
-  const change = async (config, value) => {
-    await post("topic/configs", { name, config, value });
-    toast(value == null ? `Removed the override of ${config}.` : `Set ${config}.`);
-    configs = null;
-    list.refresh();
-    // Another broker may answer before it has applied the change.
-    setTimeout(() => {
-      configs = null;
-      if (!view.signal.aborted) list.refresh();
-    }, 1000);
-  };
-  const edit = (config) => dialog({
-    title: `Set ${config.name}`,
-    action: "Save",
-    content: field("Value", h("input", { name: "value", value: config.value })),
-    submit: ({ value }) => change(config.name, value),
+  return configsTab(view, {
+    load: () => get("topic/configs", { name }, view.signal),
+    change: (config, value) => post("topic/configs", { name, config: config.name, value }),
+    resets: { topic: "The topic will use the broker's value." },
   });
-  const reset = (config) => dialog({
-    title: `Reset ${config.name}`,
-    action: "Reset",
-    content: h("p", "The topic will use the broker's value. A shorter retention deletes records."),
-    submit: () => change(config.name, null),
-  });
-  const list = live(view, 0, async () => {
-    const all = (configs ??= (await get("topic/configs", { name }, view.signal)).configs);
-    return h("div.card", table(all.filter((config) => config.name.includes(view.parameters.q ?? "")), {
-      Name: (config) => config.name,
-      Value: (config) => h("code", config.value),
-      Source: ({ source }) => badge(source, source === "topic" && "accent"),
-      "#": (config) => h("span.row.actions",
-        config.source === "topic" && button("Reset", () => reset(config), { "aria-label": `Reset ${config.name}` }),
-        button("Edit", () => edit(config), { "aria-label": `Edit ${config.name}` })),
-    }, "No config matches."));
-  });
-  return [h("div.row", filter(view, "Filter configs", list.refresh)), list];
 }
 
 function addPartitions(name, current) {
@@ -110,7 +82,7 @@ function deleteTopic(name) {
     isDangerous: true,
     content: [
       h("p", "This deletes ", h("strong.name", name), " and all its records. It cannot be undone."),
-      field("Type the topic's name", h("input", { name: "confirmation", required: true })),
+      field("Type the topic's name", h("input", { name: "confirmation", required: true, autocapitalize: "off" })),
     ],
     submit: async ({ confirmation }) => {
       await post("topic/delete", { name, confirmation });

@@ -4,7 +4,7 @@ import { get, post } from "./api.js";
 import { h } from "./dom.js";
 import { UNKNOWN, bytes, count } from "./format.js";
 import {
-  badge, button, checkbox, dialog, field, filter, heading, href, live, pager, pairs, remember, table, toast, topicLink,
+  badge, changeButton, checkbox, dialog, field, filter, heading, href, live, pager, pairs, remember, table, toast, topicLink,
 } from "./widgets.js";
 
 const LAG_MS = 4000;
@@ -42,7 +42,7 @@ export function topicsPage(view) {
     list.refresh();
   };
   return [
-    heading("Topics", { actions: button("Create topic", createTopic, { class: "primary" }) }),
+    heading("Topics", { actions: changeButton("Create topic", createTopic, { class: "primary" }) }),
     h("div.row.gaps", filter(view, "Filter topics", list.refresh),
       checkbox("Show internal topics", { checked: Boolean(view.parameters.internal), onchange })),
     list,

@@ -3,7 +3,7 @@
 import { get, post } from "./api.js";
 import { h } from "./dom.js";
 import { duration, some } from "./format.js";
-import { badge, brokerChip, button, dialog, heading, live, notice, pagedTable } from "./widgets.js";
+import { badge, brokerChip, changeButton, dialog, heading, live, notice, pagedTable } from "./widgets.js";
 
 export function transactionsPage(view) {
   const abort = (name) => dialog({
@@ -25,7 +25,7 @@ export function transactionsPage(view) {
       "#Epoch": (row) => row.producer_epoch,
       "#Open for": (row) => duration(row.open_ms),
       "#Timeout": (row) => duration(row.timeout_ms),
-      "#": ({ id }) => h("span.row.actions", button("Abort", () => abort(id), { class: "danger", "aria-label": `Abort ${id}` })),
+      "#": ({ id }) => h("span.row.actions", changeButton("Abort", () => abort(id), { class: "danger", "aria-label": `Abort ${id}` })),
     }, "No transaction is open."))];
   });
   return [heading("Open transactions"), list];

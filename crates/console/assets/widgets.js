@@ -7,6 +7,13 @@ import { UNKNOWN, count, sentence } from "./format.js";
 const BROKER_COLORS = 8;
 const TOAST_MS = 6000;
 
+let isReadOnly = false;
+
+/** The server refuses changes by itself. This only hides their buttons. */
+export function setReadOnly(value) {
+  isReadOnly = value;
+}
+
 /** The address of a page. Empty parameters are left out. */
 export function href(path, parameters = {}) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
@@ -91,8 +98,10 @@ export function table(rows, columns, empty) {
   const entries = Object.entries(columns);
   const align = (title) => ({ class: title.startsWith("#") && "number" });
   const head = h("tr", entries.map(([title]) => h("th", { ...align(title), scope: "col" }, title.replace("#", ""))));
-  const line = (row) => h("tr", entries.map(([title, cell]) => h("td", align(title), cell(row) ?? UNKNOWN)));
-  return h("div.scroll", h("table", h("thead", head), h("tbody", rows.map(line))));
+  // A narrow screen shows each row as a block, with the titles beside the values.
+  const line = (row) => h("tr", entries.map(([title, cell]) =>
+    h("td", { ...align(title), "data-label": title.replace("#", "") }, cell(row) ?? UNKNOWN)));
+  return h("div.scroll", h("table.list", h("thead", head), h("tbody", rows.map(line))));
 }
 
 /** `page` is {index, size, total}. */
@@ -129,6 +138,11 @@ export function filter(view, label, refresh) {
 /** The key makes a refresh replace a button whose row now shows something else, so it cannot act on the wrong one. */
 export function button(label, onclick, attributes = {}) {
   return h("button", { type: "button", onclick, "data-key": attributes["aria-label"], ...attributes }, label);
+}
+
+/** A button that leads to a change. */
+export function changeButton(label, onclick, attributes = {}) {
+  return button(label, onclick, { ...attributes, hidden: isReadOnly });
 }
 
 export function field(label, control, hint) {

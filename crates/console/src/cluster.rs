@@ -258,7 +258,12 @@ impl Layout {
 
 /// Pages check this before they poll what needs it, so that they do not fill the audit log with denials.
 pub fn may_describe(cluster: &DescribeClusterResponse) -> bool {
-    cluster.cluster_authorized_operations & Operation::bit_field([Operation::Describe]) != 0
+    may(cluster, Operation::Describe)
+}
+
+/// Whether the user's ACLs allow an operation on the cluster.
+pub fn may(cluster: &DescribeClusterResponse, operation: Operation) -> bool {
+    cluster.cluster_authorized_operations & Operation::bit_field([operation]) != 0
 }
 
 pub fn lookup<T: Copy>(values: &ByPartition<T>, topic: &str, partition: i32) -> Option<T> {

@@ -24,6 +24,8 @@ pub struct Config {
     pub access: Result<Access, String>,
     pub hosts: Hosts,
     pub connect: Option<ConnectUrl>,
+    /// Refuses every change, whatever the user's ACLs allow.
+    pub is_read_only: bool,
 }
 
 /// How the console reaches the brokers. Holds the trust store's password, so it has no `Debug`.
@@ -60,7 +62,7 @@ impl Config {
     /// A console for loopback only, without Connect.
     #[must_use]
     pub fn new(access: Result<Access, String>) -> Self {
-        Self { access, hosts: Hosts::default(), connect: None }
+        Self { access, hosts: Hosts::default(), connect: None, is_read_only: false }
     }
 }
 

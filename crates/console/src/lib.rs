@@ -92,6 +92,9 @@ impl Console {
             return assets::get(request.method(), request.uri().path());
         }
         guard::check_origin(request.headers())?;
+        if self.0.config.is_read_only && !api::only_reads(request.method(), request.uri().path()) {
+            return Err(Error::new(StatusCode::FORBIDDEN, "this console is read-only (vltava.console.read.only)"));
+        }
         let permit = Arc::clone(&self.0.requests).try_acquire_owned();
         let permit = permit.map_err(|_| Error::busy(format!("the console is answering {MAX_REQUESTS} requests")))?;
         let shared = Arc::clone(&self.0);

@@ -34,6 +34,7 @@ pub fn from_config(config: &BrokerConfig) -> anyhow::Result<Option<Console>> {
         tracing::info!("the console cannot be used: {problem}");
     }
     console.connect = connect;
+    console.is_read_only = values.boolean("vltava.console.read.only");
     console.hosts = Hosts { names: values.list("vltava.console.hosts"), any_ip_address: !is_local };
     if !is_local {
         let advertised = config.listeners.iter().map(|listener| &listener.advertised);

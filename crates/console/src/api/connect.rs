@@ -1,38 +1,72 @@
-//! The status of the connectors of the configured Connect worker.
+//! The connectors of the configured Connect worker: shown and controlled.
 //!
-//! Only one route of the worker is read, and never a connector's configuration. If the worker asks for a login, the
-//! user supplies it: the console holds no credentials.
+//! A worker knows no ACLs, so the console asks the brokers what the user may do on the cluster: `Describe` for states
+//! and offsets, `DescribeConfigs` for configs, and `Alter` for changes. If the worker asks for a login, the user
+//! supplies it: the console holds no credentials.
 
-use std::collections::BTreeMap;
+mod secrets;
+mod worker;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::header::{AUTHORIZATION, HOST};
-use axum::http::{Request, StatusCode, Uri};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use axum::http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use vltava_host::{net, task};
-use vltava_types::ErrorCode;
+use serde_json::value::RawValue;
+use vltava_acl::Operation;
 
-use super::Reply;
-use crate::cluster::may_describe;
+use super::{Reply, done};
+use crate::cluster::may;
 use crate::sessions::User;
 use crate::{ConnectUrl, Error, Shared};
-
-const TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
+use secrets::Config;
+use worker::{Worker, segment};
 
 #[derive(Deserialize)]
-pub struct Login {
+pub struct Wanted {
     /// `user:password` for the worker's basic authentication.
     credentials: Option<String>,
+    /// Of a connector or a plugin, for the routes that concern one.
+    #[serde(default)]
+    name: String,
+}
+
+#[derive(Deserialize)]
+pub struct Change {
+    #[serde(flatten)]
+    wanted: Wanted,
+    #[serde(flatten)]
+    action: Action,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
+enum Action {
+    Create {
+        config: Config,
+    },
+    Configure {
+        config: Config,
+    },
+    Pause,
+    Resume,
+    Stop,
+    Restart {
+        only_failed: bool,
+    },
+    RestartTask {
+        task: u32,
+    },
+    /// The request's body as text, so that its numbers stay exact.
+    AlterOffsets {
+        offsets: String,
+    },
+    ResetOffsets,
+    ResetTopics,
+    Delete,
 }
 
 #[derive(Deserialize)]
@@ -67,38 +101,138 @@ struct LastError {
     message: String,
 }
 
-pub async fn status(State(shared): State<Arc<Shared>>, user: User, Json(login): Json<Login>) -> Reply {
-    let Some(ConnectUrl(url)) = &shared.config.connect else { return Ok(Json(json!({ "url": null }))) };
-    if !may_describe(&user.cluster.describe().await?) {
-        return Err(ErrorCode::ClusterAuthorizationFailed.into());
-    }
-    let failed = |cause: String| Error::unavailable(format!("cannot read Connect's status at {url}: {cause}"));
-    let response = tokio::time::timeout(TIMEOUT, get(url, login.credentials)).await;
-    let (status, body) =
-        response.map_err(|_| failed("no answer in time".into()))?.map_err(|e| failed(e.to_string()))?;
-    if status == StatusCode::UNAUTHORIZED {
-        return Ok(Json(json!({ "url": url.to_string(), "needs_login": true })));
-    }
-    if status != StatusCode::OK {
-        return Err(failed(format!("it answered {status}")));
-    }
-    let connectors: BTreeMap<String, Expanded> =
-        serde_json::from_slice(&body).map_err(|_| failed("the answer is not a list of connectors".into()))?;
-    let connectors: Vec<Status> = connectors.into_values().map(|expanded| expanded.status).collect();
-    Ok(Json(json!({ "url": url.to_string(), "connectors": connectors })))
+#[derive(Deserialize)]
+struct Topics {
+    topics: BTreeSet<String>,
 }
 
-async fn get(url: &Uri, credentials: Option<String>) -> Result<(StatusCode, Bytes), axum::BoxError> {
-    let authority = url.authority().ok_or("the URL has no host")?;
-    let stream = net::connect(authority.host().trim_matches(['[', ']']), url.port_u16().unwrap_or(80)).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends when the sender and the response are dropped.
-    task::spawn(connection);
-    let path = format!("{}/connectors?expand=status", url.path().trim_end_matches('/'));
-    let mut request = Request::get(path).header(HOST, authority.as_str());
-    if let Some(credentials) = credentials {
-        request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
+#[derive(Deserialize, Serialize)]
+struct Plugin {
+    class: String,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+}
+
+/// The definition of one of a plugin's settings.
+#[derive(Deserialize, Serialize)]
+struct Setting {
+    name: String,
+    #[serde(rename = "type")]
+    kind: String,
+    required: bool,
+    default_value: Option<String>,
+    documentation: Option<String>,
+}
+
+type App = State<Arc<Shared>>;
+
+pub async fn list(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    if shared.config.connect.is_none() {
+        return Ok(Json(json!({ "url": null })));
     }
-    let (head, body) = sender.send_request(request.body(Empty::<Bytes>::new())?).await?.into_parts();
-    Ok((head.status, Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
+    let (worker, may_change) = authorize(&shared, &user, &wanted, Operation::Describe).await?;
+    let connectors: BTreeMap<String, Expanded> = worker.get("/connectors?expand=status").await?;
+    let connectors: Vec<Status> = connectors.into_values().map(|expanded| expanded.status).collect();
+    Ok(Json(json!({ "url": worker.url.to_string(), "connectors": connectors, "may_change": may_change })))
+}
+
+pub async fn status(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    let (worker, may_change) = authorize(&shared, &user, &wanted, Operation::Describe).await?;
+    let status: Status = worker.get(&format!("{}/status", path_of(&wanted.name)?)).await?;
+    Ok(Json(json!({ "status": status, "may_change": may_change })))
+}
+
+pub async fn config(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    let (worker, may_change) = authorize(&shared, &user, &wanted, Operation::DescribeConfigs).await?;
+    let mut config: Config = worker.get(&format!("{}/config", path_of(&wanted.name)?)).await?;
+    let class = config.get("connector.class").cloned().flatten().unwrap_or_default();
+    let settings = match settings_of(&worker, class.trim()).await {
+        // The worker predates KIP-769, or no longer has the plugin.
+        Err(error) if error.status.is_client_error() => Vec::new(),
+        settings => settings?,
+    };
+    let passwords = settings.into_iter().filter(|setting| setting.kind == "PASSWORD").map(|setting| setting.name);
+    secrets::hide(&mut config, &passwords.collect());
+    Ok(Json(json!({ "config": config, "may_change": may_change })))
+}
+
+pub async fn topics(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    let (worker, may_change) = authorize(&shared, &user, &wanted, Operation::Describe).await?;
+    let used: BTreeMap<String, Topics> = worker.get(&format!("{}/topics", path_of(&wanted.name)?)).await?;
+    let topics: Vec<String> = used.into_values().flat_map(|used| used.topics).collect();
+    Ok(Json(json!({ "topics": topics, "may_change": may_change })))
+}
+
+/// The worker's answer as text, so that its numbers stay exact.
+pub async fn offsets(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    let (worker, may_change) = authorize(&shared, &user, &wanted, Operation::Describe).await?;
+    let offsets: Box<RawValue> = worker.get(&format!("{}/offsets", path_of(&wanted.name)?)).await?;
+    Ok(Json(json!({ "offsets": offsets.get(), "may_change": may_change })))
+}
+
+pub async fn plugins(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    let (worker, _) = authorize(&shared, &user, &wanted, Operation::Describe).await?;
+    Ok(Json(json!({ "plugins": worker.get::<Vec<Plugin>>("/connector-plugins").await? })))
+}
+
+pub async fn plugin(State(shared): App, user: User, Json(wanted): Json<Wanted>) -> Reply {
+    let (worker, _) = authorize(&shared, &user, &wanted, Operation::Describe).await?;
+    Ok(Json(json!({ "settings": settings_of(&worker, &wanted.name).await? })))
+}
+
+pub async fn change(State(shared): App, user: User, Json(Change { wanted, action }): Json<Change>) -> Reply {
+    let (worker, _) = authorize(&shared, &user, &wanted, Operation::Alter).await?;
+    let connector = path_of(&wanted.name)?;
+    let bare = |method, route: &str| (method, format!("{connector}{route}"), String::new());
+    let (method, path, body) = match action {
+        Action::Create { mut config } => {
+            secrets::restore(&mut config, &Config::new())?;
+            (Method::POST, "/connectors".to_owned(), json!({ "name": wanted.name, "config": config }).to_string())
+        }
+        Action::Configure { mut config } => {
+            // Reading it first also keeps the PUT from bringing back a connector that was deleted meanwhile.
+            let path = format!("{connector}/config");
+            secrets::restore(&mut config, &worker.get(&path).await?)?;
+            (Method::PUT, path, json!(config).to_string())
+        }
+        Action::Pause => bare(Method::PUT, "/pause"),
+        Action::Resume => bare(Method::PUT, "/resume"),
+        Action::Stop => bare(Method::PUT, "/stop"),
+        Action::Restart { only_failed } => {
+            bare(Method::POST, &format!("/restart?includeTasks=true&onlyFailed={only_failed}"))
+        }
+        Action::RestartTask { task } => bare(Method::POST, &format!("/tasks/{task}/restart")),
+        Action::AlterOffsets { offsets } => (Method::PATCH, format!("{connector}/offsets"), offsets),
+        Action::ResetOffsets => bare(Method::DELETE, "/offsets"),
+        Action::ResetTopics => bare(Method::PUT, "/topics/reset"),
+        Action::Delete => bare(Method::DELETE, ""),
+    };
+    worker.change(method, &path, body).await?;
+    done()
+}
+
+/// The only way to a [`Worker`]. Also returns whether the user may make changes.
+async fn authorize(
+    shared: &Shared,
+    user: &User,
+    wanted: &Wanted,
+    operation: Operation,
+) -> Result<(Worker, bool), Error> {
+    let Some(ConnectUrl(url)) = &shared.config.connect else {
+        return Err(Error::invalid("this broker has no vltava.console.connect.url"));
+    };
+    let described = user.cluster.describe().await?;
+    if !may(&described, operation) {
+        let message = format!("not authorized: this needs {operation:?} on the cluster (CLUSTER_AUTHORIZATION_FAILED)");
+        return Err(Error::new(StatusCode::FORBIDDEN, message));
+    }
+    Ok((Worker { url: url.clone(), credentials: wanted.credentials.clone() }, may(&described, Operation::Alter)))
+}
+
+async fn settings_of(worker: &Worker, class: &str) -> Result<Vec<Setting>, Error> {
+    worker.get(&format!("/connector-plugins/{}/config", segment(class)?)).await
+}
+
+fn path_of(connector: &str) -> Result<String, Error> {
+    Ok(format!("/connectors/{}", segment(connector)?))
 }

@@ -21,7 +21,11 @@ pub struct Credentials {
 /// The user, or else the mechanisms to log in with.
 pub async fn session(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Reply {
     match shared.user(&headers) {
-        Ok(user) => Ok(Json(json!({ "user": user.name, "version": env!("CARGO_PKG_VERSION") }))),
+        Ok(user) => Ok(Json(json!({
+            "user": user.name,
+            "version": env!("CARGO_PKG_VERSION"),
+            "read_only": shared.config.is_read_only,
+        }))),
         Err(error) if error.status == StatusCode::UNAUTHORIZED => {
             Ok(Json(json!({ "mechanisms": shared.access()?.mechanisms })))
         }

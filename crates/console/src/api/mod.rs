@@ -1,11 +1,14 @@
 //! The routes under `/api`. Names travel in queries and bodies, since a group's name can be any text.
 
+mod brokers;
+mod configs;
 mod connect;
 mod groups;
 mod lag;
 mod login;
 mod overview;
 mod produce;
+mod purge;
 mod records;
 mod reset;
 mod security;
@@ -14,6 +17,7 @@ mod transactions;
 
 use std::sync::{Arc, LazyLock};
 
+use axum::http::Method;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::de::Error as _;
@@ -26,6 +30,20 @@ pub use lag::Position;
 /// Rows on a page of topics or groups.
 const PAGE_SIZE: usize = 50;
 
+/// The routes that take a POST, for the sake of its body, and change nothing in the cluster or in Connect.
+const READING_POSTS: [&str; 10] = [
+    "/api/login",
+    "/api/logout",
+    "/api/records",
+    "/api/connect",
+    "/api/connect/plugins",
+    "/api/connect/plugin",
+    "/api/connector/status",
+    "/api/connector/config",
+    "/api/connector/topics",
+    "/api/connector/offsets",
+];
+
 /// Every handler except those of `login` takes a [`User`](crate::sessions::User), which requires a session.
 pub fn routes() -> Router<Arc<Shared>> {
     static ROUTES: LazyLock<Router<Arc<Shared>>> = LazyLock::new(|| {
@@ -35,13 +53,17 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/logout", post(login::log_out))
             .route("/api/cluster", get(overview::cluster))
             .route("/api/throughput", get(overview::throughput))
+            .route("/api/broker/configs", get(configs::of_broker).post(configs::change_broker))
+            .route("/api/broker/directories", get(brokers::log_directories))
             .route("/api/topics", get(topics::list))
             .route("/api/topics/create", post(topics::create))
             .route("/api/topics/lag", get(groups::of_topics))
             .route("/api/topic", get(topics::describe))
-            .route("/api/topic/configs", get(topics::configs).post(topics::configure))
+            .route("/api/topic/configs", get(configs::of_topic).post(configs::change_topic))
             .route("/api/topic/partitions", post(topics::add_partitions))
             .route("/api/topic/delete", post(topics::delete))
+            .route("/api/topic/purge/preview", post(purge::preview))
+            .route("/api/topic/purge", post(purge::apply))
             .route("/api/records", post(records::read))
             .route("/api/produce", post(produce::produce))
             .route("/api/groups", get(groups::list))
@@ -55,9 +77,21 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/acls", get(security::acls).post(security::create_acl))
             .route("/api/acls/delete", post(security::delete_acl))
             .route("/api/quotas", get(security::quotas))
-            .route("/api/connect", post(connect::status))
+            .route("/api/connect", post(connect::list))
+            .route("/api/connect/plugins", post(connect::plugins))
+            .route("/api/connect/plugin", post(connect::plugin))
+            .route("/api/connector/status", post(connect::status))
+            .route("/api/connector/config", post(connect::config))
+            .route("/api/connector/topics", post(connect::topics))
+            .route("/api/connector/offsets", post(connect::offsets))
+            .route("/api/connector/change", post(connect::change))
     });
     ROUTES.clone()
+}
+
+/// Whether a read-only console serves the request. A new route counts as a change until it is listed.
+pub fn only_reads(method: &Method, path: &str) -> bool {
+    method == Method::GET || method == Method::HEAD || READING_POSTS.contains(&path)
 }
 
 type Reply = Result<Json<Value>, Error>;

@@ -20,7 +20,7 @@ use crate::cluster::{ByPartition, Cluster, Layout, address, lookup, may_describe
 use crate::sessions::User;
 
 const DESCRIBE_QUORUM_VERSION: i16 = 2;
-const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
+pub const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
 
 /// During an election the sample goes out without a controller.
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(300);

@@ -1,7 +1,5 @@
 //! Writes one record, once, with `acks=all`.
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -9,15 +7,22 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::json;
 use vltava_client::producer::partitioner::partition_of_key;
+use vltava_client::{ApiError, ClientError};
 use vltava_host::{clock, random};
 use vltava_protocol::batch::BatchBuilder;
+use vltava_protocol::make;
+use vltava_protocol::messages::ProduceRequest;
+use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use vltava_protocol::messages::produce_response::PartitionProduceResponse;
+use vltava_types::ErrorCode;
 
 use super::{Long, Reply};
 use crate::Error;
 use crate::sessions::User;
 
+const PRODUCE_VERSION: i16 = 9;
 const ACKS_ALL: i16 = -1;
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT_MS: i32 = 10_000;
 
 /// The key and the value are in Base64. Headers are text.
 #[derive(Deserialize)]
@@ -44,15 +49,36 @@ pub async fn produce(User { cluster, .. }: User, Json(record): Json<NewRecord>) 
         record.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))).collect();
     let mut batch = BatchBuilder::new();
     batch.append(clock::now(), key.as_deref(), value.as_deref(), &headers);
-    let mut admin = cluster.admin().await?;
-    match admin.client().produce(&record.topic, partition, batch.build(), ACKS_ALL, TIMEOUT).await.map_err(Error::from)
-    {
-        Ok(produced) => Ok(Json(json!({ "partition": partition, "offset": Long(produced.base_offset.value()) }))),
-        Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
-            Err(Error::unavailable(format!("{}; check whether the record was written before you retry", error.message)))
-        }
-        Err(error) => Err(error),
+    let data = make!(PartitionProduceData { index: partition, records: Some(batch.build()) });
+    let topic_data = vec![make!(TopicProduceData { name: record.topic.as_str().into(), partition_data: vec![data] })];
+    let request = make!(ProduceRequest { acks: ACKS_ALL, timeout_ms: TIMEOUT_MS, topic_data });
+    let leader = layout.leader(&record.topic, partition);
+    let leader = leader.ok_or_else(|| Error::unavailable(format!("partition {partition} has no leader")))?;
+    // Not through the pooled connections, which repeat a request.
+    let response = cluster.admin().await?.client().call_broker(leader, PRODUCE_VERSION, &request).await;
+    let response = response.map_err(|error| uncertain(error.into()))?;
+    let outcome = response.responses.first().and_then(|topic| topic.partition_responses.first());
+    let offset = offset(outcome.ok_or_else(|| uncertain(ClientError::Incomplete.into()))?)?;
+    Ok(Json(json!({ "partition": partition, "offset": offset })))
+}
+
+/// The record's offset, or the broker's reason for refusing it.
+fn offset(outcome: &PartitionProduceResponse) -> Result<Long, Error> {
+    // The message for the batch only counts the records that were rejected.
+    let reason = outcome.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
+    let Err(mut refusal) = ApiError::check(outcome.error_code, reason.or(outcome.error_message.as_ref())) else {
+        return Ok(Long(outcome.base_offset));
+    };
+    let code = refusal.code;
+    refusal.message = refusal.message.map(|reason| format!("{} ({code})", reason.trim_end_matches('.')));
+    Err(if code == ErrorCode::NotEnoughReplicas { refusal.into() } else { uncertain(refusal.into()) })
+}
+
+fn uncertain(mut error: Error) -> Error {
+    if error.status == StatusCode::SERVICE_UNAVAILABLE {
+        error.message += "; check whether the record was written before you retry";
     }
+    error
 }
 
 fn decode(text: Option<String>) -> Result<Option<Vec<u8>>, Error> {

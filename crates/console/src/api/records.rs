@@ -4,6 +4,13 @@
 //! `progress` has a cursor after the records sent so far, or null if none are left, and the page sends the last one back
 //! to continue. Closing the connection cancels the read.
 
+mod backward;
+mod filter;
+mod forward;
+mod scan;
+mod search;
+mod selection;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,17 +20,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use regex::bytes::{Regex, RegexBuilder};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_client::consumer::{IsolationLevel, OffsetReset};
-use vltava_client::{Consumer, ConsumerRecord, Start, TopicPartition};
+use vltava_client::{Consumer, Start, TopicPartition};
 use vltava_host::task;
 use vltava_types::Offset;
 
@@ -31,6 +34,10 @@ use super::Long;
 use crate::cluster::{Cluster, lookup};
 use crate::sessions::User;
 use crate::{Body, Error, MAX_READS, Shared};
+use backward::Backward;
+use forward::Forward;
+use scan::{Range, Ranges, Scan};
+use selection::Selection;
 
 /// One response ends after this long. The session is checked again when the page continues.
 const READ_TIME: Duration = Duration::from_secs(20);
@@ -41,16 +48,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Records in one response; for a tail, in one progress interval.
-const MAX_LIMIT: usize = 500;
-const MAX_QUERY_BYTES: usize = 1024;
+/// A backward read seeks all the time, and each seek waits for the poll and the fetch before it.
+const BACKWARD_WAIT: Duration = Duration::from_millis(5);
+
 const FETCH_BYTES: i32 = 2 * 1024 * 1024;
-
-/// A list shows this much of a key or value, and of all headers together.
-const PREVIEW_BYTES: usize = 8 * 1024;
-
-/// Offsets that are read to find the newest records, over all partitions.
-const NEWEST_WINDOW: usize = 20_000;
 
 /// The end of a tail's range.
 const UNBOUNDED: i64 = i64::MAX;
@@ -65,16 +66,20 @@ pub struct Wanted {
     /// Text that the key, the value or a header must contain, in any case.
     #[serde(default)]
     query: String,
+    /// See [`filter`].
+    #[serde(default)]
+    filter: String,
     limit: usize,
     #[serde(default)]
     read_committed: bool,
     /// Do not truncate. Only for one record.
     #[serde(default)]
     whole: bool,
-    /// `[partition, next offset, end offset]` from an earlier response.
+    /// The ranges to read, as `[partition, start offset, end offset]`. `from` then gives only the direction.
     cursor: Option<Vec<(i32, Long, Long)>>,
 }
 
+/// Only `Newest` reads backwards.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(tag = "from", content = "value", rename_all = "lowercase")]
 enum Origin {
@@ -85,25 +90,13 @@ enum Origin {
     Tail,
 }
 
-/// What is left to read of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Range {
-    next: i64,
-    end: i64,
-}
-
-/// The progress of a read, and the records that await sending. Performs no I/O.
-struct Scan {
-    ranges: BTreeMap<i32, Range>,
-    pattern: Option<Regex>,
-    limit: usize,
-    /// Beyond the limit, newer records replace older ones. Otherwise the limit ends the read.
-    keeps_newest: bool,
-    preview_bytes: usize,
-    /// By timestamp, partition and offset.
-    found: BTreeMap<(i64, i32, i64), Value>,
-    scanned: u64,
-    matched: usize,
+/// What a read without a cursor found when it began. From this the page makes cursors for both directions.
+#[derive(Default, Serialize)]
+struct Logs {
+    /// `[partition, log start offset, origin, end offset]`.
+    offsets: Vec<(i32, Long, Long, Long)>,
+    /// The partitions whose leader does not answer.
+    unavailable: Vec<i32>,
 }
 
 pub async fn read(
@@ -111,34 +104,26 @@ pub async fn read(
     user: User,
     Json(wanted): Json<Wanted>,
 ) -> Result<Response, Error> {
-    let mut scan = Scan::new(&wanted)?;
+    let selection = Selection::new(&wanted)?;
     let permit = Arc::clone(&shared.reads).try_acquire_owned();
     let permit = permit.map_err(|_| Error::busy(format!("the console is running {MAX_READS} searches and tails")))?;
-    let unavailable;
-    (scan.ranges, unavailable) = ranges(&user.cluster, &wanted).await?;
-    let mut consumer = user.cluster.consumer(|config| {
-        config.auto_offset_reset = OffsetReset::Earliest;
-        config.fetch_max_bytes = FETCH_BYTES;
-        config.max_poll_records = 2_000;
-        if wanted.read_committed {
-            config.isolation_level = IsolationLevel::ReadCommitted;
-        }
-    });
-    let start = |(partition, range): (i32, Range)| {
-        (TopicPartition::new(&wanted.topic, partition), Start::Offset(Offset(range.next)))
+    let (ranges, logs) = ranges(&user.cluster, &wanted).await?;
+    let mut consumer = consumer(&user.cluster, &wanted, ranges.len());
+    let mut scan: Box<dyn Scan> = match wanted.from {
+        Origin::Newest => Box::new(Backward::new(selection, ranges)),
+        from => Box::new(Forward::new(selection, ranges, from == Origin::Tail)),
     };
-    consumer.assign(scan.open_ranges().map(start));
     let (lines, mut receiver) = mpsc::channel(4);
     task::spawn(async move {
         let _permit = permit;
         let work = async {
-            send(&lines, json!({ "start": { "remaining": scan.remaining(), "unavailable": unavailable } })).await;
-            flush(&mut scan, &lines).await;
-            let last = match run(&mut consumer, &mut scan, wanted.from == Origin::Tail, &lines).await {
+            send(&lines, json!({ "start": logs })).await;
+            flush(scan.as_mut(), &lines).await;
+            let last = match run(&mut consumer, scan.as_mut(), &wanted, &lines).await {
                 Ok(()) => json!({ "end": true }),
                 Err(error) => json!({ "error": error.message }),
             };
-            flush(&mut scan, &lines).await;
+            flush(scan.as_mut(), &lines).await;
             send(&lines, last).await;
         };
         tokio::select! {
@@ -154,8 +139,7 @@ pub async fn read(
     Ok((headers, Body::from_stream(stream)).into_response())
 }
 
-/// The range of each partition, and the partitions whose leader does not answer.
-async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(BTreeMap<i32, Range>, Vec<i32>), Error> {
+async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(Ranges, Option<Logs>), Error> {
     let mut layout = cluster.layout_of(&wanted.topic).await?;
     let topic = layout.topics.get_mut(&wanted.topic).expect("the layout is of this topic");
     topic.partitions.retain(|partition| wanted.partition.is_none_or(|only| only == partition.partition_index));
@@ -165,39 +149,70 @@ async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(BTreeMap<i32, Ran
     }
     if let Some(cursor) = &wanted.cursor {
         let known = cursor.iter().filter(|(partition, ..)| partitions.binary_search(partition).is_ok());
-        let ranges = known.map(|(partition, next, end)| (*partition, Range { next: next.0.max(0), end: end.0 }));
-        return Ok((ranges.collect(), Vec::new()));
+        let ranges = known.map(|(partition, start, end)| (*partition, Range { start: start.0.max(0), end: end.0 }));
+        return Ok((ranges.collect(), None));
     }
-    let first = if let Origin::Time(Long(time)) = wanted.from { time.max(0) } else { EARLIEST };
-    let (firsts, ends) = tokio::join!(
-        cluster.offsets(&layout, first, wanted.read_committed),
-        cluster.offsets(&layout, LATEST, wanted.read_committed)
-    );
-    let window = wanted.limit.min(NEWEST_WINDOW.div_ceil(partitions.len())) as i64;
-    let (mut ranges, mut unavailable) = (BTreeMap::new(), Vec::new());
+    let offsets = |timestamp| cluster.offsets(&layout, timestamp, wanted.read_committed);
+    let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
+    let by_time = if let Origin::Time(Long(time)) = wanted.from { &offsets(time.max(0)).await } else { &starts };
+    let (mut ranges, mut logs) = (BTreeMap::new(), Logs::default());
     for partition in partitions {
-        match lookup(&firsts, &wanted.topic, partition).zip(lookup(&ends, &wanted.topic, partition)) {
-            Some((first, end)) => _ = ranges.insert(partition, wanted.from.range(first, end, window)),
-            None => unavailable.push(partition),
-        }
+        let found = [&starts, by_time, &ends].map(|offsets| lookup(offsets, &wanted.topic, partition));
+        let [Some(start), Some(by_time), Some(end)] = found else {
+            logs.unavailable.push(partition);
+            continue;
+        };
+        let origin = wanted.from.offset(start, by_time, end);
+        let range = match wanted.from {
+            Origin::Newest => Range { start, end },
+            Origin::Tail => Range { start: origin, end: UNBOUNDED },
+            Origin::Oldest | Origin::Offset(_) | Origin::Time(_) => Range { start: origin, end },
+        };
+        ranges.insert(partition, range);
+        logs.offsets.push((partition, Long(start), Long(origin), Long(end)));
     }
-    Ok((ranges, unavailable))
+    Ok((ranges, Some(logs)))
+}
+
+fn consumer(cluster: &Cluster, wanted: &Wanted, partitions: usize) -> Consumer {
+    cluster.consumer(|config| {
+        config.auto_offset_reset = OffsetReset::Earliest;
+        config.fetch_max_bytes = FETCH_BYTES;
+        config.max_poll_records = 2_000;
+        if wanted.read_committed {
+            config.isolation_level = IsolationLevel::ReadCommitted;
+        }
+        if wanted.from == Origin::Newest {
+            config.fetch_max_wait = BACKWARD_WAIT;
+            // What a fetch returns beyond a window's end is discarded.
+            config.max_partition_fetch_bytes = FETCH_BYTES / partitions.clamp(2, backward::MAX_WINDOWS) as i32;
+        }
+    })
 }
 
 async fn run(
     consumer: &mut Consumer,
-    scan: &mut Scan,
-    is_tail: bool,
+    scan: &mut dyn Scan,
+    wanted: &Wanted,
     lines: &mpsc::Sender<String>,
 ) -> Result<(), Error> {
+    let is_backward = wanted.from == Origin::Newest;
     let started = Instant::now();
-    let (mut reported, mut advanced, mut remaining) = (started, started, scan.remaining());
-    while !scan.is_full() && scan.open_ranges().next().is_some() && started.elapsed() < READ_TIME {
-        let records = consumer.poll(POLL_TIMEOUT).await?;
+    let (mut reported, mut advanced, mut awaited) = (started, started, None);
+    while !scan.is_done() {
+        if started.elapsed() >= READ_TIME {
+            scan.on_timeout();
+            break;
+        }
+        if let Some(assignment) = scan.next_assignment() {
+            let start = |(index, offset)| (TopicPartition::new(&wanted.topic, index), Start::Offset(Offset(offset)));
+            consumer.assign(assignment.into_iter().map(start));
+        }
+        let records = consumer.poll(if is_backward { BACKWARD_WAIT } else { POLL_TIMEOUT }).await?;
         scan.take(&records);
         let is_due = reported.elapsed() >= PROGRESS_INTERVAL;
-        if (is_due || records.is_empty()) && !scan.is_full() {
-            // Positions also pass markers, aborted records and what compaction removed.
+        // A forward read may have thousands of partitions assigned.
+        if is_due || records.is_empty() || is_backward {
             for (partition, position) in consumer.positions() {
                 if scan.advance(partition.partition, position.value()) {
                     consumer.pause(&partition);
@@ -206,16 +221,12 @@ async fn run(
         }
         if is_due {
             reported = Instant::now();
-            // The newest records are known only at the end.
-            if is_tail || !scan.keeps_newest {
-                flush(scan, lines).await;
-            }
-            if is_tail || std::mem::replace(&mut remaining, scan.remaining()) != remaining {
-                advanced = reported;
-            } else if advanced.elapsed() >= STALL_TIMEOUT {
-                let (partition, _) = scan.open_ranges().next().unwrap_or((0, Range { next: 0, end: 0 }));
-                return Err(Error::unavailable(format!("the leader of partition {partition} does not answer")));
-            }
+            flush(scan, lines).await;
+        }
+        if std::mem::replace(&mut awaited, scan.awaited()) != awaited || !records.is_empty() {
+            advanced = Instant::now();
+        } else if let Some((partition, _)) = awaited.filter(|_| advanced.elapsed() >= STALL_TIMEOUT) {
+            return Err(Error::unavailable(format!("the leader of partition {partition} does not answer")));
         }
         // Other pages share this thread.
         tokio::task::yield_now().await;
@@ -223,16 +234,17 @@ async fn run(
     Ok(())
 }
 
-async fn flush(scan: &mut Scan, lines: &mpsc::Sender<String>) {
-    for record in std::mem::take(&mut scan.found).into_values() {
+async fn flush(scan: &mut dyn Scan, lines: &mpsc::Sender<String>) {
+    let (records, progress) = scan.report();
+    for record in records {
         send(lines, json!({ "record": record })).await;
     }
     let progress = json!({
-        "scanned": scan.scanned,
-        "matched": scan.matched,
-        "remaining": scan.remaining(),
-        "cursor": scan.cursor(),
-        "full": scan.is_full(),
+        "scanned": progress.scanned,
+        "matched": progress.matched,
+        "remaining": progress.remaining(),
+        "cursor": progress.cursor(),
+        "full": progress.is_full,
     });
     send(lines, json!({ "progress": progress })).await;
 }
@@ -243,179 +255,27 @@ async fn send(lines: &mpsc::Sender<String>, line: Value) {
 }
 
 impl Origin {
-    /// `first` is the log start offset, or for a time that time's offset, which is -1 if no record is that late.
-    fn range(self, first: i64, end: i64, window: i64) -> Range {
-        let next = match self {
-            Self::Tail => return Range { next: end, end: UNBOUNDED },
-            Self::Time(_) if first < 0 => end,
-            Self::Oldest | Self::Time(_) => first,
-            Self::Newest => first.max(end - window),
-            Self::Offset(Long(offset)) => first.max(offset),
+    /// Where a read begins in a log. `by_time` is the offset for its time, or -1 if no record is that late.
+    fn offset(self, start: i64, by_time: i64, end: i64) -> i64 {
+        let offset = match self {
+            Self::Oldest => start,
+            Self::Offset(Long(offset)) => offset,
+            Self::Time(_) if by_time >= 0 => by_time,
+            Self::Time(_) | Self::Newest | Self::Tail => end,
         };
-        Range { next: next.min(end), end }
+        offset.max(start).min(end)
     }
-}
-
-impl Scan {
-    fn new(wanted: &Wanted) -> Result<Self, Error> {
-        let max_limit = if wanted.whole { 1 } else { MAX_LIMIT };
-        if !(1..=max_limit).contains(&wanted.limit) {
-            return Err(Error::invalid(format!("the limit must be between 1 and {max_limit}")));
-        }
-        if wanted.query.len() > MAX_QUERY_BYTES {
-            return Err(Error::invalid(format!("the search text is longer than {MAX_QUERY_BYTES} bytes")));
-        }
-        let pattern = || RegexBuilder::new(&regex::escape(&wanted.query)).case_insensitive(true).build();
-        let pattern = (!wanted.query.is_empty()).then(pattern).transpose();
-        Ok(Self {
-            ranges: BTreeMap::new(),
-            pattern: pattern.map_err(|error| Error::invalid(error.to_string()))?,
-            limit: wanted.limit,
-            keeps_newest: matches!(wanted.from, Origin::Newest | Origin::Tail),
-            preview_bytes: if wanted.whole { usize::MAX } else { PREVIEW_BYTES },
-            found: BTreeMap::new(),
-            scanned: 0,
-            matched: 0,
-        })
-    }
-
-    fn take(&mut self, records: &[ConsumerRecord]) {
-        let mut matches = Vec::new();
-        for record in records {
-            if self.is_full() {
-                break;
-            }
-            let offset = record.offset.value();
-            let is_wanted = self.ranges.get(&record.partition).is_some_and(|r| (r.next..r.end).contains(&offset));
-            self.advance(record.partition, offset.saturating_add(1));
-            self.scanned += u64::from(is_wanted);
-            if is_wanted && self.matches(record) {
-                self.matched += 1;
-                matches.push(record);
-            }
-        }
-        // Newest first, so that few records are encoded only to be replaced.
-        for record in matches.into_iter().rev() {
-            let key = (record.timestamp.value(), record.partition, record.offset.value());
-            if self.found.len() < self.limit || self.found.first_key_value().is_some_and(|(oldest, _)| *oldest < key) {
-                self.found.insert(key, encode(record, self.preview_bytes));
-            }
-            if self.found.len() > self.limit {
-                self.found.pop_first();
-            }
-        }
-    }
-
-    /// Returns whether the partition is finished.
-    fn advance(&mut self, partition: i32, position: i64) -> bool {
-        self.ranges.get_mut(&partition).is_none_or(|range| {
-            range.next = range.next.max(position).min(range.end);
-            range.next == range.end
-        })
-    }
-
-    fn matches(&self, record: &ConsumerRecord) -> bool {
-        let Some(pattern) = &self.pattern else { return true };
-        let headers = record.headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
-        [record.key.as_ref(), record.value.as_ref()]
-            .into_iter()
-            .chain(headers)
-            .flatten()
-            .any(|part| pattern.is_match(part))
-    }
-
-    fn is_full(&self) -> bool {
-        !self.keeps_newest && self.matched >= self.limit
-    }
-
-    fn open_ranges(&self) -> impl Iterator<Item = (i32, Range)> {
-        self.ranges.iter().map(|(partition, range)| (*partition, *range)).filter(|(_, range)| range.next < range.end)
-    }
-
-    /// In offsets.
-    fn remaining(&self) -> Long {
-        Long(self.open_ranges().fold(0, |sum: i64, (_, range)| sum.saturating_add(range.end - range.next)))
-    }
-
-    fn cursor(&self) -> Option<Vec<(i32, Long, Long)>> {
-        let open = self.open_ranges().map(|(partition, range)| (partition, Long(range.next), Long(range.end)));
-        Some(open.collect::<Vec<_>>()).filter(|open| !open.is_empty())
-    }
-}
-
-/// Keys, values and headers are `{base64, size}` or null. The server never interprets them.
-fn encode(record: &ConsumerRecord, max_bytes: usize) -> Value {
-    let part =
-        |bytes: &Bytes| json!({ "base64": STANDARD.encode(&bytes[..bytes.len().min(max_bytes)]), "size": bytes.len() });
-    let mut header_bytes = 0;
-    let headers = record.headers.iter().take_while(|header| {
-        // The constant bounds the number of empty headers.
-        header_bytes += 32 + header.key.len() + header.value.as_ref().map_or(0, Bytes::len);
-        header_bytes <= max_bytes
-    });
-    let headers: Vec<_> = headers.map(|header| (part(&header.key), header.value.as_ref().map(part))).collect();
-    let is_cut = |bytes: &Option<Bytes>| bytes.as_ref().is_some_and(|bytes| bytes.len() > max_bytes);
-    json!({
-        "partition": record.partition,
-        "offset": Long(record.offset.value()),
-        "timestamp": Long(record.timestamp.value()),
-        "key": record.key.as_ref().map(part),
-        "value": record.value.as_ref().map(part),
-        "truncated": is_cut(&record.key) || is_cut(&record.value) || headers.len() < record.headers.len(),
-        "headers": headers,
-    })
 }
 
 #[cfg(test)]
 mod tests {
-    use vltava_protocol::batch::TimestampType;
-    use vltava_types::{LeaderEpoch, TimestampMs};
-
     use super::*;
 
-    /// Scans offsets 0 to 5 of a partition that ended at 5 when the read began. Odd offsets hold "Ódd.".
-    fn scan(from: &str, query: &str, limit: usize) -> (Vec<i64>, Option<i64>) {
-        let wanted = json!({ "topic": "t", "from": from, "query": query, "limit": limit });
-        let mut scan = Scan::new(&serde_json::from_value(wanted).unwrap()).unwrap();
-        scan.ranges.insert(0, Range { next: 0, end: 5 });
-        let record = |offset: i64| ConsumerRecord {
-            topic: "t".into(),
-            partition: 0,
-            offset: Offset(offset),
-            leader_epoch: LeaderEpoch(0),
-            timestamp: TimestampMs(offset),
-            timestamp_type: TimestampType::CreateTime,
-            key: None,
-            value: Some(if offset % 2 == 1 { "Ódd." } else { "even" }.into()),
-            headers: Vec::new(),
-        };
-        for records in (0..6).map(record).collect::<Vec<_>>().chunks(4) {
-            scan.take(records);
-        }
-        (scan.found.keys().map(|(_, _, offset)| *offset).collect(), scan.cursor().map(|cursor| cursor[0].1.0))
-    }
-
     #[test]
-    fn a_full_page_continues_after_its_last_record() {
-        assert_eq!(scan("oldest", "", 3), (vec![0, 1, 2], Some(3)));
-        assert_eq!(scan("oldest", "ódd", 1), (vec![1], Some(2)));
-    }
-
-    #[test]
-    fn a_search_is_literal_and_stops_at_the_end_that_it_began_with() {
-        assert_eq!(scan("oldest", ".", 50), (vec![1, 3], None));
-    }
-
-    #[test]
-    fn newer_records_replace_older_ones() {
-        assert_eq!(scan("newest", "", 2), (vec![3, 4], None));
-    }
-
-    #[test]
-    fn a_range_lies_within_the_log() {
-        let next = |from: Origin, first| from.range(first, 100, 50).next;
-        assert_eq!([next(Origin::Newest, 10), next(Origin::Newest, 70)], [50, 70]);
-        assert_eq!([next(Origin::Offset(Long(-5)), 10), next(Origin::Offset(Long(i64::MAX)), 10)], [10, 100]);
-        assert_eq!([next(Origin::Time(Long(1)), 20), next(Origin::Time(Long(1)), -1)], [20, 100]);
+    fn a_read_begins_within_the_log() {
+        let offset = |from: Origin, by_time| from.offset(10, by_time, 100);
+        assert_eq!([offset(Origin::Oldest, 10), offset(Origin::Newest, 10)], [10, 100]);
+        assert_eq!([offset(Origin::Offset(Long(-5)), 10), offset(Origin::Offset(Long(i64::MAX)), 10)], [10, 100]);
+        assert_eq!([offset(Origin::Time(Long(1)), 20), offset(Origin::Time(Long(1)), -1)], [20, 100]);
     }
 }

@@ -1,4 +1,4 @@
-//! Topics: listed, described, created, configured and deleted.
+//! Topics: listed, described, created, grown and deleted.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,7 @@ use axum::Json;
 use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
-use vltava_client::admin::{ConfigChange, ConfigResourceType, EARLIEST, LATEST};
-use vltava_client::{ApiError, ClientError};
+use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -18,10 +17,6 @@ use crate::Error;
 use crate::cluster::{ByPartition, Cluster, Layout, lookup};
 use crate::sessions::User;
 
-/// `ConfigSource` on the wire.
-const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-const DEFAULT_CONFIG: i8 = 5;
-
 #[derive(Deserialize)]
 pub struct NewTopic {
     name: String,
@@ -29,14 +24,6 @@ pub struct NewTopic {
     partitions: Option<i32>,
     replication_factor: Option<i16>,
     configs: BTreeMap<String, String>,
-}
-
-#[derive(Deserialize)]
-pub struct NewConfig {
-    name: String,
-    config: String,
-    /// Null removes the override.
-    value: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -99,29 +86,6 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
         })
     });
     Ok(Json(json!({ "partitions": partitions.collect::<Vec<_>>() })))
-}
-
-pub async fn configs(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
-    let resources = [(ConfigResourceType::Topic, name)];
-    let mut results = cluster.admin().await?.describe_configs(None, &resources).await?;
-    let mut result = results.pop().ok_or(ClientError::Incomplete)?;
-    ApiError::check(result.error_code, result.error_message.as_ref())?;
-    result.configs.sort_by_key(|config| (config.config_source != DYNAMIC_TOPIC_CONFIG, config.name.clone()));
-    let configs = result.configs.iter().map(|config| {
-        let source = match config.config_source {
-            DYNAMIC_TOPIC_CONFIG => "topic",
-            DEFAULT_CONFIG => "default",
-            _ => "broker",
-        };
-        json!({ "name": config.name.as_str(), "value": config.value.as_deref(), "source": source })
-    });
-    Ok(Json(json!({ "configs": configs.collect::<Vec<_>>() })))
-}
-
-pub async fn configure(User { cluster, .. }: User, Json(new): Json<NewConfig>) -> Reply {
-    let changes = [ConfigChange { name: new.config, value: new.value }];
-    cluster.admin().await?.alter_configs(None, ConfigResourceType::Topic, &new.name, &changes).await?;
-    done()
 }
 
 pub async fn create(User { cluster, .. }: User, Json(new): Json<NewTopic>) -> Reply {

@@ -1,0 +1,94 @@
+// Brokers: the list, and one broker's configs and log directories.
+
+import { get, post } from "./api.js";
+import { configsTab } from "./configs.js";
+import { h, render } from "./dom.js";
+import { UNKNOWN, bytes, count } from "./format.js";
+import {
+  badge, brokerChip, brokerColor, field, heading, href, live, notice, select, table, tabs, tile,
+} from "./widgets.js";
+
+const IDLE = { leaders: 0, replicas: 0, inSync: 0 };
+
+export function brokersPage(view) {
+  return [heading("Brokers"), watching(view, () => h("div.card", brokerTable(view.monitor)))];
+}
+
+export function brokerPage(view) {
+  const id = view.parameters.id ?? "";
+  const title = heading(`Broker ${id}`, { parent: "Brokers" });
+  if (!/^\d{1,10}$/.test(id)) return [title, notice("a broker's id is a number", "bad")];
+  const summary = watching(view, () => brokerSummary(view.monitor, Number(id)));
+  return [title, summary, tabs(view, { id }, { Configuration: brokerConfigsTab, Storage: storageTab })];
+}
+
+/** `columns` follow the usual ones. */
+export function brokerTable({ cluster: { brokers, quorum, load, partitions }, isQuorumLost }, columns) {
+  const of = (id) => load.get(id) ?? IDLE;
+  return table(brokers, {
+    Broker: ({ id, address, rack }) =>
+      h("span.row", brokerChip(id), h("a.name", { href: href("broker", { id: String(id) }) }, address), rack && badge(rack)),
+    State: ({ id, live }) => isQuorumLost ? badge("Unknown") : h("span.row",
+      live ? badge("Up", "good") : badge("Down", "bad"), quorum?.leader === id && badge("Controller", "accent")),
+    Leaders: ({ id }) => h("span.row",
+      h("progress", { class: brokerColor(id), max: partitions || 1, value: of(id).leaders, "aria-hidden": "true" }),
+      count(of(id).leaders)),
+    "#In sync": ({ id }) => `${count(of(id).inSync)} of ${count(of(id).replicas)}`,
+    ...columns,
+  });
+}
+
+/** An element that follows the monitor's samples. */
+function watching({ monitor, signal }, content) {
+  const element = h("div");
+  const show = () => {
+    element.classList.toggle("stale", monitor.error != null);
+    render(element, monitor.cluster && content());
+  };
+  monitor.addEventListener("change", show, { signal });
+  show();
+  return element;
+}
+
+function brokerSummary({ cluster: { brokers, quorum, load }, isQuorumLost }, id) {
+  const broker = brokers.find((each) => each.id === id);
+  if (!broker) return null;
+  const { leaders, replicas, inSync } = load.get(id) ?? IDLE;
+  const role = quorum?.leader === id ? "Controller" : quorum?.voters.includes(id) ? "Voter" : "Observer";
+  const place = [broker.address, broker.rack && `rack ${broker.rack}`].filter(Boolean).join(", ");
+  return h("div.tiles",
+    isQuorumLost ? tile("State", UNKNOWN, place) : tile("State", broker.live ? "Up" : "Down", place, !broker.live && "bad"),
+    tile("Role", quorum ? role : UNKNOWN, "in the metadata quorum"),
+    tile("Leads", count(leaders), "partitions"),
+    tile("In sync", `${count(inSync)} of ${count(replicas)}`, "replicas", inSync < replicas && "warn"));
+}
+
+function brokerConfigsTab(view) {
+  const id = Number(view.parameters.id);
+  return configsTab(view, {
+    load: () => get("broker/configs", { id }, view.signal),
+    change: ({ name, source }, value, form) =>
+      post("broker/configs", { id: (form?.scope ?? source) === "cluster" ? null : id, config: name, value }),
+    resets: {
+      broker: `Broker ${id} will use the cluster's value, or else that of its properties file or the default.`,
+      cluster: "Every broker without a value of its own will use that of its properties file, or the default.",
+    },
+    fields: ({ source }) =>
+      field("Applies to", select({ name: "scope" }, [["broker", `Broker ${id}`], ["cluster", "All brokers"]], source),
+        "A broker's own value overrides the one for all."),
+  });
+}
+
+function storageTab(view) {
+  return live(view, 3000, async () => {
+    const { directories } = await get("broker/directories", { id: view.parameters.id }, view.signal);
+    return h("div.card", table(directories, {
+      "Log directory": ({ path }) => h("code", path),
+      State: ({ error }) => (error ? badge(`Offline: ${error}`, "bad") : badge("Online", "good")),
+      "#Replicas": ({ error, replicas }) => (error ? null : count(replicas)),
+      "#Stored": ({ error, size }) => (error ? null : bytes(size)),
+      "#Free": ({ usable }) => bytes(usable),
+      "#Volume": ({ total }) => bytes(total),
+    }, "The broker reports no log directory."));
+  });
+}

@@ -1,0 +1,55 @@
+// The table of a topic's or a broker's configs.
+
+import { h } from "./dom.js";
+import { badge, changeButton, dialog, field, filter, live, table, toast } from "./widgets.js";
+
+/**
+ * `load()` gives the configs, and `change(config, value, form)` sets one, or with null removes its override. `resets` says
+ * what that does, by the sources that are overrides. `fields(config)` are more controls for the form that sets a value.
+ */
+export function configsTab(view, { load, change, resets, fields }) {
+  let configs = null;
+  const reload = () => {
+    configs = null;
+    if (!view.signal.aborted) list.refresh();
+  };
+  const submit = async (config, value, form) => {
+    await change(config, value, form);
+    toast(value == null ? `Removed the override of ${config.name}.` : `Set ${config.name}.`);
+    reload();
+    // A broker may answer before it has applied the change.
+    setTimeout(reload, 1000);
+  };
+  const edit = (config) => {
+    const attributes = config.sensitive && { type: "password", required: true, autocomplete: "new-password" };
+    dialog({
+      title: `Set ${config.name}`,
+      action: "Save",
+      content: [
+        config.documentation && h("p.muted", config.documentation),
+        field("Value", h("input", { name: "value", value: config.value, ...attributes })),
+        fields?.(config),
+      ],
+      submit: (form) => submit(config, form.value, form),
+    });
+  };
+  const reset = (config) => dialog({
+    title: `Reset ${config.name}`,
+    action: "Reset",
+    content: h("p", `${resets[config.source]} A shorter retention deletes records.`),
+    submit: () => submit(config, null),
+  });
+  const list = live(view, 0, async () => {
+    const all = (configs ??= (await load()).configs);
+    const wanted = (view.parameters.q ?? "").trim().toLowerCase();
+    return h("div.card.configs", table(all.filter((config) => config.name.includes(wanted)), {
+      Name: ({ name, documentation }) => h("span", { title: documentation }, name),
+      Value: ({ value, sensitive }) => (sensitive ? h("em.muted", "hidden") : value ? h("code", value) : null),
+      Source: ({ source }) => badge(source, source in resets && "accent"),
+      "#": (config) => h("span.row.actions",
+        config.source in resets && changeButton("Reset", () => reset(config), { "aria-label": `Reset ${config.name}` }),
+        !config.read_only && changeButton("Edit", () => edit(config), { "aria-label": `Edit ${config.name}` })),
+    }, "No config matches."));
+  });
+  return [h("div.row", filter(view, "Filter configs", list.refresh)), list];
+}

@@ -1,0 +1,36 @@
+// Times that the user enters.
+
+import { h } from "./dom.js";
+import { button, field } from "./widgets.js";
+
+const ISO_8601 = /^(\d{4})-(\d\d)-(\d\d)(?:[T ]\s*(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?\s*(Z|UTC|[+-]\d\d(?::?\d\d)?)?)?$/i;
+
+/** A text box, which takes pasted times, beside the browser's calendar. */
+export function timeField(value) {
+  const input = h("input", { name: "time", value, placeholder: "2026-01-31 12:00", autocomplete: "off" });
+  const onchange = () => {
+    input.value = calendar.value.replace("T", " ");
+    input.dispatchEvent(new Event("input", { bubbles: true }));
+  };
+  // It belongs to no form, so that a half-picked date blocks nothing.
+  const calendar = h("input.calendar", { type: "datetime-local", form: "", tabindex: -1, "aria-hidden": "true", onchange });
+  return h("div.time-field", field("Local time", input), button("Calendar", () => calendar.showPicker()), calendar);
+}
+
+/**
+ * Milliseconds since 1970, as the API takes them, from ISO 8601 or a Unix time in seconds or milliseconds. A time without
+ * a zone is local. `Date` alone would read a bare date as UTC, and February 30 as a day in March.
+ */
+export function parseTime(typed) {
+  const text = typed.trim();
+  if (/^\d{9,10}$/.test(text)) return `${text}000`;
+  if (/^\d{12,13}$/.test(text)) return text;
+  const [, year, month, day, hour = "0", minute = "00", second = "00", fraction = "", zone = ""] = text.match(ISO_8601) ?? [];
+  const offset = /^[+-]/.test(zone) ? `${zone.slice(0, 3)}:${zone.length > 3 ? zone.slice(-2) : "00"}` : zone && "Z";
+  const clock = `${hour.padStart(2, "0")}:${minute}:${second}.${fraction.padEnd(3, "0").slice(0, 3)}`;
+  const ms = Date.parse(`${year}-${month}-${day}T${clock}${offset}`);
+  if (Number.isNaN(ms) || new Date(Date.UTC(year, month - 1, day)).getUTCDate() !== Number(day)) {
+    throw new Error("enter a time such as 2026-01-31 12:00, 2026-01-31T12:00:05Z or 1769860800");
+  }
+  return String(ms);
+}

@@ -1,0 +1,101 @@
+//! The configs of topics and brokers: described and changed.
+
+use axum::Json;
+use axum::extract::Query;
+use serde::Deserialize;
+use serde_json::json;
+use vltava_client::admin::{ConfigChange, ConfigResourceType};
+use vltava_client::{ApiError, ClientError};
+use vltava_protocol::make;
+use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use vltava_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+
+use super::brokers::{self, Broker};
+use super::{Named, Reply, done};
+use crate::sessions::User;
+
+const DESCRIBE_CONFIGS_VERSION: i16 = 4;
+
+/// `ConfigSource` on the wire.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const DYNAMIC_BROKER_CONFIG: i8 = 2;
+const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
+const STATIC_BROKER_CONFIG: i8 = 4;
+
+#[derive(Deserialize)]
+pub struct TopicConfig {
+    name: String,
+    config: String,
+    /// Null removes the override.
+    value: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub struct BrokerConfig {
+    /// Null changes the default of all brokers.
+    id: Option<i32>,
+    config: String,
+    /// Null removes the override.
+    value: Option<String>,
+}
+
+pub async fn of_topic(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let response = cluster.call_any(DESCRIBE_CONFIGS_VERSION, &request(ConfigResourceType::Topic, &name)).await?;
+    reply(response, |source| match source {
+        DYNAMIC_TOPIC_CONFIG => "topic",
+        DYNAMIC_BROKER_CONFIG..=STATIC_BROKER_CONFIG => "broker",
+        _ => "default",
+    })
+}
+
+/// Only a broker itself knows its properties file.
+pub async fn of_broker(User { cluster, .. }: User, Query(Broker { id }): Query<Broker>) -> Reply {
+    let request = request(ConfigResourceType::Broker, &id.to_string());
+    let response = cluster.call(&brokers::address(&cluster, id).await?, DESCRIBE_CONFIGS_VERSION, &request).await?;
+    reply(response, |source| match source {
+        DYNAMIC_BROKER_CONFIG => "broker",
+        DYNAMIC_DEFAULT_BROKER_CONFIG => "cluster",
+        STATIC_BROKER_CONFIG => "static",
+        _ => "default",
+    })
+}
+
+pub async fn change_topic(User { cluster, .. }: User, Json(new): Json<TopicConfig>) -> Reply {
+    let changes = [ConfigChange { name: new.config, value: new.value }];
+    cluster.admin().await?.alter_configs(None, ConfigResourceType::Topic, &new.name, &changes).await?;
+    done()
+}
+
+pub async fn change_broker(User { cluster, .. }: User, Json(new): Json<BrokerConfig>) -> Reply {
+    let changes = [ConfigChange { name: new.config, value: new.value }];
+    let name = new.id.map(|id| id.to_string()).unwrap_or_default();
+    cluster.admin().await?.alter_configs(new.id, ConfigResourceType::Broker, &name, &changes).await?;
+    done()
+}
+
+fn request(kind: ConfigResourceType, name: &str) -> DescribeConfigsRequest {
+    let resource = make!(DescribeConfigsResource {
+        resource_type: kind as i8,
+        resource_name: name.into(),
+        configuration_keys: None,
+    });
+    make!(DescribeConfigsRequest { resources: vec![resource], include_documentation: true })
+}
+
+/// The most specific sources come first. Brokers leave out the values of sensitive configs.
+fn reply(mut response: DescribeConfigsResponse, source_name: fn(i8) -> &'static str) -> Reply {
+    let mut result = response.results.pop().ok_or(ClientError::Incomplete)?;
+    ApiError::check(result.error_code, result.error_message.as_ref())?;
+    result.configs.sort_by_key(|config| (config.config_source, config.name.clone()));
+    let configs = result.configs.iter().map(|config| {
+        json!({
+            "name": config.name.as_str(),
+            "value": config.value.as_deref(),
+            "source": source_name(config.config_source),
+            "sensitive": config.is_sensitive,
+            "read_only": config.read_only,
+            "documentation": config.documentation.as_deref(),
+        })
+    });
+    Ok(Json(json!({ "configs": configs.collect::<Vec<_>>() })))
+}

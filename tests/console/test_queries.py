@@ -1,0 +1,90 @@
+"""Filters, escaped text, typed times, and refused records."""
+
+import json
+import operator
+import random
+from decimal import Decimal
+
+from playwright.sync_api import expect
+
+from console.pages import click, create_topic, offsets, produce, read_pages, request, visit
+
+OPERATORS = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, "<=": operator.le, ">": operator.gt,
+             ">=": operator.ge}
+
+
+def test_filters_and_searches_agree_with_python(cluster, broker):
+    choices = random.Random(1)
+    amounts = [str(2**53), str(2**53 + 1), str(2**64 + 1), str(-2**63), "0.1", "0.10000000000000000001", "1e2", "100",
+               "-0.0", "0"]
+    names = ["Žofie", "😀", 'a "b"', "a/b\\c", "tab\there", "plain"]
+    orders = [(choices.choice(amounts), choices.choice(names)) for _ in range(120)]
+    create_topic(cluster, "filtered")
+    produce(cluster, "filtered", (
+        {"value": f'{{"order": {{"amount": {amount}, "names": [{json.dumps(name, ensure_ascii=index % 2)}]}}}}'}
+        for index, (amount, name) in enumerate(orders)))
+
+    def check(holds, **query):
+        pages = read_pages(broker, **{"topic": "filtered", "from": "oldest", "limit": 500, **query})
+        found = [int(record["offset"]) for page in pages for record in page]
+        assert found == [offset for offset, order in enumerate(orders) if holds(*order)], query
+
+    for symbol, compare in OPERATORS.items():
+        for bound in (str(2**53 + 1), "0.1", "100.0", "0"):
+            check(lambda amount, _, c=compare, b=bound: c(Decimal(amount), Decimal(b)),
+                  filter=f"value.order.amount {symbol} {bound}")
+    for wanted in names:
+        check(lambda _, name, w=wanted: name == w, filter=f"value.order.names[*] = {json.dumps(wanted)}")
+        check(lambda _, name, w=wanted: name == w, query=wanted.upper())
+
+
+def test_a_filter_is_typed_explained_and_shared(page, cluster, broker):
+    create_topic(cluster, "typed")
+    produce(cluster, "typed", [{"value": json.dumps({"id": 2**53 + index, "city": "Plzeň"})} for index in range(3)])
+    visit(page, broker, "topic?name=typed")
+    page.get_by_label("Filter").fill("id = 1")
+    click(page, "Read")
+    expect(page.get_by_role("alert")).to_contain_text("The filter needs a field such as value.status")
+    page.get_by_label("Filter").fill(f"value.id = {2**53 + 1}")
+    page.get_by_label("Search").fill("plzeň")
+    click(page, "Read")
+    expect(page.get_by_text("1 found in 3 records")).to_be_visible()
+    page.reload()
+    shown = page.locator("tr.record td:last-child")
+    expect(shown).to_have_text(['{"id": 9007199254740993, "city": "Plzeň"}'])
+    page.get_by_label("Show as").select_option("Text")
+    expect(shown).to_have_text([r'{"id": 9007199254740993, "city": "Plze\u0148"}'])
+
+
+def test_times_are_accepted_with_any_precision(browser, cluster, broker):
+    noon = 1_769_860_800_000
+    create_topic(cluster, "times", configs={"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)})
+    produce(cluster, "times", [{"value": "x", "timestamp": noon + 5500}])
+    with browser.new_context(timezone_id="Europe/Prague") as context:
+        page = context.new_page()
+        visit(page, broker, "topic?name=times&from=time&at=2026-01-31T12:00:05Z")
+        expect(offsets(page)).to_have_text(["0"])
+        for typed, after_noon in [
+            ("2026-01-31", -13 * 3_600_000), ("2026-01-31 13:00", 0), (" 2026-01-31T13:00:05 ", 5000),
+            ("2026-01-31 9:00", -4 * 3_600_000), ("2026-01-31 13:00:05.5", 5500), ("2026-01-31T12:00:05,123456Z", 5123),
+            ("2026-01-31T07:00-05", 0), ("2026-01-31 17:30:01 +0530", 1000), ("1769860802", 2000), (str(noon + 1), 1),
+        ]:
+            page.get_by_label("Local time").fill(typed)
+            click(page, "Read")
+            assert page.url.endswith(f"at={noon + after_noon}"), typed
+        for typed in ("", "2026-02-30", "2026-01-31 25:00", "01/02/2026", "20260131"):
+            page.get_by_label("Local time").fill(typed)
+            click(page, "Read")
+            expect(page.get_by_role("alert")).to_contain_text("Enter a time such as")
+
+
+def test_a_refused_record_has_the_brokers_reason(page, cluster, broker):
+    create_topic(cluster, "keyed", configs={"cleanup.policy": "compact", "max.message.bytes": "200"})
+    visit(page, broker, "topic?name=keyed")
+    click(page, "Produce record")
+    form = page.get_by_role("dialog")
+    click(form, "Produce")
+    expect(form.get_by_role("alert")).to_contain_text("Compacted topic cannot accept message without key")
+    large = {"topic": "keyed", "key": "aw==", "value": "AAAA" * 100, "headers": []}
+    status, text = request(broker, "/api/produce", large)
+    assert status == 400 and "200" in text and text.endswith("(MESSAGE_TOO_LARGE)"), text
