@@ -1,4 +1,4 @@
-//! Every setting that Kafka 4.3 knows, and ours: names, types, defaults, what values are valid, and which value is in
+//! Every setting that Kafka 4.4 knows, and ours: names, types, defaults, what values are valid, and which value is in
 //! force.
 //!
 //! A topic's value is the first that is set of: the topic's own, then the broker's synonyms of it as set for this
@@ -65,6 +65,14 @@ pub fn broker_config(name: &str) -> Option<&'static ConfigDef> {
             exact(name)
         })
     })
+}
+
+/// The warning for a dynamic broker config that is stored although it has no effect.
+#[must_use]
+pub fn tuning_warning(name: &str) -> Option<String> {
+    let config = broker_config(name).filter(|config| config.is_ignored_tuning())?;
+    let advice = if config.is_honoured { "; set it in the properties file" } else { "" };
+    Some(format!("the dynamic config {} is stored, but has no effect in Vltava{advice}", config.name))
 }
 
 /// A topic config by name.

@@ -36,6 +36,7 @@ use metric_names::MetricNames;
 use sessions::Sessions;
 
 pub use configs::check_topic_operations;
+pub use election::unclean_elections;
 pub use full_disks::{FullReplica, FullReplicas};
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ConfigOperation,

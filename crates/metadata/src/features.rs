@@ -42,6 +42,10 @@ pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_leve
 /// Level 1 enables transactions; unlike in Kafka, level 0 has none. Level 2 adds the protocol of KIP-890.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min_level: 0, max_level: 2 };
 
+/// Kafka's 4.3-IV0, the release whose APIs are served. Tools read a cluster's version from it. Brokers only report it: it
+/// is not in [`ALL`], is never stored and enables nothing.
+pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min_level: 30, max_level: 30 };
+
 /// Every feature of this release, ordered by name.
 pub const ALL: &[Feature] = &[
     CONTROLLER_VERSION,

@@ -26,7 +26,24 @@ pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
 /// Dynamic in Kafka, but read only at start-up here.
 const NEED_RESTART: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.recovery.threads.per.data.dir"];
 
+/// Dynamic in Kafka and not implemented here. Unlike with tuning, whoever sets one of these relies on its effect.
+const NOT_TUNING: [&str; 5] = [
+    "cordoned.log.dirs",
+    "max.connection.creation.rate",
+    "max.decompressed.message.bytes",
+    "metric.reporters",
+    "transaction.partition.verification.enable",
+];
+
 impl ConfigDef {
+    /// Whether a dynamic value of this broker config only tunes Kafka's own implementation, like `num.io.threads`. Such a
+    /// value is stored and has no effect.
+    #[must_use]
+    pub fn is_ignored_tuning(&self) -> bool {
+        let is_ignored = !self.is_honoured || self.name == "num.recovery.threads.per.data.dir";
+        is_ignored && !self.is_security_setting() && !NOT_TUNING.contains(&self.name)
+    }
+
     /// Whether this broker config concerns encryption, authentication, authorization or a policy.
     #[must_use]
     pub fn is_security_setting(&self) -> bool {
@@ -106,6 +123,8 @@ const GENERAL: &[ConfigDef] = &[
     int("delete.records.purgatory.purge.interval.requests", "1", Medium),
     boolean("delete.topic.enable", "true", High).honoured().says("Whether topics can be deleted."),
     unset_list("early.start.listeners", High),
+    boolean("errors.deadletterqueue.auto.create.topics.enable", "false", Medium).cluster_wide(),
+    string("errors.deadletterqueue.topic.name.prefix", "dlq.", Medium).cluster_wide(),
     int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().says("The maximum size of a fetch response."),
     int("fetch.purgatory.purge.interval.requests", "1000", Medium),
     boolean("follower.fetch.last.tiered.offset.enable", "false", Medium),
@@ -120,9 +139,12 @@ const GENERAL: &[ConfigDef] = &[
     int("group.max.session.timeout.ms", "1800000", Medium).honoured().says("The longest session a member may ask for."),
     int("group.max.size", "2147483647", Medium).at_least(1).honoured().says("The maximum number of members of a group."),
     int("group.min.session.timeout.ms", "6000", Medium).honoured().says("The shortest session a member may ask for."),
-    int("group.share.assignment.interval.ms", "1000", Medium),
+    int("group.share.assignment.interval.ms", "1000", Medium).cluster_wide(),
+    boolean("group.share.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
     list("group.share.assignors", "simple", Medium),
     int("group.share.delivery.count.limit", "5", Medium),
+    string("group.share.dlq.manager.class.name", "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Medium)
+        .internal(),
     int("group.share.heartbeat.interval.ms", "5000", Medium),
     int("group.share.initialize.retry.interval.ms", "30000", Low).internal(),
     int("group.share.max.assignment.interval.ms", "15000", Medium),
@@ -144,7 +166,10 @@ const GENERAL: &[ConfigDef] = &[
         .internal(),
     int("group.share.record.lock.duration.ms", "30000", Medium),
     int("group.share.session.timeout.ms", "45000", Medium),
-    int("group.streams.assignment.interval.ms", "1000", Medium),
+    long("group.streams.acceptable.recovery.lag", "10000", Medium).internal(),
+    int("group.streams.assignment.interval.ms", "1000", Medium).cluster_wide(),
+    boolean("group.streams.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
+    list("group.streams.assignors", "sticky", Medium),
     int("group.streams.heartbeat.interval.ms", "5000", Medium),
     int("group.streams.initial.rebalance.delay.ms", "3000", Medium),
     int("group.streams.max.assignment.interval.ms", "15000", Medium),
@@ -152,11 +177,17 @@ const GENERAL: &[ConfigDef] = &[
     int("group.streams.max.session.timeout.ms", "60000", Medium),
     int("group.streams.max.size", "2147483647", Medium),
     int("group.streams.max.standby.replicas", "2", Medium),
+    int("group.streams.max.warmup.replicas", "20", Medium).internal(),
     int("group.streams.min.assignment.interval.ms", "0", Medium),
     int("group.streams.min.heartbeat.interval.ms", "5000", Medium),
     int("group.streams.min.session.timeout.ms", "45000", Medium),
+    int("group.streams.min.task.offset.interval.ms", "15000", Medium).internal(),
     int("group.streams.num.standby.replicas", "0", Medium),
+    int("group.streams.num.warmup.replicas", "2", Medium).internal(),
+    list("group.streams.rack.aware.assignment.tags", "", Low),
     int("group.streams.session.timeout.ms", "45000", Medium),
+    int("group.streams.task.offset.interval.ms", "60000", Medium).internal(),
+    unset_class("group.streams.topology.description.plugin.class", Medium),
     int("initial.broker.registration.timeout.ms", "60000", Medium),
     unset_string("inter.broker.listener.name", Medium)
         .honoured()
@@ -289,6 +320,8 @@ const GENERAL: &[ConfigDef] = &[
         .honoured()
         .says("CreateTime or LogAppendTime."),
     boolean("log.preallocate", "false", Medium).cluster_wide(),
+    long("log.remote.copy.lag.bytes", "-1", Medium).at_least(-1).cluster_wide(),
+    long("log.remote.copy.lag.ms", "0", Medium).at_least(-1).cluster_wide(),
     long("log.retention.bytes", "-1", High)
         .cluster_wide()
         .honoured()
@@ -342,6 +375,7 @@ const GENERAL: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("Limits that replace max.connections.per.ip for single IP addresses, as address:count,..."),
+    int("max.decompressed.message.bytes", "2147483639", Medium).between(1, 2_147_483_639).cluster_wide(),
     int("max.incremental.fetch.session.cache.slots", "1000", Medium).at_least(0).honoured()
         .says("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     int("max.request.partition.size.limit", "2000", Medium),
@@ -487,7 +521,7 @@ const GENERAL: &[ConfigDef] = &[
         .says("The protocol of the listener that brokers use among themselves, where inter.broker.listener.name is not set."),
     long("server.max.startup.time.ms", "9223372036854775807", Medium).internal(),
     int("share.coordinator.append.linger.ms", "-1", Medium),
-    int("share.coordinator.cached.buffer.max.bytes", "1048588", Medium),
+    int("share.coordinator.cached.buffer.max.bytes", "1048588", Medium).cluster_wide(),
     int("share.coordinator.cold.partition.snapshot.interval.ms", "300000", Low).internal(),
     int("share.coordinator.load.buffer.size", "5242880", High),
     int("share.coordinator.snapshot.update.records.per.snapshot", "500", Medium),
@@ -520,7 +554,7 @@ const GENERAL: &[ConfigDef] = &[
         .says("The broker stops reading a connection that has this many requests in flight."),
     string("vltava.console.connect.url", "", Low)
         .honoured()
-        .says("The REST API of a Connect worker whose status the console shows, as http://host:port."),
+        .says("The REST API of a Connect worker whose connectors the console manages, as http://host:port."),
     string("vltava.console.enable", "auto", Medium)
         .one_of(&["auto", "true", "false"])
         .honoured()
@@ -531,6 +565,9 @@ const GENERAL: &[ConfigDef] = &[
     string("vltava.console.listener.name", "", Low)
         .honoured()
         .says("The client listener that the console connects to. By default a SASL listener, or else the inter-broker one."),
+    boolean("vltava.console.read.only", "false", Low)
+        .honoured()
+        .says("Whether the console refuses every change, whatever the user's ACLs allow."),
     long("vltava.controlled.shutdown.timeout.ms", "10000", Medium)
         .at_least(0)
         .honoured()
@@ -566,6 +603,9 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(1)
         .honoured()
         .says("After this many entries of the metadata log a snapshot takes their place."),
+    boolean("vltava.metrics.kafka.names.enable", "true", Low)
+        .honoured()
+        .says("Whether /metrics also has the kafka_* names that Kafka's dashboards and alerts use."),
     long("vltava.request.max.memory.bytes", "268435456", Medium)
         .at_least(16_777_216)
         .honoured()

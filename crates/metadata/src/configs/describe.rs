@@ -143,6 +143,7 @@ impl Configs<'_> {
         let set = self.overrides(&ConfigResource::Group(group_id.to_owned()));
         group_configs()
             .iter()
+            .filter(|config| !config.is_internal || set.is_some_and(|set| set.contains_key(config.name)))
             .map(|config| {
                 let own = set.and_then(|set| set.get(config.name));
                 let default = config.default.map(str::to_owned);

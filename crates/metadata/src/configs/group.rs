@@ -1,8 +1,8 @@
 //! The configs of a group. Those of share and streams groups are stored and have no effect.
 
 use super::Configs;
-use super::define::Importance::Medium;
-use super::define::{ConfigDef, boolean, int, string};
+use super::define::Importance::{Low, Medium};
+use super::define::{ConfigDef, boolean, int, list, long, string, unset_string};
 use crate::controller::ConfigOperation;
 use crate::{ConfigImage, ConfigResource};
 
@@ -20,6 +20,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(0)
         .honoured()
         .says("The least time between two target assignments of a consumer group."),
+    boolean("consumer.assignor.offload.enable", "true", Medium).internal(),
     int("share.session.timeout.ms", "45000", Medium).at_least(1),
     int("share.heartbeat.interval.ms", "5000", Medium).at_least(1),
     int("share.record.lock.duration.ms", "30000", Medium).at_least(1),
@@ -29,11 +30,20 @@ pub(super) const TABLE: &[ConfigDef] = &[
     string("share.isolation.level", "read_uncommitted", Medium),
     boolean("share.renew.acknowledge.enable", "true", Medium),
     int("share.assignment.interval.ms", "1000", Medium).at_least(1),
+    boolean("share.assignor.offload.enable", "true", Medium).internal(),
+    string("errors.deadletterqueue.topic.name", "", Medium),
+    boolean("errors.deadletterqueue.copy.record.enable", "false", Medium),
     int("streams.session.timeout.ms", "45000", Medium).at_least(1),
     int("streams.heartbeat.interval.ms", "5000", Medium).at_least(1),
     int("streams.num.standby.replicas", "0", Medium).at_least(0),
     int("streams.initial.rebalance.delay.ms", "3000", Medium).at_least(0),
     int("streams.assignment.interval.ms", "1000", Medium).at_least(1),
+    unset_string("streams.assignor.name", Medium),
+    list("streams.rack.aware.assignment.tags", "", Low),
+    boolean("streams.assignor.offload.enable", "true", Medium).internal(),
+    long("streams.acceptable.recovery.lag", "10000", Medium).at_least(0).internal(),
+    int("streams.num.warmup.replicas", "2", Medium).at_least(0).internal(),
+    int("streams.task.offset.interval.ms", "60000", Medium).at_least(1).internal(),
 ];
 
 /// Each is a group config after `consumer.`, with a default after `group.consumer.` and bounds after

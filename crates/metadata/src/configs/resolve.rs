@@ -8,7 +8,7 @@ use super::define::{BrokerSynonym, ConfigDef};
 use super::describe::ConfigSource;
 use super::topic_config::TopicConfig;
 use super::value::ConfigValue;
-use super::{broker_config, topic_configs};
+use super::{broker_config, topic_configs, tuning_warning};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::ConfigResource;
 
@@ -104,6 +104,14 @@ impl<'a> Configs<'a> {
             ))
         };
         self.properties.iter().filter_map(warning).collect()
+    }
+
+    /// One warning for each dynamic config of this broker that is stored and has no effect.
+    #[must_use]
+    pub fn tuning_warnings(&self) -> Vec<String> {
+        let resources = [ConfigResource::Broker(self.broker_id), ConfigResource::ClusterDefault];
+        let stored = resources.iter().filter_map(|resource| self.overrides(resource));
+        stored.flat_map(BTreeMap::keys).filter_map(|name| tuning_warning(name)).collect()
     }
 
     pub(super) fn resolve_topic_config(&self, config: &ConfigDef, overrides: &ConfigImage) -> Resolved {

@@ -44,6 +44,8 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .synonyms(from![same_unit("log.cleaner.delete.retention.ms")])
         .honoured()
         .says("The minimum lifetime of a tombstone. It also stays until every replica has it."),
+    boolean("errors.deadletterqueue.group.enable", "false", Medium)
+        .says("Makes the topic a dead-letter queue of share groups, which Vltava does not have."),
     long("file.delete.delay.ms", "60000", Medium)
         .at_least(0)
         .synonyms(from![same_unit("log.segment.delete.delay.ms")])
@@ -85,6 +87,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .synonyms(from![same_unit("log.cleaner.max.compaction.lag.ms")])
         .honoured()
         .says("A record is compacted at the latest after this long."),
+    int("max.decompressed.message.bytes", "2147483639", Medium)
+        .between(1, 2_147_483_639)
+        .synonyms(from![same_unit("max.decompressed.message.bytes")])
+        .says("Only the default is accepted. Vltava limits the decompressed size of a whole batch."),
     int("max.message.bytes", "1048588", Medium)
         .at_least(0)
         .synonyms(from![same_unit("message.max.bytes")])
@@ -123,6 +129,14 @@ pub(super) const TABLE: &[ConfigDef] = &[
     boolean("preallocate", "false", Medium)
         .synonyms(from![same_unit("log.preallocate")])
         .says("Whether a segment's file has its full size from the start."),
+    long("remote.copy.lag.bytes", "-1", Medium)
+        .at_least(-1)
+        .synonyms(from![same_unit("log.remote.copy.lag.bytes")])
+        .says("Delays the upload of a tiered partition's segments, by size."),
+    long("remote.copy.lag.ms", "0", Medium)
+        .at_least(-1)
+        .synonyms(from![same_unit("log.remote.copy.lag.ms")])
+        .says("Delays the upload of a tiered partition's segments, by time."),
     boolean("remote.log.copy.disable", "false", Medium).says("Stops copying a tiered topic."),
     boolean("remote.log.delete.on.disable", "false", Medium).says("Deletes remote data when tiering is disabled."),
     boolean("remote.storage.enable", "false", Medium).says("Tiered storage, which Vltava does not have."),

@@ -14,6 +14,7 @@ use crate::configs::{
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
+const MAX_DECOMPRESSED_RECORD: &str = "max.decompressed.message.bytes";
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 
@@ -36,8 +37,17 @@ impl Controller {
 
 /// Checks the configs that a topic is created with.
 pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
-    let configs = configs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    validate_topic_overrides(configs).map_err(|invalid| error(ErrorCode::InvalidConfig, invalid.to_string()))
+    let overrides = configs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    validate_topic_overrides(overrides).map_err(|invalid| error(ErrorCode::InvalidConfig, invalid.to_string()))?;
+    let no_limit = topic_config(MAX_DECOMPRESSED_RECORD).and_then(|config| config.default);
+    if configs.get(MAX_DECOMPRESSED_RECORD).is_some_and(|limit| Some(limit.trim()) != no_limit) {
+        let message = format!(
+            "Vltava does not enforce {MAX_DECOMPRESSED_RECORD}; remove it. The decompressed size of a whole batch has a \
+             fixed limit."
+        );
+        return Err(error(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
 }
 
 /// Checks operations as if they were applied to a topic that has no configs of its own.
@@ -211,7 +221,8 @@ fn check_scopes(resource: &ConfigResource, changed: &[&String]) -> Result<(), Co
     Ok(())
 }
 
-/// Refuses a change of broker configs that running brokers would not apply. Such a config can still be deleted.
+/// Refuses a change of broker configs that running brokers would not apply, unless it is mere tuning. A refused config can
+/// still be deleted.
 fn check_applicable(
     resource: &ConfigResource,
     after: &ConfigImage,
@@ -230,6 +241,7 @@ fn check_applicable(
 fn why_not_applied(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let reason = match broker_config(name) {
         None if name.starts_with("vltava.") => "it is not a Vltava setting",
+        Some(config) if config.is_ignored_tuning() => return None,
         Some(config) if !config.is_honoured || (config.name != name && !config.is_security_setting()) => {
             "it has no effect in Vltava"
         }

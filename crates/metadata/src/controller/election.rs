@@ -83,6 +83,21 @@ impl Controller {
     }
 }
 
+/// How many of `records` elect a leader that may lack committed records. `image` is the one that they apply to.
+#[must_use]
+pub fn unclean_elections(image: &ClusterImage, records: &[MetadataRecord]) -> usize {
+    let is_unclean = |record: &&MetadataRecord| {
+        let MetadataRecord::PartitionChange(change) = record else { return false };
+        // The flag does not change if the leader of an earlier unclean election failed before it had recovered.
+        change.leader_recovering.unwrap_or_else(|| {
+            let Some(Some(leader)) = change.leader else { return false };
+            let before = image.partition(change.topic_id, change.partition);
+            before.is_some_and(|before| before.leader_recovering && !before.counts_on(leader))
+        })
+    };
+    records.iter().filter(is_unclean).count()
+}
+
 fn elect(draft: &mut Draft<'_>, election_type: ElectionType, partition: TopicPartition) -> Result<(), ControllerError> {
     let Some(image) = draft.image.partition(partition.topic_id, partition.partition) else {
         return Err(error(ErrorCode::UnknownTopicOrPartition, "No such topic or partition."));

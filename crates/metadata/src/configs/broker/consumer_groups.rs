@@ -1,7 +1,7 @@
 //! The broker configs of the group coordinator and the consumer group protocol (KIP-848).
 
 use crate::configs::define::Importance::{High, Medium};
-use crate::configs::define::{ConfigDef, int, list, string};
+use crate::configs::define::{ConfigDef, boolean, int, list, string};
 
 pub(super) const TABLE: &[ConfigDef] = &[
     int("group.consumer.assignment.interval.ms", "1000", Medium)
@@ -9,6 +9,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .says("The least time between two target assignments of a consumer group."),
+    boolean("group.consumer.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
     list("group.consumer.assignors", "uniform,range", Medium)
         .honoured()
         .says("The assignors that consumers may choose, of uniform and range. The first is the default."),
@@ -54,7 +55,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .says("How long a member of a consumer group may go without a heartbeat."),
     int("group.coordinator.append.linger.ms", "-1", Medium).at_least(-1),
     int("group.coordinator.background.threads", "2", High).at_least(1),
-    int("group.coordinator.cached.buffer.max.bytes", "1048588", Medium).at_least(524_288),
+    int("group.coordinator.cached.buffer.max.bytes", "1048588", Medium).at_least(524_288).cluster_wide(),
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams", Medium)
         .list_of(&["consumer", "classic", "share", "streams"])
         .honoured()
