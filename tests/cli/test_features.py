@@ -5,6 +5,7 @@ import pytest
 
 @pytest.mark.parametrize(("line", "code", "expected"), [
     ("describe", 0, "Feature: transaction.version"),
+    ("describe", 0, "FinalizedVersionLevel: 4.3-IV0"),
     ("describe --node-id 1", 0, "Feature: group.version"),
     ("upgrade --feature transaction.version=2 --feature group.version=1", 0, "group.version was upgraded to 1."),
     ("downgrade --feature transaction.version=1 --dry-run", 0, "can be downgraded to 1."),

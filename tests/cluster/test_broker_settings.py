@@ -46,7 +46,7 @@ def test_changes_that_would_not_apply_or_would_do_harm_are_refused(make_cluster)
     broker = make_cluster(1).broker(1)
     for setting, reason in [
         (f"listeners=PLAINTEXT://{broker.address}", "restart the broker"),
-        ("num.io.threads=9", "no effect"),
+        ("max.connection.creation.rate=9", "no effect"),
         ("ssl.client.auth=required", "restart the broker"),
         ("listener.name.plaintext.max.connections=5", "no effect"),
         ("unclean.leader.election.enable=true", "not to one broker"),
@@ -58,6 +58,18 @@ def test_changes_that_would_not_apply_or_would_do_harm_are_refused(make_cluster)
     ]:
         done = alter(broker, "--add-config", setting)
         assert done.returncode == 1 and reason in done.stdout + done.stderr, (setting, done)
+
+
+def test_tuning_of_kafkas_threads_is_stored_with_a_warning(make_cluster):
+    broker = make_cluster(1).broker(1)
+    done = alter(broker, "--add-config", "num.io.threads=9,log.retention.ms=5000")
+    assert done.returncode == 0, done.stderr
+    assert alter(broker, "--add-config", "num.io.threads=many").returncode == 1
+    warning = "the dynamic config num.io.threads is stored, but has no effect"
+    wait_for("the warning", lambda: broker.log_text().count(warning) == 1)
+    broker.stop()
+    broker.start()
+    wait_for("the warning at start-up", lambda: broker.log_text().count(warning) == 2)
 
 
 def test_a_stored_min_insync_replicas_that_overrides_the_file_is_reported(make_cluster):

@@ -20,7 +20,7 @@ mod transactions;
 pub use api::ConnectionInfo;
 pub use groups as coordinator;
 pub use groups::lag as group_lag;
-pub use network::server;
+pub use network::{controller_listener, server};
 pub use vltava_config as config;
 pub use vltava_replica::{controller, disk, partition, replica_manager};
 
@@ -67,6 +67,7 @@ pub struct Broker {
     pub quotas: Quotas,
     pub metrics: Metrics,
     pub logins: metrics::Logins,
+    counters: metrics::Counters,
     /// `None` allows everything.
     authorizer: Option<Authorizer>,
     /// Whether administrative changes go to the audit log.
@@ -105,6 +106,7 @@ impl Broker {
             large_frames: LargeFrames::new(config.network.socket_request_max_bytes),
             login_frames: LargeFrames::for_logins(),
             logins: metrics::Logins::default(),
+            counters: metrics::Counters::new(&config),
             fetch_sessions: Mutex::new(FetchSessions::new(config.replication.fetch_session_slots)),
             config,
             controller,
@@ -121,6 +123,12 @@ impl Broker {
     #[must_use]
     pub fn image(&self) -> Arc<ClusterImage> {
         self.images.borrow().clone()
+    }
+
+    /// Errors, connections and each topic's requests since the start.
+    #[must_use]
+    pub const fn counters(&self) -> &metrics::Counters {
+        &self.counters
     }
 
     /// Asks the active controller; no answer in `timeout` is REQUEST_TIMED_OUT, and the outcome is then unknown.

@@ -3,6 +3,8 @@
 //!
 //! Bounded: labels are API names, of which there are about sixty, and names of listeners and SASL mechanisms.
 
+mod counters;
+
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -12,6 +14,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use vltava_replica::metrics::duration_histogram;
 pub use vltava_replica::metrics::{FlushDurations, LogDirLabel};
 use vltava_security::sasl::Mechanism;
+
+pub use counters::{Counters, ListenerCounters, TopicCounter, TopicCounts};
 
 /// Shared by all connections of one broker. Cheap to clone: clones count together.
 #[derive(Clone, Debug)]

@@ -1,6 +1,7 @@
 //! Listeners and client connections. The server starts connections, and connections call [`crate::api`].
 
 pub(crate) mod connection;
+pub mod controller_listener;
 pub mod server;
 
 use tokio::sync::watch;

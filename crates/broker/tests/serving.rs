@@ -745,7 +745,8 @@ async fn api_versions_in_every_version() {
         AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5, WriteTxnMarkers 1-2
         TxnOffsetCommit 0-5, DescribeAcls 1-3, CreateAcls 1-3, DeleteAcls 1-3
         DescribeConfigs 1-4, AlterConfigs 0-2, AlterReplicaLogDirs 1-2, DescribeLogDirs 1-5
-        SaslAuthenticate 0-2, CreatePartitions 0-3, DeleteGroups 0-2, ElectLeaders 0-2
+        SaslAuthenticate 0-2, CreatePartitions 0-3, CreateDelegationToken 1-3, RenewDelegationToken 1-2
+        ExpireDelegationToken 1-2, DescribeDelegationToken 1-3, DeleteGroups 0-2, ElectLeaders 0-2
         IncrementalAlterConfigs 0-1, AlterPartitionReassignments 0-1, ListPartitionReassignments 0-0, OffsetDelete 0-0
         DescribeClientQuotas 0-1, AlterClientQuotas 0-1, DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0
         DescribeQuorum 0-2, UpdateFeatures 0-2, DescribeCluster 0-2, DescribeProducers 0-0
@@ -756,7 +757,7 @@ async fn api_versions_in_every_version() {
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
     let features = "\ncontroller.version is 2\neligible.leader.replicas.version is 1\ngroup.version is 1\n\
-         security.version is 1\nstorage.version is 1\ntransaction.version is 2";
+         security.version is 1\nstorage.version is 1\ntransaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
 

@@ -99,6 +99,17 @@ impl Gate {
 
     /// Serves a listener that only other nodes use, until this is dropped. Everything else that connects is closed.
     pub async fn accept_nodes(self, socket: TcpListener) {
+        self.accept_nodes_or(socket, |_, first_bytes, from| async move {
+            tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
+        })
+        .await;
+    }
+
+    /// The same, but `refuse` gets each other connection, with the bytes already read and its address.
+    pub async fn accept_nodes_or<F>(self, socket: TcpListener, refuse: fn(Transport, Vec<u8>, SocketAddr) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
         loop {
             let (stream, from) = match socket.accept().await {
                 Ok(accepted) => accepted,
@@ -116,9 +127,7 @@ impl Gate {
                     Ok(Some((_, _, first_bytes))) if first_bytes.len() < handshake::PREAMBLE.len() => {
                         tracing::debug!(%from, "closed a silent connection");
                     }
-                    Ok(Some((_, _, first_bytes))) => {
-                        tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
-                    }
+                    Ok(Some((connection, _, first_bytes))) => refuse(connection, first_bytes, from).await,
                     Err(error) => tracing::debug!(%from, %error, "closed a connection"),
                 }
             });

@@ -30,10 +30,6 @@ macro_rules! refusals {
 }
 
 refusals! {
-    38 CreateDelegationTokenResponse DelegationTokenAuthDisabled;
-    39 RenewDelegationTokenResponse DelegationTokenAuthDisabled;
-    40 ExpireDelegationTokenResponse DelegationTokenAuthDisabled;
-    41 DescribeDelegationTokenResponse DelegationTokenAuthDisabled;
     71 GetTelemetrySubscriptionsResponse UnsupportedVersion;
     72 PushTelemetryResponse UnsupportedVersion;
     76 ShareGroupHeartbeatResponse UnsupportedVersion;
@@ -71,7 +67,7 @@ mod tests {
                 refused += usize::from(frame.is_some());
             }
         }
-        assert_eq!(refused, 19, "each of them has a version that can be told");
+        assert_eq!(refused, 9, "each of them has a version that can be told");
     }
 
     #[test]

@@ -92,6 +92,10 @@ apis! {
     DescribeLogDirs = 35, 1..=5, flexible from 2;
     SaslAuthenticate = 36, 0..=2, flexible from 2;
     CreatePartitions = 37, 0..=3, flexible from 2;
+    CreateDelegationToken = 38, 1..=3, flexible from 2;
+    RenewDelegationToken = 39, 1..=2, flexible from 2;
+    ExpireDelegationToken = 40, 1..=2, flexible from 2;
+    DescribeDelegationToken = 41, 1..=3, flexible from 2;
     DeleteGroups = 42, 0..=2, flexible from 2;
     ElectLeaders = 43, 0..=2, flexible from 2;
     IncrementalAlterConfigs = 44, 0..=1, flexible from 1;

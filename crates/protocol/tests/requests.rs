@@ -37,6 +37,8 @@ macro_rules! with_request_type {
             DescribeClientQuotas DescribeClientQuotasRequest, AlterClientQuotas AlterClientQuotasRequest,
             DescribeUserScramCredentials DescribeUserScramCredentialsRequest,
             AlterUserScramCredentials AlterUserScramCredentialsRequest,
+            CreateDelegationToken CreateDelegationTokenRequest, RenewDelegationToken RenewDelegationTokenRequest,
+            ExpireDelegationToken ExpireDelegationTokenRequest, DescribeDelegationToken DescribeDelegationTokenRequest,
             AddRaftVoter AddRaftVoterRequest, RemoveRaftVoter RemoveRaftVoterRequest,
             ListConfigResources ListConfigResourcesRequest, DescribeTopicPartitions DescribeTopicPartitionsRequest)
     };
@@ -134,6 +136,10 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         35 DescribeLogDirs 1-5
         36 SaslAuthenticate 0-2
         37 CreatePartitions 0-3
+        38 CreateDelegationToken 1-3
+        39 RenewDelegationToken 1-2
+        40 ExpireDelegationToken 1-2
+        41 DescribeDelegationToken 1-3
         42 DeleteGroups 0-2
         43 ElectLeaders 0-2
         44 IncrementalAlterConfigs 0-1

@@ -63,6 +63,7 @@ pub struct Node {
     initial_users: JoinHandle<()>,
     /// Tasks that only observe the node.
     monitors: Vec<JoinHandle<()>>,
+    kafka_names: Option<Arc<metrics::KafkaNames>>,
 }
 
 /// What accepts connections.
@@ -143,6 +144,7 @@ impl Node {
             quorum,
             quorum_contact,
             monitors: vec![task::spawn(checks)],
+            kafka_names: metrics::KafkaNames::start(&config).map(Arc::new),
             listeners,
             broker: None,
             feature_levels,
@@ -199,6 +201,7 @@ impl Node {
             quorum_contact: self.quorum_contact.clone(),
             broker,
             security: Arc::clone(&self.listeners.security),
+            kafka_names: self.kafka_names.clone(),
         }
     }
 
@@ -239,7 +242,8 @@ impl Listeners {
                 .await
                 .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
             let gate = security.gate(&name, acceptor.clone()).expect("a bound node listener has a gate");
-            tasks.push(task::spawn(vital("listener for other nodes", gate.accept_nodes(socket))));
+            let accepting = gate.accept_nodes_or(socket, vltava_broker::controller_listener::refuse_client);
+            tasks.push(task::spawn(vital("listener for other nodes", accepting)));
         }
         let clients = Server::bind_secured(config, Arc::clone(&security), Some(acceptor.clone())).await?;
         if !config.is_voter()
@@ -263,7 +267,13 @@ impl Listeners {
 /// out of date. So they wait until the controller has seen it catch up.
 async fn open_when_running(mut state: watch::Receiver<BrokerState>, clients: Arc<Server>, broker: Arc<Broker>) {
     if state.wait_for(|state| *state == BrokerState::Running).await.is_ok() {
+        let node_id = broker.config.node_id;
         clients.open(broker);
+        // Testcontainers and start scripts wait for one of these phrases, depending on the version of Kafka they expect.
+        tracing::info!(
+            "ready for clients: Kafka Server started, [KafkaServer id={node_id}] started (kafka.server.KafkaServer), \
+             Transitioning from RECOVERY to RUNNING"
+        );
     }
 }
 

@@ -48,8 +48,8 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     let page = include_str!("../../../docs/metrics.md");
     let documented: BTreeSet<String> = page
         .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split_once('`'))
-        .map(|(name, _)| name.to_owned())
+        .filter_map(|line| line.strip_prefix("| `")?.split_once("` |"))
+        .flat_map(|(names, _)| names.split("`<br>`").map(str::to_owned))
         .filter(|name| !name.starts_with('/'))
         .collect();
     let difference: Vec<_> = published.symmetric_difference(&documented).collect();

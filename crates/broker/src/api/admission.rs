@@ -246,6 +246,7 @@ async fn refuse(
         tracing::warn!(api, %peer, principal, client_id, suppressed, "refused a request: {message}");
     }
     let code = cause.code(header.api, header.version);
+    context.broker.counters.on_errors(header.api, code.code(), 1);
     let response = ErrorResponse::new(header, code, message, caller.meter.throttle_time_ms());
     if let Some(answer) = response.for_whole_request() {
         return answer.map(Some);

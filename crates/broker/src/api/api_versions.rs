@@ -27,17 +27,18 @@ pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -
         // Clients below version 4 cannot read a range that starts at 0 (KAFKA-17492).
         response.supported_features = features::ALL
             .iter()
+            .chain([&features::METADATA_VERSION])
             .filter(|feature| context.version >= 4 || feature.min_level > 0)
             .map(|feature| {
                 let name = feature.name.into();
                 make!(SupportedFeatureKey { name, min_version: feature.min_level, max_version: feature.max_level })
             })
             .collect();
-        let finalized = context.image.features.iter();
+        let finalized = context.image.features.iter().map(|(name, level)| (name.as_str(), *level));
         response.finalized_features = finalized
+            .chain([(features::METADATA_VERSION.name, features::METADATA_VERSION.max_level)])
             .map(|(name, level)| {
-                let name = name.as_str().into();
-                make!(FinalizedFeatureKey { name, max_version_level: *level, min_version_level: *level })
+                make!(FinalizedFeatureKey { name: name.into(), max_version_level: level, min_version_level: level })
             })
             .collect();
         response.finalized_features_epoch = context.image.offset.value();
@@ -55,7 +56,7 @@ pub fn too_new(correlation_id: i32) -> Bytes {
         .expect("an error code and one key fit version 0")
 }
 
-fn describe(api: ApiKey) -> ApiVersion {
+pub fn describe(api: ApiKey) -> ApiVersion {
     let versions = api.advertised_versions();
     make!(ApiVersion { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end() })
 }

@@ -1,8 +1,10 @@
 //! What configs belong to, as requests name it.
 
+use std::collections::BTreeSet;
+
 use tokio::time::{Duration, Instant};
 use vltava_acl::{self as acl, Operation, Resource};
-use vltava_metadata::configs::Configs;
+use vltava_metadata::configs::{Configs, tuning_warning};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,
 };
@@ -196,10 +198,28 @@ pub async fn alter(
             Err(_unavailable) => outcomes.fill(Err(unanswered(ErrorCode::RequestTimedOut))),
         }
         if !validate_only {
+            warn_of_ignored_tuning(&resources, &outcomes);
             wait_until_seen(context, &resources, &outcomes, deadline).await;
         }
     }
     places.into_iter().map(|place| place.and_then(|index| outcomes[index].clone())).collect()
+}
+
+/// The response has no place for a warning, so it goes to the log.
+fn warn_of_ignored_tuning(
+    resources: &[(ConfigResource, Vec<ConfigOperation>)],
+    outcomes: &[Result<(), ControllerError>],
+) {
+    let mut warnings = BTreeSet::new();
+    for ((resource, operations), outcome) in resources.iter().zip(outcomes) {
+        if outcome.is_ok() && matches!(resource, ConfigResource::Broker(_) | ConfigResource::ClusterDefault) {
+            warnings.extend(operations.iter().filter_map(|operation| match operation {
+                ConfigOperation::Set { name, .. } => tuning_warning(name),
+                _ => None,
+            }));
+        }
+    }
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
 /// A client that goes on with this broker reads what it has set.

@@ -47,11 +47,11 @@ pub async fn handle(context: &AccessContext<'_>, request: DescribeClusterRequest
     response
 }
 
-/// Controllers answer Kafka clients nowhere.
+/// Controllers serve no Kafka clients.
 fn refuse(endpoint_type: i8) -> DescribeClusterResponse {
     let (error, message) = if endpoint_type == CONTROLLERS {
-        let message =
-            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER";
+        let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type \
+                       CONTROLLER. Vltava does not support bootstrap.controllers; use bootstrap.servers.";
         (ErrorCode::MismatchedEndpointType, message.to_owned())
     } else {
         (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {endpoint_type}"))

@@ -30,6 +30,7 @@ use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};
 use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, PlanKind, Position, SessionRequest, TopicKey};
 use crate::fetch::unsent_records::MAX_SHARE;
+use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResult};
 use crate::quotas::Meter;
 
@@ -51,6 +52,7 @@ pub async fn answer(
 ) -> Result<Answer, Refusal> {
     let Fetched { mut response, records } = handle(context, request, meter.fetch_allowance()).await;
     response.throttle_time_ms = meter.throttle_time_ms();
+    context.broker.counters.on_response(header.api, &response);
     let lengths: Vec<usize> = records.iter().map(Piece::len).collect();
     let parts = encode_fetch_response(header.version, header.correlation_id, &response, &lengths)?;
     let mut records = records.into_iter();
@@ -115,7 +117,29 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
             authorize(&context.with(&RequestContext { image, ..**context }), &plan, &mut targets);
         }
     }
+    count(context.broker, &targets);
     respond(context, &limits, &plan, &targets)
+}
+
+/// As in Kafka, errors that are expected in normal operation do not count as failures.
+fn count(broker: &Broker, targets: &[Target]) {
+    use ErrorCode::*;
+    let topic_id = |target: &Target| target.id.map(|id| id.topic_id);
+    for of_topic in targets.chunk_by(|left, right| topic_id(left) == topic_id(right)) {
+        let Some(topic_id) = topic_id(&of_topic[0]) else { continue };
+        let mut counts = TopicCounts::default();
+        for target in of_topic {
+            match &target.result {
+                Ok(result) => counts.add(TopicCounter::BytesOut, result.record_bytes() as u64),
+                Err(error) if is_unknown_or_denied(*error) => continue,
+                Err(NotLeaderOrFollower | UnknownLeaderEpoch | FencedLeaderEpoch | ReplicaNotAvailable) => {}
+                Err(KafkaStorageError | OffsetOutOfRange | OffsetNotAvailable) => {}
+                Err(_) => counts.add(TopicCounter::FailedFetchRequests, 1),
+            }
+            counts.add(TopicCounter::FetchRequests, 1);
+        }
+        broker.counters.on_topic_request(topic_id, counts, || broker.image());
+    }
 }
 
 /// Replaces whatever was found of a denied topic by the error. Adjacent partitions of a topic share one decision.

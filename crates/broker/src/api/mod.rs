@@ -4,7 +4,8 @@
 //! of its own, declare the file here, and name it in [`handlers!`]. What is not named there is neither advertised
 //! nor accepted. The file must also declare what it authorizes, as `pub const ACCESS: Access<XRequest>`. A handler
 //! that checks single resources takes an `AccessContext` instead. Both types are in `access.rs`.
-//! `admission.rs` limits a request's memory; give the API an error response there.
+//! `admission.rs` limits a request's memory; give the API an error response there. List the response's error codes in
+//! `error_codes.rs`.
 
 pub(crate) mod access;
 mod add_offsets_to_txn;
@@ -26,6 +27,7 @@ mod consumer_group_heartbeat;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -43,6 +45,7 @@ mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
+pub(crate) mod error_codes;
 mod fetch;
 mod find_coordinator;
 mod grants;
@@ -92,6 +95,10 @@ use vltava_storage::FileRegion;
 use crate::Broker;
 use crate::api::admission::Budget;
 pub use crate::api::catch_up::Patience;
+use crate::api::delegation_tokens::{
+    create as create_delegation_token, describe as describe_delegation_token, expire as expire_delegation_token,
+    renew as renew_delegation_token,
+};
 use crate::api::throttle_time::ThrottleTime as _;
 use crate::quotas::Meter;
 pub(crate) use grants::Grants;
@@ -200,7 +207,12 @@ macro_rules! handlers {
                     // Boxed, so that a connection is as large as the request under way and not as the largest of all.
                     let mut response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
                     response.set_throttle_time(caller.meter.throttle_time_ms());
-                    respond_within(caller.budget, header, &response)
+                    let answer = respond_within(caller.budget, header, &response);
+                    // Otherwise the request is served again or refused.
+                    if !caller.budget.is_exhausted() {
+                        context.broker.counters.on_response(header.api, &response);
+                    }
+                    answer
                 })*
                 _ => Err(Refusal::NotServed { name: header.api.name() }),
             }
@@ -221,6 +233,7 @@ handlers! {
     ConsumerGroupDescribeRequest => consumer_group_describe,
     ConsumerGroupHeartbeatRequest => consumer_group_heartbeat,
     CreateAclsRequest => create_acls,
+    CreateDelegationTokenRequest => create_delegation_token,
     CreatePartitionsRequest => create_partitions,
     CreateTopicsRequest => create_topics,
     DeleteAclsRequest => delete_acls,
@@ -231,6 +244,7 @@ handlers! {
     DescribeClientQuotasRequest => describe_client_quotas,
     DescribeClusterRequest => describe_cluster,
     DescribeConfigsRequest => describe_configs,
+    DescribeDelegationTokenRequest => describe_delegation_token,
     DescribeGroupsRequest => describe_groups,
     DescribeLogDirsRequest => describe_log_dirs,
     DescribeProducersRequest => describe_producers,
@@ -240,6 +254,7 @@ handlers! {
     DescribeUserScramCredentialsRequest => describe_user_scram_credentials,
     ElectLeadersRequest => elect_leaders,
     EndTxnRequest => end_txn,
+    ExpireDelegationTokenRequest => expire_delegation_token,
     FindCoordinatorRequest => find_coordinator,
     HeartbeatRequest => heartbeat,
     IncrementalAlterConfigsRequest => incremental_alter_configs,
@@ -257,6 +272,7 @@ handlers! {
     OffsetFetchRequest => offset_fetch,
     OffsetForLeaderEpochRequest => offset_for_leader_epoch,
     RemoveRaftVoterRequest => remove_raft_voter,
+    RenewDelegationTokenRequest => renew_delegation_token,
     SaslAuthenticateRequest => sasl_authenticate,
     SaslHandshakeRequest => sasl_handshake,
     SyncGroupRequest => sync_group,

@@ -20,6 +20,7 @@ use vltava_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use vltava_protocol::messages::{ProduceRequest, ProduceResponse, StrBytes, Uuid, WireId as _};
+use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
@@ -27,6 +28,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::admission::Budget;
 use crate::api::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
+use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
 use crate::quotas::Meter;
 use crate::topic_creation::is_internal;
@@ -61,7 +63,10 @@ pub async fn begin(
     match acks {
         Ok(Acks::None) => match pending.first_failure() {
             None => Ok(Answer::Nothing),
-            Some(failure) => Err(Refusal::Unanswerable(failure)),
+            Some((code, failure)) => {
+                context.broker.counters.on_errors(header.api, code.code(), 1);
+                Err(Refusal::Unanswerable(failure))
+            }
         },
         Ok(Acks::Leader | Acks::All) | Err(_) => {
             let acks = acks.unwrap_or(Acks::None);
@@ -198,6 +203,10 @@ async fn append_all(
             };
             partitions.push((partition.index, written.map_err(|failure| failure.within(context.budget))));
         }
+        if let Ok(topic) = topic {
+            let counts = count(&data.partition_data, &partitions);
+            context.broker.counters.on_topic_request(topic.topic_id, counts, || context.broker.image());
+        }
         topics.push(PendingTopic {
             name: data.name.as_str().into(),
             wire_id: data.topic_id,
@@ -206,6 +215,32 @@ async fn append_all(
         });
     }
     topics
+}
+
+/// As in Kafka, errors that are expected in normal operation do not count as failures.
+fn count(sent: &[PartitionProduceData], outcomes: &[(i32, Result<Written, Failure>)]) -> TopicCounts {
+    use ErrorCode::*;
+    let mut counts = TopicCounts::default();
+    for (data, (_, outcome)) in sent.iter().zip(outcomes) {
+        counts.add(TopicCounter::ProduceRequests, 1);
+        match outcome.as_ref().map_err(|failure| failure.code) {
+            Ok(Written { appended, .. }) => {
+                let records = appended.last_offset.value() - appended.base_offset.value() + 1;
+                counts.add(TopicCounter::RecordsIn, records.unsigned_abs());
+                counts.add(TopicCounter::BytesIn, data.records.as_ref().map_or(0, |records| records.len() as u64));
+            }
+            Err(
+                UnknownTopicOrPartition
+                | NotLeaderOrFollower
+                | MessageTooLarge
+                | RecordListTooLarge
+                | CorruptMessage
+                | KafkaStorageError,
+            ) => {}
+            Err(_) => counts.add(TopicCounter::FailedProduceRequests, 1),
+        }
+    }
+    counts
 }
 
 /// By id from version 13 on, by name before. A name is authorized before it is looked up.
@@ -256,12 +291,12 @@ async fn append(
 
 impl PendingProduce {
     /// What an acks=0 client should know; it can only be told by closing its connection.
-    fn first_failure(&self) -> Option<String> {
+    fn first_failure(&self) -> Option<(ErrorCode, String)> {
         let mut partitions = self.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
         partitions.find_map(|(topic, (index, written))| {
             let failure = written.as_ref().err()?;
             let name: String = topic.name.chars().take(249).collect();
-            Some(format!("partition {index} of topic {name:?}: {}", failure.code))
+            Some((failure.code, format!("partition {index} of topic {name:?}: {}", failure.code)))
         })
     }
 
@@ -280,6 +315,7 @@ impl PendingProduce {
             }));
         }
         let mut response = make!(ProduceResponse { responses });
+        self.broker.counters.on_response(ApiKey::Produce, &response);
         if self.version >= 10 {
             let addresses = hints.addresses(&self.broker, &self.listener);
             response.node_endpoints = addresses

@@ -48,5 +48,6 @@ with_throttle_time! {
     ListOffsetsResponse ListPartitionReassignmentsResponse ListTransactionsResponse MetadataResponse
     OffsetCommitResponse OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse SyncGroupResponse
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse AddRaftVoterResponse RemoveRaftVoterResponse
-    ProduceResponse
+    ProduceResponse CreateDelegationTokenResponse RenewDelegationTokenResponse ExpireDelegationTokenResponse
+    DescribeDelegationTokenResponse
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio::time::{Instant, timeout_at};
 use vltava_acl::Operation;
 use vltava_metadata::controller::ControllerError;
-use vltava_metadata::features::{FeatureUpdate, UpdateFeatures};
+use vltava_metadata::features::{FeatureUpdate, METADATA_VERSION, UpdateFeatures};
 use vltava_protocol::make;
 use vltava_protocol::messages::update_features_response::UpdatableFeatureResult;
 use vltava_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -72,6 +72,11 @@ fn read(request: &UpdateFeaturesRequest, version: i16) -> Result<UpdateFeatures,
             return Err(update.refuse(&key.feature, "The controller does not support the given upgrade type."));
         }
         updates.insert(key.feature.to_string(), update);
+    }
+    let fixed = METADATA_VERSION.max_level;
+    if let Some(update) = updates.remove(METADATA_VERSION.name).filter(|update| update.level != fixed) {
+        let reason = format!("It is fixed at {fixed} in this release of Vltava, and enables nothing.");
+        return Err(update.refuse(METADATA_VERSION.name, &reason));
     }
     Ok(UpdateFeatures { updates, validate_only: request.validate_only })
 }

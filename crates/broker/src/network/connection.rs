@@ -17,6 +17,7 @@ mod writer;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -33,6 +34,7 @@ use vltava_security::{Principal, sasl};
 use crate::Broker;
 use crate::api::admission::{self, Budget};
 use crate::api::{Answer, Caller, ConnectionInfo, Grants, Patience, Refusal, RequestContext, api_versions};
+use crate::metrics::ListenerCounters;
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
@@ -69,7 +71,14 @@ pub(crate) async fn serve(
 ) {
     let peer = info.peer;
     let listener = info.listener.clone();
-    let ended = AssertUnwindSafe(exchange(broker, info, accepted, stopping)).catch_unwind().await;
+    let counters = broker.counters.listeners().get(&listener);
+    let _open = counters.map(ListenerCounters::on_opened);
+    let ended = AssertUnwindSafe(exchange(Arc::clone(&broker), info, accepted, stopping)).catch_unwind().await;
+    if let (Some(counters), Ok(Err(ended))) = (counters, &ended)
+        && ended.is_invalid_request()
+    {
+        counters.invalid_request.fetch_add(1, Ordering::Relaxed);
+    }
     match ended {
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
@@ -101,6 +110,16 @@ enum Ended {
     /// Admission has logged the reason.
     #[error("a request was refused, and no response could say so")]
     OverBudget,
+}
+
+impl Ended {
+    const fn is_invalid_request(&self) -> bool {
+        matches!(
+            self,
+            Self::Read(ReadError::NegativeLength(_) | ReadError::TooLarge { .. })
+                | Self::Refused { refusal: Refusal::Frame(_) | Refusal::NotServed { .. }, .. }
+        )
+    }
 }
 
 /// Reads and answers requests. Answers that are due are still written before this returns.

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -115,9 +116,12 @@ impl Server {
         &self.addresses
     }
 
-    /// Begins to answer clients. The image is current by now, so overridden static settings are reported here.
+    /// Begins to answer clients. The image is current by now, so stored settings that override static ones
+    /// or have no effect are reported here.
     pub fn open(&self, broker: Arc<Broker>) {
-        for warning in broker.config.with_image(&broker.image()).override_warnings() {
+        let image = broker.image();
+        let configs = broker.config.with_image(&image);
+        for warning in configs.override_warnings().into_iter().chain(configs.tuning_warnings()) {
             warn!("{warning}");
         }
         broker.security.get_or_init(|| Arc::clone(&self.security));
@@ -214,6 +218,12 @@ async fn receive(
 ) -> io::Result<Option<(Accepted, Slot)>> {
     let take_slot = || {
         let admitted = shared.admit(info.peer.ip());
+        if admitted.is_err()
+            && let Some(broker) = &*shared.broker.borrow()
+            && let Some(counters) = broker.counters.listeners().get(&info.listener)
+        {
+            counters.over_limit.fetch_add(1, Ordering::Relaxed);
+        }
         if let Err(limit) = &admitted
             && shared.limits.is_worth_telling(Instant::now())
         {

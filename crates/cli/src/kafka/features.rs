@@ -47,8 +47,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         Request::Help(text) => console.text(text)?,
         Request::Run(parsed) if parsed.command == "describe" => describe(&parsed, console).await?,
         Request::Run(parsed) if needs_metadata_version(&parsed) => {
-            let message = "Vltava has no metadata.version, and its features depend neither on Kafka's releases nor on \
-                           each other. Use upgrade --feature, or finalize all features with `vltava features upgrade`.";
+            let message = "Vltava's metadata.version is fixed, and its features depend neither on Kafka's releases nor \
+                           on each other. Use upgrade --feature, or finalize all features with `vltava features upgrade`.";
             return Err(Failure::Message(message.to_owned()));
         }
         Request::Run(parsed) => update(&parsed, console).await?,
@@ -71,12 +71,18 @@ async fn describe(parsed: &Parsed, console: &mut Console<'_>) -> Result<(), Fail
     let features = admin.describe_features(node_id).await.map_err(|error| Failure::Message(last_words(&error)))?;
     let epoch = features.epoch.map_or("-".to_owned(), |epoch| epoch.to_string());
     for (name, FeatureLevels { min, max, finalized }) in features.by_name {
+        let [min, max, finalized] = [min, max, finalized].map(|level| level_name(&name, level));
         console.line(format_args!(
             "Feature: {name:<40}  SupportedMinVersion: {min:<15}  SupportedMaxVersion: {max:<15}  \
              FinalizedVersionLevel: {finalized:<15}  Epoch: {epoch}"
         ))?;
     }
     Ok(())
+}
+
+/// Kafka's tool names the levels of `metadata.version` after releases.
+fn level_name(feature: &str, level: i16) -> String {
+    if (feature, level) == ("metadata.version", 30) { "4.3-IV0".to_owned() } else { level.to_string() }
 }
 
 async fn update(parsed: &Parsed, console: &mut Console<'_>) -> Result<(), Failure> {

@@ -165,6 +165,10 @@ layouts! {
     DescribeLogDirs: &[TOPIC_INDEXES];
     SaslAuthenticate: &[BYTES];
     CreatePartitions: &[structs(&[STRING, fixed(4), structs(&[REPLICAS])]), fixed(5)];
+    CreateDelegationToken: &[STRING.since(3), STRING.since(3), structs(&[STRING, STRING]), fixed(8)];
+    RenewDelegationToken: &[BYTES, fixed(8)];
+    ExpireDelegationToken: &[BYTES, fixed(8)];
+    DescribeDelegationToken: &[structs(&[STRING, STRING])];
     DeleteGroups: &[STRINGS];
     ElectLeaders: &[fixed(1).since(1), TOPIC_INDEXES, fixed(4)];
     IncrementalAlterConfigs: &[structs(&[fixed(1), STRING, structs(&[STRING, fixed(1), STRING])]), fixed(1)];

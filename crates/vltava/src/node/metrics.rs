@@ -3,21 +3,28 @@
 //! What the broker counts is in [`vltava_broker::metrics`]; everything else is read from the node at each scrape, so that
 //! an idle partition costs nothing between scrapes.
 
+mod idle;
+mod kafka_names;
+mod out;
+mod state;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use vltava_broker::Broker;
 use vltava_broker::group_lag::PartitionLag;
+use vltava_broker::replica_manager::LogDirStatus;
 use vltava_host::{clock, fs, output};
 
 use super::view::NodeView;
+pub(super) use kafka_names::KafkaNames;
+use out::Out;
+use state::{ClusterState, ReplicaState};
 
 /// Everything there is to publish at this moment; of a node that is still starting, what its process tells.
 #[must_use]
@@ -63,17 +70,21 @@ impl Collector for Scrape {
         process(out)?;
         logging(out)?;
         let Some(view) = &self.0 else { return Ok(()) };
-        quorum(out, view)?;
+        let cluster = ClusterState::read(view);
+        quorum(out, view, &cluster)?;
         certificates(out, view)?;
-        if let Some(broker) = &view.broker {
-            partitions(out, view, &broker.broker)?;
-            traffic(out, &broker.broker)?;
-            log_directories(out, &broker.broker)?;
-            cleaner(out, &broker.broker)?;
-            group_lags(out, &broker.broker)?;
-            transactions(out, &broker.broker)?;
+        let broker = view.broker.as_ref().map(|running| &*running.broker);
+        let broker = broker.map(|broker| (broker, ReplicaState::read(broker, &cluster.image)));
+        if let Some((broker, replicas)) = &broker {
+            clients(out, broker)?;
+            partitions(out, broker, replicas)?;
+            traffic(out, broker)?;
+            log_directories(out, &replicas.log_dirs)?;
+            cleaner(out, broker)?;
+            group_lags(out, broker)?;
+            transactions(out, broker)?;
         }
-        Ok(())
+        view.kafka_names.as_ref().map_or(Ok(()), |names| names.encode(out, &cluster, broker.as_ref()))
     }
 }
 
@@ -105,24 +116,20 @@ fn logging(out: &mut Out<'_, '_>) -> fmt::Result {
     )
 }
 
-fn quorum(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
-    let status = view.quorum.status();
-    let image = view.quorum.images().borrow().clone();
-    let is_lost = view.is_quorum_lost();
+fn quorum(out: &mut Out<'_, '_>, view: &NodeView, cluster: &ClusterState) -> fmt::Result {
+    let ClusterState { status, image, .. } = cluster;
     out.gauge(
         "vltava_quorum_lost",
         "1 while this node has no contact with a majority of the voters; what it reports of the cluster is then stale",
-        u64::from(is_lost),
+        u64::from(cluster.is_quorum_lost),
     )?;
     out.gauge_of(
         "vltava_quorum_contact_age_seconds",
         "Since this node last knew that a majority of the voters followed a leader",
         view.quorum_contact.silence().as_secs_f64(),
     )?;
-    let leader = status.leader.filter(|_| !is_lost);
-    let is_controller = leader == Some(view.node_id);
-    out.gauge("vltava_active_controller", "1 on the leader of the metadata quorum", u64::from(is_controller))?;
-    let leader = leader.map_or(-1, |leader| i64::from(leader.value()));
+    out.gauge("vltava_active_controller", "1 on the leader of the metadata quorum", u64::from(cluster.is_controller))?;
+    let leader = cluster.leader.map_or(-1, |leader| i64::from(leader.value()));
     out.gauge_signed(
         "vltava_raft_leader_id",
         "The leader of the metadata quorum as this node knows it, or -1",
@@ -139,12 +146,36 @@ fn quorum(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
         "The metadata that this node has applied",
         image.offset.value(),
     )?;
-    let live = image.live_brokers().count() as u64;
+    let live = cluster.live_brokers;
     out.gauge("vltava_live_brokers", "Brokers that are registered and not fenced", live)?;
     out.gauge("vltava_fenced_brokers", "Brokers that are registered and fenced", image.brokers.len() as u64 - live)?;
     out.gauge("vltava_topics", "Topics of the cluster", image.topics.len() as u64)?;
-    let offline = image.partitions().filter(|(_, partition)| partition.leader.is_none()).count();
-    out.gauge("vltava_offline_partitions", "Partitions of the cluster without a leader", offline as u64)
+    out.gauge("vltava_offline_partitions", "Partitions of the cluster without a leader", cluster.offline_partitions)?;
+    out.counter(
+        "vltava_unclean_leader_elections",
+        "Elections by this controller of a leader that may lack committed records",
+        cluster.activity.unclean_elections,
+    )
+}
+
+fn clients(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
+    let errors = broker.counters().errors().into_iter();
+    let errors = errors.map(|(api, error, count)| ([("api", api), ("error", error)], count));
+    out.counters("vltava_request_errors", "Error codes in responses", errors)?;
+
+    let listeners =
+        broker.counters().listeners().iter().map(|(name, counters)| (("listener", name.as_str()), counters));
+    let listeners: Vec<_> = listeners.collect();
+    out.family("vltava_connections", "Open client connections", &listeners, |(label, counters)| {
+        ([*label], counters.open.load(Ordering::Relaxed) as i64)
+    })?;
+    let opened = listeners.iter().map(|(label, counters)| ([*label], counters.opened.load(Ordering::Relaxed)));
+    out.counters("vltava_connections_opened", "Client connections that were accepted", opened)?;
+    let dropped = listeners.iter().flat_map(|(label, counters)| {
+        [("limit", &counters.over_limit), ("invalid_request", &counters.invalid_request)]
+            .map(|(cause, count)| ([*label, ("cause", cause)], count.load(Ordering::Relaxed)))
+    });
+    out.counters("vltava_connections_dropped", "Client connections closed for a limit or an invalid request", dropped)
 }
 
 /// Of several certificates with one subject in a store, the one that expires last counts: it replaces the others.
@@ -167,42 +198,31 @@ fn certificates(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
     )
 }
 
-fn partitions(out: &mut Out<'_, '_>, view: &NodeView, broker: &Broker) -> fmt::Result {
-    let image = view.quorum.images().borrow().clone();
-    let node_id = view.node_id;
-    let (mut led, mut under_replicated, mut reassigning, mut not_in_sync) = (0, 0, 0, 0);
-    for (_, partition) in image.partitions() {
-        if partition.leader == Some(node_id) {
-            led += 1;
-            under_replicated += u64::from(partition.isr.len() < partition.replicas.len());
-            reassigning += u64::from(partition.is_reassigning());
-        }
-        not_in_sync += u64::from(partition.replicas.contains(&node_id) && !partition.isr.contains(&node_id));
-    }
-    let hosted = broker.replicas.partitions();
+fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -> fmt::Result {
+    let ReplicaState { hosted, led_here, .. } = replicas;
     out.gauge("vltava_partitions", "Replicas on this broker", hosted.len() as u64)?;
-    out.gauge("vltava_leader_partitions", "Partitions that this broker leads", led)?;
+    out.gauge("vltava_leader_partitions", "Partitions that this broker leads", replicas.led)?;
     out.gauge(
         "vltava_under_replicated_partitions",
         "Partitions led here with a replica out of sync",
-        under_replicated,
+        replicas.under_replicated,
     )?;
-    let led_here: Vec<_> = hosted.iter().filter_map(|partition| Some((partition, partition.replication()?))).collect();
-    let with_spare = |is_wanted: fn(isize) -> bool| {
-        led_here.iter().filter(|(_, replication)| is_wanted(replication.spare_in_sync_replicas)).count() as u64
-    };
     out.gauge(
         "vltava_under_min_isr_partitions",
         "Partitions led here whose ISR is too small for acks=all",
-        with_spare(|spare| spare < 0),
+        replicas.under_min_isr,
     )?;
     out.gauge(
         "vltava_at_min_isr_partitions",
         "Partitions led here that refuse acks=all if one more replica goes",
-        with_spare(|spare| spare == 0),
+        replicas.at_min_isr,
     )?;
-    out.gauge("vltava_reassigning_partitions", "Partitions led here whose replicas are being moved", reassigning)?;
-    out.gauge("vltava_replicas_out_of_sync", "Replicas on this broker that are not in sync", not_in_sync)?;
+    out.gauge(
+        "vltava_reassigning_partitions",
+        "Partitions led here whose replicas are being moved",
+        replicas.reassigning,
+    )?;
+    out.gauge("vltava_replicas_out_of_sync", "Replicas on this broker that are not in sync", replicas.out_of_sync)?;
     let changes = broker.replicas.isr_changes();
     out.counter("vltava_isr_shrinks", "Replicas that this broker took out of an ISR", changes.shrinks)?;
     out.counter("vltava_isr_expansions", "Replicas that this broker took into an ISR", changes.expansions)?;
@@ -211,14 +231,14 @@ fn partitions(out: &mut Out<'_, '_>, view: &NodeView, broker: &Broker) -> fmt::R
         topic: partition.name().topic.clone(),
         partition: partition.name().partition.value(),
     };
-    out.family("vltava_log_size_bytes", "Bytes of a replica's segments", &hosted, |p| (of(p), p.size_bytes() as i64))?;
-    out.family("vltava_log_start_offset", "The first offset of a replica", &hosted, |p| {
+    out.family("vltava_log_size_bytes", "Bytes of a replica's segments", hosted, |p| (of(p), p.size_bytes() as i64))?;
+    out.family("vltava_log_start_offset", "The first offset of a replica", hosted, |p| {
         (of(p), p.log_start_offset().value())
     })?;
-    out.family("vltava_log_end_offset", "The next offset of a replica", &hosted, |p| {
+    out.family("vltava_log_end_offset", "The next offset of a replica", hosted, |p| {
         (of(p), p.log_end_offset().value())
     })?;
-    out.family("vltava_high_watermark", "Up to where a replica is committed", &hosted, |p| {
+    out.family("vltava_high_watermark", "Up to where a replica is committed", hosted, |p| {
         (of(p), p.high_watermark().value())
     })?;
     let follower_lags: Vec<_> = led_here
@@ -307,13 +327,12 @@ fn traffic(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     Ok(())
 }
 
-fn log_directories(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
-    let directories: Vec<_> = broker.replicas.log_dirs();
+fn log_directories(out: &mut Out<'_, '_>, directories: &[LogDirStatus]) -> fmt::Result {
     let of = |path: &std::path::Path| DirectoryLabel { log_dir: path.display().to_string() };
-    out.family("vltava_log_dir_online", "0 once a log directory has failed", &directories, |d| {
+    out.family("vltava_log_dir_online", "0 once a log directory has failed", directories, |d| {
         (of(&d.path), i64::from(d.online))
     })?;
-    out.family("vltava_log_dir_usable_bytes", "What may still be written to its file system", &directories, |d| {
+    out.family("vltava_log_dir_usable_bytes", "What may still be written to its file system", directories, |d| {
         (of(&d.path), d.usable_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1))
     })
 }
@@ -374,64 +393,4 @@ struct GroupLabels {
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct DirectoryLabel {
     log_dir: String,
-}
-
-/// Writes one metric at a time.
-struct Out<'a, 'b>(&'a mut DescriptorEncoder<'b>);
-
-impl Out<'_, '_> {
-    fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
-        self.gauge_signed(name, help, i64::try_from(value).unwrap_or(i64::MAX))
-    }
-
-    fn gauge_signed(&mut self, name: &str, help: &str, value: i64) -> fmt::Result {
-        self.gauge_of(name, help, value)
-    }
-
-    fn gauge_of<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
-    where
-        ConstGauge<N>: EncodeMetric,
-    {
-        let gauge = ConstGauge::new(value);
-        gauge.encode(self.0.encode_descriptor(name, help, None, gauge.metric_type())?)
-    }
-
-    fn counter<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
-    where
-        ConstCounter<N>: EncodeMetric,
-    {
-        let counter = ConstCounter::new(value);
-        counter.encode(self.0.encode_descriptor(name, help, None, counter.metric_type())?)
-    }
-
-    fn family<T, L: EncodeLabelSet, N>(
-        &mut self,
-        name: &str,
-        help: &str,
-        of: &[T],
-        read: impl Fn(&T) -> (L, N),
-    ) -> fmt::Result
-    where
-        ConstGauge<N>: EncodeMetric,
-    {
-        let mut metric = self.0.encode_descriptor(name, help, None, ConstGauge::new(0).metric_type())?;
-        for item in of {
-            let (labels, value) = read(item);
-            ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
-
-    fn counters<L: EncodeLabelSet>(
-        &mut self,
-        name: &str,
-        help: &str,
-        values: impl Iterator<Item = (L, u64)>,
-    ) -> fmt::Result {
-        let mut metric = self.0.encode_descriptor(name, help, None, ConstCounter::new(0_u64).metric_type())?;
-        for (labels, value) in values {
-            ConstCounter::new(value).encode(metric.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
 }

@@ -10,6 +10,7 @@ use vltava_metadata::ClusterImage;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
+use super::metrics::KafkaNames;
 use super::quorum_contact::QuorumContact;
 use super::stuck_replicas;
 
@@ -21,6 +22,7 @@ pub struct NodeView {
     pub(super) quorum_contact: QuorumContact,
     pub(super) broker: Option<BrokerView>,
     pub(super) security: Arc<Security>,
+    pub(super) kafka_names: Option<Arc<KafkaNames>>,
 }
 
 /// What a node with the broker role shows besides.
