@@ -147,12 +147,14 @@ impl Config {
         items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
-    /// A regular expression that matches whole strings only.
+    /// A Java regular expression that matches whole strings only. Look-around and backreferences are errors.
     pub fn pattern(&self, name: &str) -> Result<Regex, ConfigError> {
-        let pattern = self.text(name)?;
-        Regex::new(pattern)
-            .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
-            .map_err(|error| self.invalid(name, error))
+        vltava_pattern::linear_regex(self.text(name)?).map_err(|error| self.invalid(name, error))
+    }
+
+    /// A Java regular expression, with look-around and backreferences.
+    pub(crate) fn java_pattern(&self, name: &str) -> Result<vltava_pattern::Pattern, ConfigError> {
+        vltava_pattern::Pattern::new(self.text(name)?).map_err(|error| self.invalid(name, error))
     }
 
     /// A path that [`Config::files`] allows now. Check it again before each use: links can change.

@@ -36,7 +36,7 @@ pub(crate) struct Secrets(Vec<String>);
 enum Provider {
     File { allowed: Option<FileAccess> },
     Directory { allowed: Option<FileAccess> },
-    Environment { allowed: Option<Regex> },
+    Environment { allowed: Option<vltava_pattern::Pattern> },
 }
 
 impl Providers {
@@ -55,9 +55,9 @@ impl Providers {
             let provider = match class.trim_start_matches("org.apache.kafka.common.config.provider.") {
                 "FileConfigProvider" => Provider::File { allowed },
                 "DirectoryConfigProvider" => Provider::Directory { allowed },
-                "EnvVarConfigProvider" => {
-                    Provider::Environment { allowed: config.get(pattern).map(|_| config.pattern(pattern)).transpose()? }
-                }
+                "EnvVarConfigProvider" => Provider::Environment {
+                    allowed: config.get(pattern).map(|_| config.java_pattern(pattern)).transpose()?,
+                },
                 _ => return Err(config.invalid("class", "not one of Kafka's built-in config providers")),
             };
             providers.insert(name, provider);

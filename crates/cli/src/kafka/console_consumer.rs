@@ -3,7 +3,6 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use regex::Regex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use vltava_client::{
@@ -59,7 +58,7 @@ const OPTIONS: &[OptionSpec] = &[
 #[derive(Debug)]
 enum Source {
     Topic(String),
-    Matching(Regex),
+    Matching(vltava_pattern::Pattern),
     Partition(String, i32, Start),
 }
 
@@ -85,7 +84,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     match source {
         Source::Topic(topic) => consumer.subscribe([topic]).map_err(failed)?,
         Source::Matching(pattern) => {
-            consumer.subscribe_matching(move |topic| matches_whole(&pattern, topic)).map_err(failed)?;
+            consumer.subscribe_matching(move |topic| pattern.is_match(topic)).map_err(failed)?;
         }
         Source::Partition(topic, partition, start) => {
             consumer.assign([(TopicPartition::new(topic, partition), start)]);
@@ -197,10 +196,6 @@ fn show(
     outcome
 }
 
-fn matches_whole(pattern: &Regex, topic: &str) -> bool {
-    pattern.find(topic).is_some_and(|found| found.range() == (0..topic.len()))
-}
-
 fn source(options: &Options) -> Result<Source, Failure> {
     let (topic, include) = (options.value("topic")?, options.value("include")?);
     let partition: Option<i32> = options.number("partition")?;
@@ -224,8 +219,7 @@ fn source(options: &Options) -> Result<Source, Failure> {
             Ok(Source::Partition(topic.to_owned(), partition, start))
         }
         (None, Some(pattern), None) => {
-            let pattern = Regex::new(&format!("^(?:{pattern})$"))
-                .map_err(|_| Failure::Message(format!("{pattern} is an invalid regex.")))?;
+            let pattern = super::names::parse_pattern(pattern)?;
             Ok(Source::Matching(pattern))
         }
         _ => Err(options.usage("Exactly one of --include/--topic is required. ")),
@@ -349,7 +343,7 @@ mod tests {
         check(&to("--topic t --offset 5"), &expect!["The partition is required when offset is specified."]);
         check(
             &to("--include t.*|u --group g"),
-            &expect![[r#"Matching(Regex("^(?:t.*|u)$")) Some("g") Latest commits=true"#]],
+            &expect![[r#"Matching(Pattern("t.*|u")) Some("g") Latest commits=true"#]],
         );
         check(&to("--topic t --include u"), &expect!["Exactly one of --include/--topic is required. "]);
         check(

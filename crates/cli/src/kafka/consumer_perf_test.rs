@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use regex::Regex;
 use tokio::time::Instant;
 use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, Security, SettingError};
 use vltava_host::{clock, random};
@@ -83,8 +82,7 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
     match (options.value("topic")?, options.value("include")?) {
         (Some(topic), None) => consumer.subscribe([topic]).map_err(failed)?,
         (None, Some(pattern)) => {
-            let regex = Regex::new(&format!("^(?:{pattern})$"))
-                .map_err(|_| Failure::Message(format!("{pattern} is an invalid regex.")))?;
+            let regex = super::names::parse_pattern(pattern)?;
             consumer.subscribe_matching(move |topic| regex.is_match(topic)).map_err(failed)?;
         }
         _ => return Err(options.usage("Exactly one of the following arguments is required: --topic, --include")),

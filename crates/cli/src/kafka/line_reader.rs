@@ -147,7 +147,7 @@ impl LineReader {
 
 /// A separator that Kafka reads as a regular expression. One that is useless as such, like `|` or `*`, is taken literally.
 pub fn separator_pattern(separator: &str) -> Result<Regex, String> {
-    match Regex::new(separator) {
+    match vltava_pattern::separator_regex(separator) {
         Ok(pattern) if !pattern.is_match(b"") => Ok(pattern),
         _ => Regex::new(&regex::escape(separator)).map_err(|error| error.to_string()),
     }

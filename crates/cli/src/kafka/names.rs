@@ -1,6 +1,6 @@
 //! Names of topics, and patterns for them.
 
-use regex::Regex;
+use vltava_pattern::Pattern;
 
 use super::Failure;
 
@@ -12,7 +12,7 @@ pub fn is_internal(topic: &str) -> bool {
 }
 
 /// A regular expression that must match a whole name; a comma stands for "or".
-pub struct Filter(Option<Regex>);
+pub struct Filter(Option<Pattern>);
 
 impl Filter {
     /// Without a pattern every name passes.
@@ -20,14 +20,17 @@ impl Filter {
         let Some(pattern) = pattern else { return Ok(Self(None)) };
         let alternatives = pattern.trim().replace(',', "|").replace(' ', "");
         let alternatives = alternatives.trim_matches(|character| character == '"' || character == '\'');
-        let anchored = Regex::new(&format!("^(?:{alternatives})$"));
-        let bad = |_| Failure::Message(format!("{alternatives} is an invalid regex."));
-        Ok(Self(Some(anchored.map_err(bad)?)))
+        parse_pattern(alternatives).map(|pattern| Self(Some(pattern)))
     }
 
     pub fn allows(&self, name: &str) -> bool {
         self.0.as_ref().is_none_or(|pattern| pattern.is_match(name))
     }
+}
+
+/// A Java regular expression, or the error of Kafka's tools.
+pub fn parse_pattern(pattern: &str) -> Result<Pattern, Failure> {
+    Pattern::new(pattern).map_err(|_| Failure::Message(format!("{pattern} is an invalid regex.")))
 }
 
 /// The values that appear more than once.

@@ -69,10 +69,7 @@ impl Transforms {
                 Transform::ReplaceField(part, transform) => transform.apply(part.of(record)),
                 Transform::InsertField(part, transform) => transform.apply(record, *part),
                 Transform::ValueToKey(transform) => transform.apply(record),
-                Transform::RegexRouter(transform) => {
-                    transform.apply(record);
-                    Ok(())
-                }
+                Transform::RegexRouter(transform) => transform.apply(record).map_err(Into::into),
                 Transform::Filter => return Ok(false),
             }
             .with_context(|| format!("transforms.{}", step.alias))?;

@@ -1,11 +1,11 @@
 //! Kafka's three predicates.
 
-use regex::Regex;
+use vltava_pattern::Pattern;
 
 use crate::{Config, ConfigError, Kind, Record, Setting, Value};
 
 pub(super) enum Predicate {
-    TopicNameMatches(Regex),
+    TopicNameMatches(Pattern),
     HasHeaderKey(String),
     RecordIsTombstone,
 }
@@ -18,7 +18,7 @@ impl Predicate {
             config.clone().declared(&settings, &[])
         };
         match config.text("type")?.trim_start_matches(super::PACKAGE).trim_start_matches("predicates.") {
-            "TopicNameMatches" => Ok(Self::TopicNameMatches(with(&["type", "pattern"])?.pattern("pattern")?)),
+            "TopicNameMatches" => Ok(Self::TopicNameMatches(with(&["type", "pattern"])?.java_pattern("pattern")?)),
             "HasHeaderKey" => Ok(Self::HasHeaderKey(with(&["type", "name"])?.text("name")?.to_owned())),
             "RecordIsTombstone" => with(&["type"]).map(|_| Self::RecordIsTombstone),
             _ => Err(config

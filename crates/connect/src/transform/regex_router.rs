@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use regex::{Captures, Regex};
+use vltava_pattern::{Pattern, PatternError, Replacement};
 
 use crate::{Config, ConfigError, Kind, Record, Setting};
 
 pub(super) struct RegexRouter {
-    regex: Regex,
-    replacement: String,
+    regex: Pattern,
+    replacement: Replacement,
     /// The most recent topic, and its new name.
     last: Option<(Arc<str>, Arc<str>)>,
 }
@@ -20,29 +20,24 @@ impl RegexRouter {
     ];
 
     pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
-        let regex = config.pattern("regex")?;
-        let mut unknown = None;
-        // In Java, `$1_a` is group 1 and `_a`. In Rust it would be a group named `1_a`.
-        let syntax = Regex::new(r"\\(.)|\$(?:(\d+)|\{(\w+)\})").expect("a valid pattern");
-        let replacement = syntax.replace_all(config.text("replacement")?, |found: &Captures<'_>| {
-            let Some(group) = found.get(2).or(found.get(3)).map(|group| group.as_str()) else {
-                return found[1].replace('$', "$$");
-            };
-            let is_numbered = group.parse().is_ok_and(|index: usize| index < regex.captures_len());
-            if !is_numbered && !regex.capture_names().any(|name| name == Some(group)) {
-                unknown = Some(group.to_owned());
-            }
-            format!("${{{group}}}")
-        });
-        match unknown {
+        let regex = config.java_pattern("regex")?;
+        let replacement = regex.replacement(config.text("replacement")?);
+        match replacement.unknown_group() {
             Some(group) => Err(config.invalid("replacement", format!("the regex has no group {group}"))),
-            None => Ok(Self { replacement: replacement.into_owned(), regex, last: None }),
+            None => Ok(Self { regex, replacement, last: None }),
         }
     }
 
-    pub(super) fn apply(&mut self, record: &mut Record) {
-        self.last.take_if(|(topic, _)| *topic != record.topic);
-        let route = || (Arc::clone(&record.topic), self.regex.replace(&record.topic, &self.replacement).into());
-        record.topic = Arc::clone(&self.last.get_or_insert_with(route).1);
+    pub(super) fn apply(&mut self, record: &mut Record) -> Result<(), PatternError> {
+        let routed = match self.last.take() {
+            Some((topic, routed)) if topic == record.topic => routed,
+            // Kafka tests the whole name, then replaces the first match of the unanchored pattern.
+            _ if self.regex.try_match(&record.topic)? => {
+                self.regex.replace_first(&record.topic, &self.replacement)?.into()
+            }
+            _ => Arc::clone(&record.topic),
+        };
+        self.last = Some((std::mem::replace(&mut record.topic, Arc::clone(&routed)), routed));
+        Ok(())
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use regex::Regex;
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, TopicPartition};
 use vltava_types::Offset;
@@ -22,7 +21,7 @@ pub(super) struct SinkOptions {
 
 enum Subscription {
     Topics(Vec<String>),
-    Pattern(Regex),
+    Pattern(vltava_pattern::Pattern),
 }
 
 struct SinkTask<'a> {
@@ -53,7 +52,7 @@ impl SinkOptions {
         let topics = config.list("topics");
         let subscription = match (topics.is_empty(), config.get("topics.regex")) {
             (false, None) => Subscription::Topics(topics),
-            (true, Some(_)) => Subscription::Pattern(config.pattern("topics.regex")?),
+            (true, Some(_)) => Subscription::Pattern(config.java_pattern("topics.regex")?),
             _ => return Err(config.error("topics", "Must configure exactly one of topics and topics.regex".to_owned())),
         };
         let is_consumed = |topic: &str| match &subscription {

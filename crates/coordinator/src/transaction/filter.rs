@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use regex::{Regex, RegexBuilder};
+use vltava_pattern::Re2Pattern;
 use vltava_protocol::messages::ListTransactionsRequest;
 use vltava_types::{ErrorCode, TimestampMs};
 
@@ -18,7 +18,7 @@ pub struct TransactionFilter {
     producer_ids: BTreeSet<i64>,
     /// Negative for none.
     longer_than_ms: i64,
-    pattern: Option<Regex>,
+    pattern: Option<Re2Pattern>,
 }
 
 impl TransactionFilter {
@@ -49,8 +49,6 @@ impl TransactionFilter {
 }
 
 /// A pattern must match the whole id.
-fn compile(pattern: &str) -> Option<Regex> {
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(MAX_COMPILED_PATTERN_BYTES).build().ok();
-    // Alone first: the anchoring group could balance stray parentheses.
-    (pattern.len() <= MAX_PATTERN_BYTES && build(pattern).is_some()).then(|| build(&format!("^(?:{pattern})$")))?
+fn compile(pattern: &str) -> Option<Re2Pattern> {
+    (pattern.len() <= MAX_PATTERN_BYTES).then(|| Re2Pattern::new(pattern, MAX_COMPILED_PATTERN_BYTES).ok())?
 }

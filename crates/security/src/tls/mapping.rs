@@ -1,6 +1,6 @@
 //! `ssl.principal.mapping.rules`: from a certificate's subject to a principal (KIP-371).
 
-use regex::{Captures, Regex};
+use vltava_pattern::{Pattern, PatternError, Replacement};
 
 use super::ConfigError;
 use crate::Principal;
@@ -37,14 +37,17 @@ impl MappingRules {
 
     /// Applies the first rule that matches the whole subject.
     pub fn principal(&self, subject: &str) -> Result<Principal, NoMatchingRule> {
-        let name = self.0.iter().find_map(|rule| rule.apply(subject));
+        // A rule that cannot be evaluated refuses the peer: a later rule might give it another user's name.
+        let name = self.0.iter().find_map(|rule| rule.apply(subject).transpose()).and_then(|name| {
+            name.inspect_err(|error| tracing::warn!("ssl.principal.mapping.rules fails on {subject:?}: {error}")).ok()
+        });
         name.map(|name| Principal::user(&name)).ok_or_else(|| NoMatchingRule { subject: subject.to_owned() })
     }
 }
 
 enum Rule {
     Default,
-    Replace { whole: Regex, pattern: Regex, replacement: String, change_case: fn(&str) -> String },
+    Replace { pattern: Pattern, replacement: Replacement, change_case: fn(&str) -> String },
 }
 
 impl Rule {
@@ -61,19 +64,19 @@ impl Rule {
             Some(("U", rest)) => (str::to_uppercase, rest),
             _ => (str::to_owned, rest),
         };
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
-        let (pattern, whole) = (compile(pattern)?, compile(&format!(r"\A(?:{pattern})\z"))?);
-        Ok((Self::Replace { whole, pattern, replacement: replacement.to_owned(), change_case }, rest))
+        let pattern = Pattern::new(pattern).map_err(|error| error.to_string())?;
+        Ok((Self::Replace { replacement: pattern.replacement(replacement), pattern, change_case }, rest))
     }
 
-    fn apply(&self, subject: &str) -> Option<String> {
-        match self {
+    fn apply(&self, subject: &str) -> Result<Option<String>, PatternError> {
+        Ok(match self {
             Self::Default => Some(subject.to_owned()),
             // Kafka tests the whole subject, then replaces with the unanchored pattern.
-            Self::Replace { whole, pattern, replacement, change_case } => whole.is_match(subject).then(|| {
-                change_case(&pattern.replace_all(subject, |groups: &Captures<'_>| expand(replacement, groups)))
-            }),
-        }
+            Self::Replace { pattern, replacement, change_case } if pattern.try_match(subject)? => {
+                Some(change_case(&pattern.replace_all(subject, replacement)?))
+            }
+            Self::Replace { .. } => None,
+        })
     }
 }
 
@@ -88,35 +91,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
         }
     }
     None
-}
-
-/// Java's replacement syntax. It differs from the regex crate's in that `$1_x` is group 1 followed by `_x`.
-fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let mut expanded = String::new();
-    let mut characters = replacement.chars();
-    while let Some(character) = characters.next() {
-        if character == '\\' {
-            expanded.extend(characters.next());
-        } else if let Some((text, rest)) = (character == '$').then(|| group(characters.as_str(), groups)).flatten() {
-            expanded.push_str(text);
-            characters = rest.chars();
-        } else {
-            expanded.push(character);
-        }
-    }
-    expanded
-}
-
-/// The text of the group that `reference` starts with, as `{name}` or as the longest number of an existing group.
-fn group<'a, 'b>(reference: &'a str, groups: &Captures<'b>) -> Option<(&'b str, &'a str)> {
-    if let Some((name, rest)) = reference.strip_prefix('{').and_then(|named| named.split_once('}')) {
-        return Some((groups.name(name).map_or("", |group| group.as_str()), rest));
-    }
-    let digits = reference.bytes().take_while(u8::is_ascii_digit).count();
-    (1..=digits).rev().find_map(|length| {
-        let index = reference[..length].parse().ok().filter(|index| *index < groups.len())?;
-        Some((groups.get(index).map_or("", |group| group.as_str()), &reference[length..]))
-    })
 }
 
 #[cfg(test)]
@@ -141,6 +115,13 @@ mod tests {
     #[test]
     fn a_subject_without_a_rule_has_no_principal() {
         assert_eq!(check("RULE:CN=a|CN=b/x/", "CN=a,O=c"), None);
+    }
+
+    #[test]
+    fn patterns_have_javas_syntax() {
+        assert_eq!(check(r"RULE:^CN=(?!admin)([\w-.]+)$/$1/,DEFAULT", "CN=a-b.c").unwrap(), "a-b.c");
+        assert_eq!(check(r"RULE:^CN=(?!admin)([\w-.]+)$/$1/,DEFAULT", "CN=admin").unwrap(), "CN=admin");
+        assert_eq!(check(r"RULE:(a|aa)+\1(?=c)/x/,DEFAULT", &"a".repeat(60)), None);
     }
 
     #[test]
