@@ -135,15 +135,22 @@ def test_a_trust_store_may_be_one_der_certificate(authority, check, tmp_path):
     assert check(trust_store(tmp_path / "authority.cer")) is None
 
 
-def test_the_command_in_the_message_reissues_a_version_1_certificate(authority, check, tmp_path):
-    old = authority.issue("alice-v1", "/CN=alice", version=1)
-    if "Version: 1" not in openssl("x509", "-in", old.certificate, "-text"):
-        pytest.skip("OpenSSL 3.2 and later write only version 3")
-    error = check(old.settings())
-    assert "X.509 version 1" in error
-    for name, file in {"cert.pem": old.certificate, "key.pem": old.key, "ca.pem": authority.certificate,
+def test_the_command_in_the_message_reissues_a_certificate(authority, check, tmp_path, nodes):
+    """A server's certificate must not be an authority's, unless it is in the trust store."""
+    server = certificates.Authority(tmp_path, "localhost", authority)
+    cluster = SecureCluster(tmp_path / "cluster", protocol="SSL")
+    (broker,) = cluster.brokers
+    store = server.key_store()
+    broker.settings |= {f"listener.name.client.{name}": value for name, value in server.settings().items()}
+    nodes.append(broker)
+    broker.start()
+    wait_for("the broker", lambda: broker.get("/readyz")[0] == 200, 60)
+    client = {"bootstrap.servers": broker.address, "ssl.endpoint.identification.algorithm": ""}
+    error = check(client)
+    assert "CA:TRUE" in error
+    for name, file in {"cert.pem": server.certificate, "key.pem": server.key, "ca.pem": authority.certificate,
                        "ca.key": authority.key}.items():
         shutil.copy(file, tmp_path / name)
-    subprocess.run(re.search("`(.*)`", error)[1], shell=True, cwd=tmp_path, check=True)
-    (tmp_path / "store.pem").write_text(old.key.read_text() + (tmp_path / "new-cert.pem").read_text())
-    assert check(key_store(tmp_path / "store.pem")) is None
+    subprocess.run(re.search("`(printf.*?)`", error)[1], shell=True, cwd=tmp_path, check=True)
+    store.write_text(server.key.read_text() + (tmp_path / "new-cert.pem").read_text())
+    wait_for("the new certificate", lambda: check(client) is None, 60)

@@ -2,13 +2,14 @@
 //!
 //! An [`Acceptor`] serves one listener and a [`Connector`] opens connections. Both read key stores and trust stores in
 //! PEM, PKCS12 or JKS form, and pick up changed files. Neither limits the time of a handshake: the caller does.
-//! Certificates are verified by rustls alone.
+//! rustls verifies certificates, except for two kinds that Java accepts and rustls does not; see `trust`.
 
 mod acceptor;
 mod authority;
 mod certificate;
 mod connector;
 mod error;
+mod host_name;
 mod mapping;
 mod pem;
 mod reload;
@@ -16,6 +17,8 @@ mod settings;
 mod store;
 #[cfg(test)]
 mod tests;
+mod trust;
+mod verifier;
 
 pub use acceptor::{Accepted, Acceptor, ClientAuth};
 pub use authority::{CertificateAuthority, Issued};
@@ -23,9 +26,11 @@ pub use certificate::{CertificateInfo, StoreKind};
 pub use connector::Connector;
 pub use error::{ConfigError, HandshakeError};
 pub use mapping::NoMatchingRule;
+pub(crate) use pem::private_key_in;
 pub use settings::SETTING_NAMES;
 pub use tokio_rustls::client::TlsStream as ClientStream;
 pub use tokio_rustls::server::TlsStream as ServerStream;
+pub use verifier::ServerVerifier;
 
 /// Returns the value of a setting such as `ssl.keystore.location`, or `None` if it is not set. The caller resolves
 /// listener prefixes. An empty value counts as not set, except for `ssl.endpoint.identification.algorithm`.

@@ -14,7 +14,11 @@ use tokio_rustls::TlsAcceptor;
 use super::mapping::MappingRules;
 use super::reload::{Reloading, Stores};
 use super::settings::{Settings, value};
-use super::{CertificateInfo, ConfigError, HandshakeError, Lookup, NoMatchingRule, ServerStream, certificate};
+use super::trust::Trust;
+use super::verifier::ClientVerifier;
+use super::{
+    CertificateInfo, ConfigError, HandshakeError, Lookup, NoMatchingRule, ServerStream, certificate, host_name,
+};
 use crate::Principal;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -124,9 +128,12 @@ impl Acceptor {
     #[must_use]
     pub fn missing_name_warning(&self, host: &str) -> Option<String> {
         let current = self.config.current();
-        let leaf = ParsedCertificate::try_from(current.stores.identity.as_ref()?.cert.first()?).ok()?;
+        let leaf = current.stores.identity.as_ref()?.cert.first()?;
         let name = ServerName::try_from(host.trim_matches(['[', ']'])).ok()?;
-        rustls::client::verify_server_name(&leaf, &name).err()?;
+        match ParsedCertificate::try_from(leaf) {
+            Ok(parsed) => rustls::client::verify_server_name(&parsed, &name).err()?,
+            Err(_) => host_name::verify(&certificate::parse(leaf)?, &name).err()?,
+        };
         let kind = if matches!(name, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
         Some(format!(
             "the certificate {:?} has no subject alternative name for {host}, so clients that check host names will \
@@ -151,13 +158,8 @@ fn server_config(settings: &Settings, stores: &Stores, client_auth: ClientAuth) 
     let verifier = if client_auth == ClientAuth::None {
         WebPkiClientVerifier::no_client_auth()
     } else {
-        // With the system's roots, anyone with a certificate from a public authority could log in.
-        let roots = stores.roots.clone().ok_or_else(|| {
-            ConfigError("ssl.client.auth needs ssl.truststore.location or ssl.truststore.certificates".into())
-        })?;
-        let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&settings.provider));
-        let builder = if client_auth == ClientAuth::Requested { builder.allow_unauthenticated() } else { builder };
-        builder.build().map_err(|error| ConfigError(error.to_string()))?
+        let trust = stores.trust.clone().map_or_else(default_trust, Ok)?;
+        Arc::new(ClientVerifier::new(trust, client_auth == ClientAuth::Required))
     };
     let mut config = ServerConfig::builder_with_provider(Arc::clone(&settings.provider))
         .with_protocol_versions(&settings.versions)
@@ -169,4 +171,15 @@ fn server_config(settings: &Settings, stores: &Stores, client_auth: ClientAuth) 
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
+}
+
+/// Without a trust store, Kafka uses the JVM's.
+fn default_trust() -> Result<Arc<Trust>, ConfigError> {
+    tracing::warn!(
+        "ssl.client.auth is set without ssl.truststore.location: anyone with a certificate from one of the system's \
+         authorities can connect under its subject"
+    );
+    Trust::system().ok_or_else(|| {
+        ConfigError("ssl.client.auth needs ssl.truststore.location or ssl.truststore.certificates".into())
+    })
 }

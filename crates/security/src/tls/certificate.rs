@@ -94,7 +94,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
 }
 
 /// `None` for invalid text, so that two different values never give the same name.
-fn text(value: &Any<'_>) -> Option<String> {
+pub(super) fn text(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
             String::from_utf8(value.data.to_vec()).ok()

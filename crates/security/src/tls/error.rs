@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rustls::{AlertDescription, CertificateError, InconsistentKeys};
+use rustls::{AlertDescription, CertificateError};
 
 const REISSUE: &str = "reissue it with `printf 'basicConstraints=CA:FALSE\\nsubjectAltName=DNS:HOST\\n' > v3.ext && \
     openssl x509 -x509toreq -in cert.pem -signkey key.pem | \
@@ -39,15 +39,12 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-pub(super) fn explain(error: &rustls::Error) -> String {
+fn explain(error: &rustls::Error) -> String {
     use rustls::Error;
     match error {
         Error::InvalidCertificate(error) => explain_certificate(error),
         Error::AlertReceived(alert) => explain_alert(*alert),
         Error::NoCertificatesPresented => "the client sent no certificate, and ssl.client.auth is required".to_owned(),
-        Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
-            "the private key does not belong to the certificate".to_owned()
-        }
         Error::InvalidMessage(detail) => {
             format!("the peer does not speak TLS ({detail:?}); check security.protocol and the port")
         }
@@ -62,22 +59,24 @@ pub(super) fn explain(error: &rustls::Error) -> String {
 fn explain_certificate(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "the peer's certificate is not signed by a trusted authority; add the authority's certificate to the trust \
-             store (ssl.truststore.location)"
+            "the peer's certificate is not signed by a trusted authority; add it or its issuer's certificate to the \
+             trust store (ssl.truststore.location). An issuer needs CA:TRUE, or must be self-signed version 1"
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { expected, presented } => format!(
-            "the peer's certificate is not valid for {}: its subject alternative names are [{}]; reissue it with that \
-             name, or set ssl.endpoint.identification.algorithm to an empty value",
+            "the peer's certificate is not valid for {}: it names [{}]; reissue it with that subject \
+             alternative name, or set ssl.endpoint.identification.algorithm to an empty value",
             expected.to_str(),
             presented.join(", ").escape_debug().to_string().replace("\\\"", ""),
         ),
         // rustls passes these on from its verifier without a variant of its own.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
             "UnsupportedCertVersion" => {
-                format!("the certificate is X.509 version 1, and version 3 is needed; {REISSUE}")
+                "a certificate of the peer's chain is not X.509 version 3; add it to the trust store".to_owned()
             }
-            "CaUsedAsEndEntity" => format!("the certificate is that of an authority (CA:TRUE); {REISSUE}"),
+            "CaUsedAsEndEntity" => {
+                format!("the certificate is that of an authority (CA:TRUE); add it to the trust store, or {REISSUE}")
+            }
             reason => format!("the certificate is refused ({reason}); {REISSUE}"),
         },
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }

@@ -3,10 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use p12_keystore::Pkcs12Archive;
-use pkcs8::der::asn1::AnyRef;
-use pkcs8::der::{self, Decode as _, Encode as _, Tag, TagNumber};
-use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier};
+use pkcs8::EncryptedPrivateKeyInfoRef;
+use pkcs8::der::Decode as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::store::pkcs12;
 
 const BEGIN: &str = "-----BEGIN ";
 const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc -in key.pem -out new-key.pem`";
@@ -52,6 +53,16 @@ impl Pem {
     }
 }
 
+/// The private key in a PEM text. Errors call the password by the name of its setting.
+pub(crate) fn private_key_in(
+    text: &str,
+    password: Option<&str>,
+    setting: &str,
+) -> Result<PrivateKeyDer<'static>, String> {
+    let key = Pem::parse(text.as_bytes()).ok_or("it is not in PEM format")??.private_key(password);
+    key.map_err(|problem| problem.replace("ssl.key.password", setting))?.ok_or_else(|| "it holds no private key".into())
+}
+
 fn section(text: &str) -> Result<(String, String), String> {
     let is_label =
         |label: &str| label.len() < 40 && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b' ');
@@ -79,24 +90,9 @@ fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, String> {
         return key.decrypt(password).map(|key| key.as_bytes().to_vec()).map_err(|_| WRONG_PASSWORD.into());
     }
     // Keys for Kafka on Java 17 use PBE-SHA1-3DES, a scheme of PKCS12 that only the PKCS12 library implements.
-    let store = as_pkcs12(encrypted).map_err(|_| unsupported())?;
-    match Pkcs12Archive::from_pkcs12(&store, password) {
+    match Pkcs12Archive::from_pkcs12(&pkcs12::of_encrypted_key(encrypted), password) {
         Ok(archive) => archive.keys.first().map(|bag| bag.key.as_der().to_vec()).ok_or_else(unsupported),
         Err(p12_keystore::error::Error::UnsupportedEncryptionScheme) => Err(unsupported()),
         Err(_) => Err(WRONG_PASSWORD.into()),
     }
-}
-
-/// A PKCS12 store (RFC 7292, section 4) without a MAC, whose only bag is this encrypted key.
-fn as_pkcs12(encrypted_key: &[u8]) -> der::Result<Vec<u8>> {
-    const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
-    const SHROUDED_KEY_BAG: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
-    const EXPLICIT: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
-    let wrap = |tag, content: &[u8]| AnyRef::new(tag, content)?.to_der();
-    let typed = |oid: ObjectIdentifier, content: &[u8]| {
-        wrap(Tag::Sequence, &[oid.to_der()?, wrap(EXPLICIT, content)?].concat())
-    };
-    let data = |element: &[u8]| typed(DATA, &wrap(Tag::OctetString, &wrap(Tag::Sequence, element)?)?);
-    let authenticated_safe = data(&data(&typed(SHROUDED_KEY_BAG, encrypted_key)?)?)?;
-    wrap(Tag::Sequence, &[3_u8.to_der()?, authenticated_safe].concat())
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rustls::RootCertStore;
 use rustls::sign::CertifiedKey;
 use vltava_host::{clock, fs};
 
 use super::settings::{Settings, Source};
+use super::trust::Trust;
 use super::{CertificateInfo, ConfigError, StoreKind, store};
 
 const MAX_STORE_BYTES: u64 = 16 << 20;
@@ -18,7 +18,7 @@ const MAX_STORE_BYTES: u64 = 16 << 20;
 /// The decoded stores.
 pub(super) struct Stores {
     pub identity: Option<Arc<CertifiedKey>>,
-    pub roots: Option<Arc<RootCertStore>>,
+    pub trust: Option<Arc<Trust>>,
     /// This side's own certificate comes first.
     pub certificates: Vec<CertificateInfo>,
 }
@@ -120,7 +120,7 @@ impl Contents {
     }
 
     fn decode(&self, settings: &Settings) -> Result<Stores, ConfigError> {
-        let mut stores = Stores { identity: None, roots: None, certificates: Vec::new() };
+        let mut stores = Stores { identity: None, trust: None, certificates: Vec::new() };
         if let Some(source) = &settings.key_store {
             let identity = store::identity(&self.key_store, settings).map_err(|cause| source.error(cause))?;
             for certificate in &identity.cert {
@@ -130,11 +130,11 @@ impl Contents {
             stores.identity = Some(identity);
         }
         if let Some(source) = &settings.trust_store {
-            let (roots, trusted) = store::trusted(&self.trust_store, settings).map_err(|cause| source.error(cause))?;
+            let trusted = store::trusted(&self.trust_store, settings).map_err(|cause| source.error(cause))?;
             stores
                 .certificates
                 .extend(trusted.iter().filter_map(|der| CertificateInfo::read(StoreKind::TrustStore, der)));
-            stores.roots = Some(Arc::new(roots));
+            stores.trust = Some(Arc::new(Trust::new(&trusted)));
         }
         Ok(stores)
     }

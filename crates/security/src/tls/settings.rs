@@ -121,21 +121,27 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+/// Refuses what may stand for protection that is absent here: custom checks, certified cryptography or a hardware key.
 fn refuse_java_extensions(lookup: Lookup<'_>) -> Result<(), ConfigError> {
-    const BUILT_IN: [(&str, &[&str]); 4] = [
-        ("ssl.engine.factory.class", &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"]),
-        ("ssl.provider", &["SunJSSE"]),
-        ("ssl.keystore.type", &["JKS", "PKCS12", "PEM"]),
-        ("ssl.truststore.type", &["JKS", "PKCS12", "PEM"]),
-    ];
-    for (name, supported) in BUILT_IN {
-        if let Some(given) = value(lookup, name)
-            && !supported.iter().any(|known| known.eq_ignore_ascii_case(&given))
+    let refuse =
+        |name: &str, given: &str, advice| Err(ConfigError(format!("{name}={given} is not supported; {advice}")));
+    if let Some(class) = value(lookup, "ssl.engine.factory.class")
+        && class != "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"
+    {
+        return refuse("ssl.engine.factory.class", &class, "remove it");
+    }
+    match value(lookup, "ssl.provider") {
+        Some(provider) if provider.to_ascii_uppercase().contains("FIPS") => {
+            return refuse("ssl.provider", &provider, "Vltava's cryptography is not FIPS certified");
+        }
+        Some(provider) if provider != "SunJSSE" => tracing::warn!("ssl.provider={provider} has no effect"),
+        _ => {}
+    }
+    for name in ["ssl.keystore.type", "ssl.truststore.type"] {
+        if let Some(kind) = value(lookup, name)
+            && ["PKCS11", "BCFKS"].iter().any(|unreadable| unreadable.eq_ignore_ascii_case(&kind))
         {
-            return Err(ConfigError(format!(
-                "{name}={given} is not supported; remove it or use {}",
-                supported.join(", ")
-            )));
+            return refuse(name, &kind, "use JKS, JCEKS, PKCS12 or PEM");
         }
     }
     Ok(())
@@ -177,6 +183,11 @@ fn cipher_suites(lookup: Lookup<'_>) -> Result<Vec<SupportedCipherSuite>, Config
             Some(suite) => chosen.push(*suite),
             None => tracing::warn!("ssl.cipher.suites lists {name:?}, which is not supported and stays disabled"),
         }
+    }
+    if chosen.is_empty() && list(&names).all(|name| name.starts_with("TLS_") || name.starts_with("SSL_")) {
+        // No suite that Java has and rustls lacks is stronger than these.
+        tracing::warn!("ssl.cipher.suites lists no supported suite; the suites with AES-256-GCM are used instead");
+        chosen.extend(supported.iter().filter(|suite| standard_name(suite).contains("AES_256")));
     }
     if chosen.is_empty() {
         let names: Vec<_> = supported.iter().map(standard_name).collect();

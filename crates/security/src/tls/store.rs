@@ -1,18 +1,20 @@
 //! Decodes key stores and trust stores. The content decides the format, because `.jks` files are often PKCS12.
 
+mod ber;
+mod jceks;
+pub(super) mod pkcs12;
+
 use std::sync::Arc;
 
 use jks::decoder::Decoder;
 use p12_keystore::Pkcs12Archive;
 use ring::digest;
-use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::certificate;
-use super::error::explain;
 use super::pem::Pem;
 use super::settings::Settings;
+use super::{certificate, verifier};
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
@@ -23,11 +25,11 @@ type Chain = Vec<CertificateDer<'static>>;
 /// The private key and certificate chain in a key store.
 pub(super) fn identity(bytes: &[u8], settings: &Settings) -> Result<Arc<CertifiedKey>, String> {
     let password = Password { setting: "ssl.keystore.password", value: settings.key_store_password.as_deref() };
-    let key_password = settings.key_password.as_deref();
-    let (key, chain) = match Store::decode(bytes, password)? {
-        Store::Pem(pem) => (pem.private_key(key_password)?, pem.certificates()?),
+    let key_password = Password { setting: "ssl.key.password", value: settings.key_password.as_deref() };
+    let (key, chain) = match Store::decode(bytes, password, Some(key_password))? {
+        Store::Pem(pem) => (pem.private_key(key_password.value)?, pem.certificates()?),
         Store::Certificate(_) => (None, Vec::new()),
-        Store::Pkcs12(archive) => pkcs12_identity(&archive, password, key_password)?,
+        Store::Pkcs12(archive) => pkcs12_identity(&archive),
         Store::Jks(entries) => jks_identity(&entries, password, key_password)?,
     };
     let key = key.ok_or("it holds no private key; a key store needs the key and its certificate chain")?;
@@ -37,15 +39,18 @@ pub(super) fn identity(bytes: &[u8], settings: &Settings) -> Result<Arc<Certifie
     let key = settings.provider.key_provider.load_private_key(key).map_err(
         |_| "the private key is not supported; use RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519",
     )?;
-    let identity = CertifiedKey::new(chain, key);
-    identity.keys_match().map_err(|error| explain(&error))?;
-    Ok(Arc::new(identity))
+    // This side's own certificate is not verified, so its version and extensions do not matter.
+    let certified = verifier::public_key(&chain[0]).map_err(|_| "its certificate is damaged")?;
+    if key.public_key() != Some(certified) {
+        return Err("the private key does not belong to the certificate".into());
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
 /// The certificates that a trust store trusts. As in Java, a key entry's own certificate is among them.
-pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<(RootCertStore, Chain), String> {
+pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<Chain, String> {
     let password = Password { setting: "ssl.truststore.password", value: settings.trust_store_password.as_deref() };
-    let certificates: Chain = match Store::decode(bytes, password)? {
+    let certificates: Chain = match Store::decode(bytes, password, None)? {
         Store::Pem(pem) => pem.certificates()?,
         Store::Certificate(certificate) => vec![certificate],
         // OpenSSL does not mark certificates as trusted, as keytool does.
@@ -64,11 +69,10 @@ pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<(RootCertStor
     if certificates.is_empty() {
         return Err("it holds no certificate".into());
     }
-    let mut roots = RootCertStore::empty();
-    for (index, certificate) in certificates.iter().enumerate() {
-        roots.add(certificate.clone()).map_err(|error| format!("entry {}: {}", index + 1, explain(&error)))?;
+    match certificates.iter().position(|der| certificate::parse(der).is_none()) {
+        Some(index) => Err(format!("entry {}: the certificate is damaged", index + 1)),
+        None => Ok(certificates),
     }
-    Ok((roots, certificates))
 }
 
 enum Store {
@@ -80,21 +84,17 @@ enum Store {
 }
 
 impl Store {
-    fn decode(bytes: &[u8], password: Password<'_>) -> Result<Self, String> {
+    fn decode(bytes: &[u8], password: Password<'_>, key_password: Option<Password<'_>>) -> Result<Self, String> {
         if bytes.is_empty() {
             Err("it is empty".into())
-        } else if bytes.starts_with(&JKS_MAGIC) {
+        } else if bytes.starts_with(&JKS_MAGIC) || bytes.starts_with(&JCEKS_MAGIC) {
             decode_jks(bytes, password).map(Self::Jks)
-        } else if bytes.starts_with(&JCEKS_MAGIC) {
-            Err("JCEKS is not supported; convert it with `keytool -importkeystore -srckeystore old.jceks \
-                 -srcstoretype JCEKS -destkeystore new.p12 -deststoretype PKCS12`"
-                .into())
         } else if let Some(pem) = Pem::parse(bytes) {
             pem.map(Self::Pem)
         } else if certificate::parse(bytes).is_some() {
             Ok(Self::Certificate(bytes.to_vec().into()))
         } else if bytes[0] == DER_SEQUENCE {
-            decode_pkcs12(bytes, password).map(Self::Pkcs12)
+            pkcs12::decode(bytes, password, key_password).map(Self::Pkcs12)
         } else {
             Err("it is not in PEM, PKCS12 or JKS format".into())
         }
@@ -116,28 +116,10 @@ impl Password<'_> {
     }
 }
 
-fn decode_pkcs12(bytes: &[u8], password: Password<'_>) -> Result<Pkcs12Archive, String> {
-    use p12_keystore::error::Error;
-    Pkcs12Archive::from_pkcs12(bytes, password.value.unwrap_or_default()).map_err(|error| match error {
-        Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => password.refused(),
-        other => format!(
-            "it cannot be read as PKCS12 ({other}); if the file is intact, rewrite it with `keytool -importkeystore \
-             -srckeystore old.p12 -destkeystore new.p12`"
-        ),
-    })
-}
-
-fn pkcs12_identity(
-    archive: &Pkcs12Archive,
-    password: Password<'_>,
-    key_password: Option<&str>,
-) -> Result<(Option<PrivateKeyDer<'static>>, Chain), String> {
+fn pkcs12_identity(archive: &Pkcs12Archive) -> (Option<PrivateKeyDer<'static>>, Chain) {
     let Some(key) = first_key(archive.keys.iter()) else {
-        return Ok((None, Vec::new()));
+        return (None, Vec::new());
     };
-    if key_password.is_some() && password.value.is_some() && key_password != password.value {
-        return Err("ssl.key.password is wrong: this PKCS12 store's key has the store's password".into());
-    }
     let key_id = key.local_key_id.as_ref().map(|id| &id.0);
     let leaf = archive.certs.iter().find(|bag| bag.local_key_id.as_ref() == key_id);
     // Bags have no order, so the chain follows the issuers' names.
@@ -149,7 +131,7 @@ fn pkcs12_identity(
         chain.push(&issuer.cert);
     }
     let chain = chain.iter().map(|certificate| certificate.as_der().to_vec().into()).collect();
-    Ok((Some(PrivateKeyDer::Pkcs8(key.key.as_der().to_vec().into())), chain))
+    (Some(PrivateKeyDer::Pkcs8(key.key.as_der().to_vec().into())), chain)
 }
 
 /// As in Java, a store is read without its integrity check if no password is given.
@@ -174,7 +156,7 @@ fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, S
 fn jks_identity(
     entries: &[jks::Entry],
     password: Password<'_>,
-    key_password: Option<&str>,
+    key_password: Password<'_>,
 ) -> Result<(Option<PrivateKeyDer<'static>>, Chain), String> {
     let keys = entries.iter().filter_map(|entry| match entry {
         jks::Entry::PrivateKey(entry) => Some(entry),
@@ -184,9 +166,9 @@ fn jks_identity(
         return Ok((None, Vec::new()));
     };
     let store_password = password.value.ok_or_else(|| password.refused())?;
-    let key =
-        jks::keyprotector::decrypt(&entry.private_key, &utf16(key_password.unwrap_or(store_password)), <[u8]>::to_vec)
-            .map_err(|_| Password { setting: "ssl.key.password", value: key_password }.refused())?;
+    let secret = key_password.value.unwrap_or(store_password);
+    let key = jks::keyprotector::decrypt(&entry.private_key, &utf16(secret), <[u8]>::to_vec).ok();
+    let key = key.or_else(|| jceks::decrypt(&entry.private_key, secret)).ok_or_else(|| key_password.refused())?;
     let chain = entry.certificate_chain.iter().map(|certificate| certificate.content.clone().into()).collect();
     Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain))
 }

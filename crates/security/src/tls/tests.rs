@@ -1,5 +1,9 @@
 //! Handshakes in memory. `tests/security` covers the stores that keytool and OpenSSL write.
 
+mod exceptions;
+mod java_peer;
+mod patterns;
+
 use std::os::unix::fs::symlink;
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue};
@@ -132,6 +136,8 @@ async fn versions_and_cipher_suites_restrict_the_handshake() {
         (("ssl.enabled.protocols", "TLSv1.2, TLSv1.1"), ("ssl.protocol", "TLSv1.3"), "User:"),
         (("ssl.enabled.protocols", "TLSv1.3"), ("ssl.protocol", "TLSv1.2"), "refused the handshake"),
         (aes, aes, "User:"),
+        (("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA"), aes, "User:"),
+        (("ssl.provider", "Conscrypt"), ("ssl.protocol", "TLSv1.1"), "User:"),
         (aes, ("ssl.cipher.suites", "TLS_AES_128_GCM_SHA256"), "refused the handshake"),
     ] {
         assert_contains(
@@ -166,10 +172,10 @@ fn wrong_settings_name_their_cause_and_no_secret() {
         (&[("ssl.truststore.certificates", "text")], "not in PEM, PKCS12 or JKS format"),
         (&[("ssl.truststore.certificates", ""), ("ssl.truststore.location", key)], "takes a path"),
         (&[("ssl.truststore.certificates", ""), ("ssl.truststore.location", "absent")], "absent: No such file"),
-        (&[("ssl.truststore.certificates", ""), ("ssl.client.auth", "required")], "needs ssl.truststore.location"),
         (&[("ssl.client.auth", "yes")], "use required, requested or none"),
         (&[("ssl.enabled.protocols", "TLSv1")], "must list TLSv1.2 or TLSv1.3"),
-        (&[("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA")], "choose from TLS_AES_256_GCM_SHA384"),
+        (&[("ssl.cipher.suites", "AES128-SHA")], "choose from TLS_AES_256_GCM_SHA384"),
+        (&[("ssl.provider", "BCFIPS")], "not FIPS certified"),
         (&[("ssl.keystore.type", "PKCS11")], "ssl.keystore.type=PKCS11 is not supported"),
     ];
     for (pairs, cause) in cases {
