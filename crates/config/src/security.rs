@@ -94,7 +94,9 @@ impl BrokerConfig {
 
 /// Checks a security setting that is enforced. `name` may carry the prefix of a listener.
 pub(super) fn check_setting(reader: &mut Reader, config: &ConfigDef, name: &str, value: &str) {
-    if let Err(error) = config.parse(value) {
+    // Kafka reads a listener's own value in any case.
+    let is_any_case = config.name == "ssl.client.auth" && config.name != name;
+    if let Err(error) = config.parse(&if is_any_case { value.to_ascii_lowercase() } else { value.to_owned() }) {
         // Any text is a valid password, so this shows no secret.
         return reader.problem(error.to_string().replacen(config.name, name, 1));
     }
@@ -112,10 +114,34 @@ pub(super) fn check_setting(reader: &mut Reader, config: &ConfigDef, name: &str,
         )),
         "super.users" | "vltava.node.principals" => {
             if let Some(principal) = split_principals(value).find(|principal| !principal.contains(':')) {
-                reader.problem(format!("{name} has {principal:?}; it is written User:name;User:name"));
+                let message = format!("{name} has {principal:?}; it is written User:name;User:name");
+                // Kafka reads `super.users` only in its authorizer.
+                let is_read = name != "super.users" || reader.values().text("authorizer.class.name").is_some();
+                if is_read { reader.problem(message) } else { reader.warning(message) }
             }
         }
         _ => {}
+    }
+}
+
+/// Whether ignoring this value of a security setting that Vltava does not have would weaken security. The others tune
+/// the JVM, or configure ways to log in that do not exist here.
+pub(super) fn adds_protection(name: &str, value: &str) -> bool {
+    const HARMLESS: [&str; 7] = [
+        "delegation.token.",
+        "sasl.kerberos.",
+        "sasl.login.refresh.",
+        "sasl.oauthbearer.scope.claim.name",
+        "ssl.allow.",
+        "ssl.keymanager.algorithm",
+        "ssl.secure.random.implementation",
+    ];
+    let value = value.to_ascii_uppercase();
+    match name {
+        "ssl.trustmanager.algorithm" => !["PKIX", "SUNPKIX", "SUNX509", "X509", "X.509"].contains(&value.as_str()),
+        // A provider only offers algorithms. The settings that select them are checked on their own.
+        "security.providers" => value.contains("FIPS"),
+        _ => !HARMLESS.iter().any(|start| name.starts_with(start)),
     }
 }
 
@@ -167,6 +193,10 @@ fn check_prefix(reader: &mut Reader, config: &ConfigDef, name: &str) {
     if !bound.chain(controller_listener_names(reader)).any(|known| known.eq_ignore_ascii_case(listener)) {
         reader.warning(format!("{name} has no effect: this node has no listener {}", listener.to_ascii_uppercase()));
     } else if !is_sasl && (mechanism.is_some() || !config.name.starts_with("ssl.")) {
-        reader.problem(format!("{name} is a security setting that Vltava does not enforce with that prefix"));
+        if ["authorizer.class.name", "allow.everyone.if.no.acl.found", "ssl.client.auth"].contains(&config.name) {
+            reader.problem(format!("{name} is a security setting that Vltava does not enforce with that prefix"));
+        } else {
+            reader.warning(format!("{name} has no effect with that prefix, as in Kafka"));
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Checks names and values against the table of broker configs.
 //!
-//! Whatever Kafka starts with is accepted, with a warning if it has no effect. The exceptions are security settings that
-//! are not enforced and unknown `vltava.*` names.
+//! Whatever Kafka starts with is accepted, with a warning if it has no effect. The exceptions are security settings whose
+//! neglect would weaken security, and unknown `vltava.*` names.
 
 use vltava_metadata::configs::{self, ConfigDef, InvalidOverride};
 
@@ -55,6 +55,7 @@ pub(super) fn check(reader: &mut Reader) {
 /// An empty or default value requests nothing that an unconfigured Kafka would enforce.
 fn requests_security(config: &ConfigDef, value: &str) -> bool {
     config.is_security_setting()
+        && security::adds_protection(config.name, value)
         && !value.is_empty()
         && config.default.is_none_or(|default| config.parse(default) != config.parse(value))
 }

@@ -64,14 +64,35 @@ fn security_settings_stop_the_start_without_showing_their_values() {
         "authorizer.class.name",
         "create.topic.policy.class.name",
         "listener.name.plaintext.authorizer.class.name",
-        "listener.name.plaintext.plain.ssl.keystore.password",
-        "security.providers",
+        "ssl.trustmanager.algorithm",
         "principal.builder.class",
     ] {
         let message = refusal(&format!("{name}=secret"));
         assert!(message.starts_with(&format!("{name} is a security setting")) && !message.contains("secret"));
     }
     assert!(read("authorizer.class.name=\nssl.client.auth=none\nallow.everyone.if.no.acl.found=true").is_ok());
+}
+
+#[test]
+fn security_settings_whose_neglect_weakens_nothing_are_warnings() {
+    for line in [
+        "sasl.kerberos.service.name=kafka",
+        "delegation.token.secret.key=hunter2",
+        "sasl.oauthbearer.scope.claim.name=scp",
+        "sasl.login.refresh.buffer.seconds=60",
+        "ssl.secure.random.implementation=SHA1PRNG",
+        "ssl.keymanager.algorithm=PKIX",
+        "ssl.trustmanager.algorithm=SunX509",
+        "ssl.allow.dn.changes=true",
+        "security.providers=com.example.Provider",
+        "listener.name.plaintext.plain.ssl.keystore.password=hunter2",
+        "super.users=admin",
+    ] {
+        let warnings = read(line).unwrap().warnings.join("\n");
+        assert!(warnings.contains(line.split_once('=').unwrap().0) && !warnings.contains("hunter2"), "{line}");
+    }
+    assert!(read("listener.name.plaintext.ssl.client.auth=REQUIRED").is_ok());
+    assert!(refusal("security.providers=com.example.FipsProvider").contains("is a security setting"));
 }
 
 #[test]

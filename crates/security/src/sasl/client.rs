@@ -55,10 +55,11 @@ impl ClientConfig {
         let settings = Settings::of_client(lookup);
         let name = settings.text("sasl.mechanism").or_else(|| settings.text("sasl.mechanisms"));
         let mechanism = Mechanism::from_setting("sasl.mechanism", name.as_deref().unwrap_or("GSSAPI"))?;
-        if let Some(user) = settings.get("sasl.username") {
-            if settings.get("sasl.jaas.config").is_some() {
-                return Err(user.error("sasl.jaas.config is set too; remove one of them"));
-            }
+        // Kafka's tools ignore librdkafka's names, so a file for both may have either kind of credentials.
+        if let Some(user) = settings.get("sasl.username")
+            && settings.get("sasl.jaas.config").is_none()
+            && mechanism != Mechanism::OAuthBearer
+        {
             check_login_classes(&settings)?;
             return Self::with_password(mechanism, &user.value, &lookup("sasl.password").unwrap_or_default());
         }

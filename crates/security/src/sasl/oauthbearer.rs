@@ -1,6 +1,8 @@
 //! OAUTHBEARER (RFC 7628, KIP-255, KIP-768): the client presents a JSON Web Token that an issuer has signed.
 
+mod assertion;
 mod endpoint;
+mod grant;
 mod key_set;
 mod ring_provider;
 mod token_source;

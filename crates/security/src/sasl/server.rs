@@ -15,7 +15,7 @@ use crate::sasl::scram::{self, ScramMechanism, ScramUsers};
 use crate::sasl::settings::{self, ConfigError, Lookup, Settings};
 use crate::sasl::{Mechanism, plain};
 
-const HANDLER_CLASS: &str = "sasl.server.callback.handler.class";
+pub(super) const HANDLER_CLASS: &str = "sasl.server.callback.handler.class";
 const MAX_INT: u64 = i32::MAX as u64;
 
 /// The SASL settings of one listener. Cheap to clone. `Debug` shows no secret.
@@ -85,7 +85,16 @@ impl ServerConfig {
         let mut enabled: Vec<Enabled> = Vec::new();
         if let Some(list) = settings.get("sasl.enabled.mechanisms") {
             for name in settings::items(&list.value) {
-                let mechanism = Mechanism::from_setting(&list.name, name)?;
+                let mechanism = match Mechanism::from_setting(&list.name, name) {
+                    Ok(mechanism) => mechanism,
+                    Err(error)
+                        if settings::items(&list.value).any(|other| Mechanism::from_setting("", other).is_ok()) =>
+                    {
+                        warn!("{error}. Listener {listener} offers only the other mechanisms");
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                };
                 if enabled.iter().all(|other| other.mechanism != mechanism) {
                     enabled.push(Enabled::new(&settings.clone().with_mechanism(mechanism), mechanism, listener, jaas)?);
                 }
@@ -180,11 +189,13 @@ impl Enabled {
         listener: &str,
         file: &JaasFile,
     ) -> Result<Self, ConfigError> {
-        crate::sasl::client::check_login_classes(settings)?;
+        if let Err(error) = crate::sasl::client::check_login_classes(settings) {
+            warn!("{error}. It matters only if this node logs in to other nodes on listener {listener}");
+        }
         let jaas = JaasContext::of_listener(settings, listener, file)?;
         let verifier = match mechanism {
             Mechanism::Plain => {
-                settings.class(HANDLER_CLASS, &["plain.internals.PlainServerCallbackHandler"])?;
+                check_handler_class(settings, &["plain.internals.PlainServerCallbackHandler"])?;
                 let jaas = jaas.ok_or_else(|| {
                     let problem = "PLAIN is enabled, but its users are declared neither in this setting nor in a \
                                    section KafkaServer of the JAAS file that KAFKA_OPTS names";
@@ -200,7 +211,7 @@ impl Enabled {
                 Verifier::Plain(Arc::new(users))
             }
             Mechanism::Scram(scram) => {
-                settings.class(HANDLER_CLASS, &["scram.internals.ScramServerCallbackHandler"])?;
+                check_handler_class(settings, &["scram.internals.ScramServerCallbackHandler"])?;
                 Verifier::Scram(scram)
             }
             Mechanism::OAuthBearer => Verifier::OAuthBearer(Arc::new(Validator::new(settings, jaas.as_ref())?)),
@@ -208,6 +219,16 @@ impl Enabled {
         let max_session = Some(settings.millis("connections.max.reauth.ms", 0)?).filter(|limit| !limit.is_zero());
         Ok(Self { mechanism, verifier, max_session })
     }
+}
+
+/// Refuses a class that may check logins in another way. Without the mechanism's prefix, the setting may be meant for
+/// another mechanism, so any of Kafka's own classes passes.
+pub(super) fn check_handler_class(settings: &Settings<'_>, built_in: &[&'static str]) -> Result<(), ConfigError> {
+    let is_kafkas = settings.text(HANDLER_CLASS).is_some_and(|class| class.starts_with(settings::SECURITY_PACKAGE));
+    if is_kafkas && settings.get_specific(HANDLER_CLASS).is_none() {
+        return Ok(());
+    }
+    settings.class(HANDLER_CLASS, built_in).map(drop)
 }
 
 impl ServerExchange {

@@ -1,4 +1,5 @@
 mod jaas;
+mod leniency;
 mod passwords;
 mod tokens;
 
@@ -49,7 +50,6 @@ fn settings_that_cannot_be_honored_are_errors_that_name_them() {
         (scram, "listener.name.client.sasl.enabled.mechanisms=GSSAPI", ""),
         (scram, "listener.name.client.scram-sha-256.sasl.server.callback.handler.class=com.example.Ldap", ""),
         (scram, "listener.name.client.scram-sha-256.sasl.jaas.config=com.example.LdapLoginModule required;", ""),
-        (scram, "sasl.login.class=com.example.Login", ""),
         (scram, "connections.max.reauth.ms=soon", ""),
         (oauth, "sasl.oauthbearer.expected.audience=a", "sasl.oauthbearer.expected.issuer"),
         (oauth, "sasl.oauthbearer.expected.issuer=i", "sasl.oauthbearer.expected.audience"),

@@ -1,6 +1,6 @@
 //! The broker configs for encryption, authentication, authorization and policies.
 //!
-//! Setting one that is not honoured stops the start, because the operator would rely on protection that is absent.
+//! Setting one that is not honoured stops the start if the operator would rely on protection that is absent.
 
 use crate::configs::define::Importance::{High, Low, Medium};
 use crate::configs::define::{
@@ -73,17 +73,41 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .per_broker()
         .honoured()
         .says("How nodes log in to the inter-broker listener. Unset, the first enabled mechanism."),
-    string("sasl.oauthbearer.assertion.algorithm", "RS256", Medium),
-    unset_string("sasl.oauthbearer.assertion.claim.aud", Medium),
-    int("sasl.oauthbearer.assertion.claim.exp.seconds", "300", Low),
-    unset_string("sasl.oauthbearer.assertion.claim.iss", Medium),
-    boolean("sasl.oauthbearer.assertion.claim.jti.include", "false", Medium),
-    int("sasl.oauthbearer.assertion.claim.nbf.seconds", "60", Low),
-    unset_string("sasl.oauthbearer.assertion.claim.sub", Medium),
-    unset_string("sasl.oauthbearer.assertion.file", Medium),
-    unset_string("sasl.oauthbearer.assertion.private.key.file", Medium),
-    password("sasl.oauthbearer.assertion.private.key.passphrase", Medium),
-    unset_string("sasl.oauthbearer.assertion.template.file", Medium),
+    boolean("sasl.oauthbearer.allow.unverified.audience", "false", Medium)
+        .honoured()
+        .says("Accepts tokens of any audience if sasl.oauthbearer.expected.audience is not set."),
+    boolean("sasl.oauthbearer.allow.unverified.issuer", "false", Medium)
+        .honoured()
+        .says("Accepts tokens of any issuer if sasl.oauthbearer.expected.issuer is not set."),
+    string("sasl.oauthbearer.assertion.algorithm", "RS256", Medium)
+        .honoured()
+        .says("RS256 or ES256, for the assertion with which this node asks for a token."),
+    unset_string("sasl.oauthbearer.assertion.claim.aud", Medium).honoured().says("The assertion's audience."),
+    int("sasl.oauthbearer.assertion.claim.exp.seconds", "300", Low)
+        .between(0, 86_400)
+        .honoured()
+        .says("How long the assertion is valid."),
+    unset_string("sasl.oauthbearer.assertion.claim.iss", Medium)
+        .honoured()
+        .says("The assertion's issuer. If set, an assertion replaces the client secret."),
+    boolean("sasl.oauthbearer.assertion.claim.jti.include", "false", Medium)
+        .honoured()
+        .says("Whether the assertion has a unique id."),
+    int("sasl.oauthbearer.assertion.claim.nbf.seconds", "60", Low)
+        .between(0, 3600)
+        .honoured()
+        .says("How long before its creation the assertion is valid."),
+    unset_string("sasl.oauthbearer.assertion.claim.sub", Medium).honoured().says("The assertion's subject."),
+    unset_string("sasl.oauthbearer.assertion.file", Medium)
+        .honoured()
+        .says("A file with a signed assertion, which replaces the client secret."),
+    unset_string("sasl.oauthbearer.assertion.private.key.file", Medium)
+        .honoured()
+        .says("The PEM key that signs the assertion."),
+    password("sasl.oauthbearer.assertion.private.key.passphrase", Medium).honoured().says("The password of that key."),
+    unset_string("sasl.oauthbearer.assertion.template.file", Medium)
+        .honoured()
+        .says("A JSON file with members for the assertion's header and payload."),
     unset_string("sasl.oauthbearer.client.credentials.client.id", Medium)
         .honoured()
         .says("The client id with which this node asks for a token."),
@@ -165,7 +189,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     string("ssl.keystore.type", "JKS", Medium)
         .per_broker()
         .honoured()
-        .says("JKS, PKCS12 or PEM. The file's content decides."),
+        .says("JKS, JCEKS, PKCS12 or PEM. The file's content decides."),
     string("ssl.principal.mapping.rules", "DEFAULT", Low)
         .per_broker()
         .honoured()
@@ -174,7 +198,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .per_broker()
         .honoured()
         .says("The highest TLS version that this node offers to other nodes."),
-    unset_string("ssl.provider", Medium).per_broker().honoured().says("Only SunJSSE is accepted."),
+    unset_string("ssl.provider", Medium)
+        .per_broker()
+        .honoured()
+        .says("Has no effect. A FIPS provider stops the start."),
     unset_string("ssl.secure.random.implementation", Low).per_broker(),
     string("ssl.trustmanager.algorithm", "PKIX", Medium).per_broker(),
     password("ssl.truststore.certificates", Medium)
@@ -189,7 +216,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     string("ssl.truststore.type", "JKS", Medium)
         .per_broker()
         .honoured()
-        .says("JKS, PKCS12 or PEM. The file's content decides."),
+        .says("JKS, JCEKS, PKCS12 or PEM. The file's content decides."),
     unset_string("super.users", Low)
         .honoured()
         .says("The principals that ACLs do not restrict, separated by semicolons."),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
-use http::{Request, StatusCode, Uri};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
+use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -15,11 +15,14 @@ use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
 use crate::sasl::settings::{self, ConfigError, MAX_DOCUMENT_BYTES, Setting, Settings};
 use crate::tls::Connector;
 
+const MAX_REDIRECTS: usize = 5;
+
 pub(super) enum Endpoint {
     File(PathBuf),
     Http(HttpEndpoint),
 }
 
+#[derive(Clone)]
 pub(super) struct HttpEndpoint {
     uri: Uri,
     tls: Option<Connector>,
@@ -54,21 +57,42 @@ impl Endpoint {
                 let text = task::blocking(move || settings::read_text(&file)).await;
                 text.map(Bytes::from).map_err(|problem| format!("{}: {problem}", path.display()))
             }
-            Self::Http(http) => match http.send(Request::builder(), Bytes::new()).await? {
-                (StatusCode::OK, body) => Ok(body),
-                (status, _) => Err(format!("{} answered {status}", http.name())),
-            },
+            Self::Http(http) => http.get().await,
         }
     }
 }
 
 impl HttpEndpoint {
-    pub async fn post_form(&self, authorization: &str, form: &str) -> Result<(StatusCode, Bytes), String> {
-        let request = Request::builder()
-            .method("POST")
-            .header(AUTHORIZATION, authorization)
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        self.send(request, Bytes::copy_from_slice(form.as_bytes())).await
+    /// Follows no redirect, because the request holds a secret.
+    pub async fn post_form(&self, authorization: Option<&str>, form: String) -> Result<(StatusCode, Bytes), String> {
+        let mut request = Request::builder().method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        self.send(request, form.into()).await.map(|response| (response.status(), response.into_body()))
+    }
+
+    /// As in Java, follows only redirects that keep the scheme.
+    async fn get(&self) -> Result<Bytes, String> {
+        let mut current = self.clone();
+        for _ in 0..=MAX_REDIRECTS {
+            let response = current.send(Request::builder(), Bytes::new()).await?;
+            if response.status() == StatusCode::OK {
+                return Ok(response.into_body());
+            }
+            let target = current.redirect_target(&response);
+            current.uri = target.ok_or_else(|| format!("{} answered {}", current.name(), response.status()))?;
+        }
+        Err(format!("{} redirects more than {MAX_REDIRECTS} times", self.name()))
+    }
+
+    fn redirect_target(&self, response: &Response<Bytes>) -> Option<Uri> {
+        let location =
+            response.headers().get(LOCATION).filter(|_| response.status().is_redirection())?.to_str().ok()?;
+        let origin = format!("{}://{}", self.uri.scheme_str()?, self.authority());
+        let target: Uri =
+            if location.starts_with('/') { (origin + location).parse() } else { location.parse() }.ok()?;
+        (target.scheme() == self.uri.scheme()).then_some(target)
     }
 
     /// The URL without its query, which may hold a secret.
@@ -80,8 +104,7 @@ impl HttpEndpoint {
         self.uri.authority().map_or("", |authority| authority.as_str())
     }
 
-    /// Follows no redirect.
-    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<(StatusCode, Bytes), String> {
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Response<Bytes>, String> {
         let sent = async {
             let target = self.uri.path_and_query().map_or("/", |target| target.as_str());
             let request = request.uri(target).header(HOST, self.authority()).header(ACCEPT, "application/json");
@@ -102,12 +125,12 @@ impl HttpEndpoint {
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Full<Bytes>>,
-) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // The connection ends when this future drops `sender`. Its errors also reach the response.
     let response = async move {
         let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok((head.status, Limited::new(body, MAX_DOCUMENT_BYTES).collect().await?.to_bytes()))
+        Ok(Response::from_parts(head, Limited::new(body, MAX_DOCUMENT_BYTES).collect().await?.to_bytes()))
     };
     tokio::join!(response, connection).0
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, DecodingKey, Header};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -130,10 +131,29 @@ fn parse(document: &[u8]) -> Result<Vec<Key>, String> {
     Ok(keys)
 }
 
+/// Reads only the members that verification needs, since issuers add their own.
 fn signature_key(json: &Value) -> Option<Key> {
-    let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
+    if json["use"].as_str().is_some_and(|key_use| key_use != "sig") {
+        return None;
+    }
+    // Like Kafka's library, this takes either Base64 alphabet, with or without padding.
+    let bytes = |name: &str| {
+        URL_SAFE_NO_PAD.decode(json[name].as_str()?.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
+    };
+    // Some issuers drop a coordinate's leading zeros, or add a sign byte.
+    let coordinate = |name, length: usize| {
+        let padded = [vec![0; length], bytes(name)?].concat();
+        let (excess, number) = padded.split_at(padded.len() - length);
+        excess.iter().all(|byte| *byte == 0).then(|| URL_SAFE_NO_PAD.encode(number))
+    };
+    let point = |length| DecodingKey::from_ec_components(&coordinate("x", length)?, &coordinate("y", length)?).ok();
+    let key = match (json["kty"].as_str()?, json["crv"].as_str()) {
+        ("RSA", _) => DecodingKey::from_rsa_raw_components(&bytes("n")?, &bytes("e")?),
+        ("EC", Some("P-256")) => point(32)?,
+        ("EC", Some("P-384")) => point(48)?,
+        ("OKP", Some("Ed25519")) => DecodingKey::from_ed_components(&URL_SAFE_NO_PAD.encode(bytes("x")?)).ok()?,
+        _ => return None,
+    };
     let algorithm = json["alg"].as_str().map(str::parse).transpose().ok()?;
-    let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
-    let signs = jwk.common.public_key_use.is_none_or(|key_use| key_use == PublicKeyUse::Signature);
-    signs.then_some(Key { id: jwk.common.key_id, algorithm, key })
+    Some(Key { id: json["kid"].as_str().map(str::to_owned), algorithm, key })
 }

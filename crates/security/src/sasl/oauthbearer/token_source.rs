@@ -1,11 +1,9 @@
-//! Where a client gets its token: from a token endpoint with client credentials (RFC 6749, section 4.4), from a file,
-//! or made up without a signature.
+//! Where a client gets its token: from a token endpoint or a file, or made up without a signature.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -17,12 +15,12 @@ use crate::sasl::client::ClientError;
 use crate::sasl::gs2;
 use crate::sasl::jaas::{JaasContext, LoginModule, OAUTHBEARER_MODULE};
 use crate::sasl::oauthbearer::endpoint::{Endpoint, HttpEndpoint};
+use crate::sasl::oauthbearer::grant::Grant;
 use crate::sasl::oauthbearer::{Claims, time_claim, unverified_part};
 use crate::sasl::settings::{ConfigError, Setting, Settings};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
-const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
+const JWT_BEARER_RETRIEVER: &str = "oauthbearer.JwtBearerJwtRetriever";
 
 pub(in crate::sasl) struct TokenSource {
     origin: Origin,
@@ -42,8 +40,7 @@ enum Origin {
 
 struct Issuer {
     endpoint: HttpEndpoint,
-    authorization: String,
-    form: String,
+    grant: Grant,
     /// The part of a token's lifetime after which a login gets a new one.
     refresh_factor: f64,
     initial_backoff: Duration,
@@ -66,16 +63,16 @@ impl TokenSource {
             "oauthbearer.DefaultJwtRetriever",
             "oauthbearer.ClientCredentialsJwtRetriever",
             "oauthbearer.FileJwtRetriever",
+            JWT_BEARER_RETRIEVER,
         ];
-        settings.class("sasl.oauthbearer.jwt.retriever.class", &retrievers)?;
-        let assertions = ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"];
-        if let Some(assertion) = assertions.into_iter().find_map(|name| settings.get(name)) {
-            return Err(assertion.error("assertions are not supported; use a client secret or a token file"));
-        }
+        let retriever = settings.class("sasl.oauthbearer.jwt.retriever.class", &retrievers)?;
         let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
         let origin = match settings.get(TOKEN_URL) {
             Some(url) => match Endpoint::new(&url, settings, jaas)? {
-                Endpoint::Http(endpoint) => Origin::Issuer(Box::new(Issuer::new(endpoint, settings, module)?)),
+                Endpoint::Http(endpoint) => {
+                    let grant = Grant::new(settings, module, retriever == Some(JWT_BEARER_RETRIEVER))?;
+                    Origin::Issuer(Box::new(Issuer::new(endpoint, grant, settings)?))
+                }
                 file @ Endpoint::File(_) => Origin::File(file),
             },
             None => unsigned(module)?,
@@ -118,33 +115,14 @@ impl TokenSource {
 }
 
 impl Issuer {
-    fn new(endpoint: HttpEndpoint, settings: &Settings<'_>, module: Option<&LoginModule>) -> Result<Self, ConfigError> {
-        let find = |names: &[&str], option| {
-            let set = names.iter().find_map(|name| settings.text(name));
-            set.or_else(|| module?.option(option).map(str::to_owned))
-        };
-        // The second names are librdkafka's.
-        let required = |name, alias, option| {
-            let missing = || ConfigError::new(name, format!("{TOKEN_URL} needs it, or the JAAS option {option}"));
-            find(&[name, alias], option).ok_or_else(missing)
-        };
-        let mut id = required(CLIENT_ID, "sasl.oauthbearer.client.id", "clientId")?;
-        let mut secret = required(CLIENT_SECRET, "sasl.oauthbearer.client.secret", "clientSecret")?;
-        if settings.flag("sasl.oauthbearer.header.urlencode")? {
-            (id, secret) = (form_encode(&id), form_encode(&secret));
-        }
-        let mut form = "grant_type=client_credentials".to_owned();
-        if let Some(scope) = find(&["sasl.oauthbearer.scope"], "scope") {
-            form += &format!("&scope={}", form_encode(&scope));
-        }
+    fn new(endpoint: HttpEndpoint, grant: Grant, settings: &Settings<'_>) -> Result<Self, ConfigError> {
         let factor = |setting: Setting| {
             let factor = setting.value.parse().ok().filter(|factor| (0.5..=1.0).contains(factor));
             factor.ok_or_else(|| setting.error("expected a number from 0.5 to 1.0"))
         };
         Ok(Self {
             endpoint,
-            authorization: format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))),
-            form,
+            grant,
             refresh_factor: settings.get("sasl.login.refresh.window.factor").map_or(Ok(0.8), factor)?,
             initial_backoff: settings.millis("sasl.login.retry.backoff.ms", 100)?,
             max_backoff: settings.millis("sasl.login.retry.backoff.max.ms", 10_000)?,
@@ -183,10 +161,12 @@ impl Issuer {
 
     async fn request(&self) -> Result<Token, ClientError> {
         let now = clock::now();
-        let response = self.endpoint.post_form(&self.authorization, &self.form).await;
+        let form = self.grant.form().await.map_err(|error| ClientError::TokenUnavailable(error.to_string()))?;
+        let response = self.endpoint.post_form(self.grant.authorization.as_deref(), form).await;
         let (status, body) = response.map_err(ClientError::TokenUnavailable)?;
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let Some(value) = body["access_token"].as_str().filter(|_| status.is_success()) else {
+        let token = |name: &str| body[name].as_str().map(str::trim).filter(|token| !token.is_empty());
+        let Some(value) = token("access_token").or_else(|| token("id_token")).filter(|_| status.is_success()) else {
             // Only the error code is shown. A description may repeat the request.
             let code: String = body["error"].as_str().unwrap_or("no access_token").chars().take(50).collect();
             let problem = format!("{} answered {status} ({})", self.endpoint.name(), code.escape_debug());
@@ -194,7 +174,8 @@ impl Issuer {
             return Err(if may_pass { ClientError::TokenUnavailable } else { ClientError::TokenRefused }(problem));
         };
         let claimed = unverified_part(value, 1).and_then(|claims| time_claim(&claims, "exp"));
-        let announced = body["expires_in"].as_i64().map(|seconds| seconds.saturating_mul(1000));
+        let announced = body["expires_in"].as_i64().or_else(|| body["expires_in"].as_str()?.parse().ok());
+        let announced = announced.map(|seconds| seconds.saturating_mul(1000));
         let lifetime_ms = claimed.map(|expiry| expiry.0.saturating_sub(now.0)).or(announced).unwrap_or(0);
         Ok(Token {
             value: value.to_owned(),
@@ -235,15 +216,4 @@ fn unsigned_token(mut claims: Claims, lifetime_seconds: u32) -> String {
     claims.insert("exp".to_owned(), (now + f64::from(lifetime_seconds)).into());
     let claims = URL_SAFE_NO_PAD.encode(Value::Object(claims).to_string());
     format!("{}.{claims}.", URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#))
-}
-
-fn form_encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail");
-        }
-        encoded
-    })
 }

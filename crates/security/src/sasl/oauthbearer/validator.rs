@@ -11,14 +11,14 @@ use crate::Principal;
 use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
 use crate::sasl::oauthbearer::key_set::KeyCache;
 use crate::sasl::oauthbearer::{Claims, MAX_TOKEN_BYTES, ring_provider, time_claim, unverified_part};
-use crate::sasl::server::Login;
+use crate::sasl::server::{HANDLER_CLASS, Login, check_handler_class};
 use crate::sasl::settings::{self, ConfigError, Setting, Settings};
 
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ALLOW_UNSIGNED: &str = "vltava.sasl.oauthbearer.allow.unsigned.tokens";
-const HANDLER_CLASS: &str = "sasl.server.callback.handler.class";
+const UNSECURED_HANDLER: &str = "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 
 pub(in crate::sasl) struct Validator {
     trust: Trust,
@@ -36,7 +36,9 @@ enum Trust {
 }
 
 struct Issuer {
-    name: String,
+    /// `None` accepts any.
+    name: Option<String>,
+    /// Empty accepts any.
     audiences: Vec<String>,
     keys: KeyCache,
 }
@@ -48,6 +50,9 @@ impl Validator {
         match (settings.get(JWKS_URL), settings.flag(ALLOW_UNSIGNED)?) {
             (Some(url), false) => Self::signed(&url, settings, jaas),
             (None, true) => Self::unsigned(settings, jaas),
+            (None, false) if settings.get(ALLOW_UNSIGNED).is_none() && asks_for_unsigned_tokens(settings, jaas) => {
+                Self::unsigned(settings, jaas)
+            }
             (Some(url), true) => Err(url.error(format!("{ALLOW_UNSIGNED} is true too; remove one of them"))),
             (None, false) => Err(ConfigError::new(
                 JWKS_URL,
@@ -82,14 +87,20 @@ impl Validator {
             "oauthbearer.OAuthBearerValidatorCallbackHandler",
             "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
         ];
-        settings.class(HANDLER_CLASS, &handlers)?;
-        let required =
-            |name| ConfigError::new(name, "OAUTHBEARER needs it, or tokens for other services would be valid");
-        let name = settings.text(ISSUER).ok_or_else(|| required(ISSUER))?;
+        check_handler_class(settings, &handlers)?;
+        let name = settings.text(ISSUER);
         let audiences: Vec<_> =
             settings::items(&settings.text(AUDIENCE).unwrap_or_default()).map(str::to_owned).collect();
-        if audiences.is_empty() {
-            return Err(required(AUDIENCE));
+        for (setting, is_set, claim) in
+            [(ISSUER, name.is_some(), "issuer"), (AUDIENCE, !audiences.is_empty(), "audience")]
+        {
+            let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
+            if !settings.flag(&waiver)? && !is_set {
+                let problem = format!(
+                    "OAUTHBEARER needs it, or tokens for other services would be valid; {waiver}=true accepts them"
+                );
+                return Err(ConfigError::new(setting, problem));
+            }
         }
         ring_provider::install();
         let skew_seconds = settings.number("sasl.oauthbearer.clock.skew.seconds", 30, 0..=i32::MAX as u64)?;
@@ -101,12 +112,17 @@ impl Validator {
     }
 
     fn unsigned(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
-        settings
-            .class(HANDLER_CLASS, &["oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"])?;
-        if let Some(unused) = settings.get(ISSUER).or_else(|| settings.get(AUDIENCE)) {
-            return Err(unused.error(format!("it cannot be enforced while {ALLOW_UNSIGNED} is true")));
+        check_handler_class(settings, &[UNSECURED_HANDLER])?;
+        // A validating handler in any form says that the operator expects signatures to be checked.
+        if let Some(class) =
+            settings.get(HANDLER_CLASS).filter(|class| class.value.ends_with(".OAuthBearerValidatorCallbackHandler"))
+        {
+            return Err(class.error(format!("it needs {JWKS_URL}")));
         }
-        warn!("{ALLOW_UNSIGNED} is true: anyone can log in with OAUTHBEARER under any name");
+        if let Some(unused) = settings.get(ISSUER).or_else(|| settings.get(AUDIENCE)) {
+            return Err(unused.error(format!("it cannot be enforced for unsigned tokens; set {JWKS_URL}")));
+        }
+        warn!("unsigned tokens are accepted: anyone can log in with OAUTHBEARER under any name");
         let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
         let option = |name, default| module.and_then(|module| module.option(name)).unwrap_or(default).trim();
         let skew = "unsecuredValidatorAllowableClockSkewMs";
@@ -151,9 +167,16 @@ impl Issuer {
             return Err("the token requires an extension of JWS".to_owned());
         }
         let mut validation = Validation::new(header.alg);
-        validation.set_required_spec_claims(&["iss", "aud"]);
-        validation.set_issuer(&[&self.name]);
-        validation.set_audience(&self.audiences);
+        validation.required_spec_claims.clear();
+        if let Some(name) = &self.name {
+            validation.required_spec_claims.insert("iss".to_owned());
+            validation.set_issuer(&[name]);
+        }
+        validation.validate_aud = !self.audiences.is_empty();
+        if validation.validate_aud {
+            validation.required_spec_claims.insert("aud".to_owned());
+            validation.set_audience(&self.audiences);
+        }
         // `Validator::login` checks the times, by the host's clock.
         validation.validate_exp = false;
         let keys = self.keys.for_token(&header).await;
@@ -173,6 +196,13 @@ impl Issuer {
         }
         Err(reason.to_owned())
     }
+}
+
+/// Whether the configuration names Kafka's unsecured validator or its options. Kafka also uses it when nothing is said.
+fn asks_for_unsigned_tokens(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> bool {
+    let mut modules = jaas.into_iter().flat_map(|jaas| jaas.modules(OAUTHBEARER_MODULE));
+    modules.any(|module| module.options_with_prefix("unsecured").next().is_some())
+        || settings.get_specific(HANDLER_CLASS).is_some_and(|class| class.value.ends_with(UNSECURED_HANDLER))
 }
 
 fn unsigned_claims(token: &str, scope_claim: &str, required_scopes: &[String]) -> Result<Claims, String> {
