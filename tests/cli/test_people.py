@@ -98,7 +98,7 @@ def test_partitions_and_nodes(topic):
 def test_nobody_answers():
     for arguments in (["topics", "list"], ["quorum"]):
         done = vltava(*arguments, server="127.0.0.1:1", code=1)
-        assert "no broker answered at 127.0.0.1:1" in done.stderr and "try `vltava serve`" in done.stderr
+        assert "no broker answered at 127.0.0.1:1" in done.stderr and "check the address" in done.stderr
 
 
 def test_a_tool_waits_as_long_as_it_is_told(tmp_path):

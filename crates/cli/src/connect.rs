@@ -1,7 +1,9 @@
 //! From connection options to a client of the cluster.
 
+pub mod advice;
 pub mod local_cluster;
 mod plaintext;
+pub mod probe;
 mod refused;
 
 use std::collections::BTreeMap;
@@ -80,7 +82,7 @@ impl Target {
                 "if the listener needs TLS or SASL, give the client's settings with --command-config"
             }
             ClientError::TimedOut => "it may hang, or a firewall may drop its packets; check the address",
-            _ => "is one running? try `vltava serve`",
+            _ => &advice::when_refused(&self.bootstrap),
         };
         format!("no broker answered at {} ({error}); {advice}", self.bootstrap)
     }
@@ -103,6 +105,13 @@ impl Target {
 
 /// Reads a properties file of a client.
 pub fn read_settings(file: &str) -> Result<BTreeMap<String, String>, Failure> {
+    let mut settings = read_unresolved(file)?;
+    crate::providers::resolve(&mut settings).map_err(|error| Failure::Message(format!("{file}: {error:#}")))?;
+    Ok(settings)
+}
+
+/// The same, with references to config providers left as they are.
+pub(crate) fn read_unresolved(file: &str) -> Result<BTreeMap<String, String>, Failure> {
     let unreadable = |problem: String| Failure::Message(format!("cannot read {file}: {problem}"));
     let bytes = read_file_or_pipe(file).map_err(|error| unreadable(error.to_string()))?;
     properties::parse_bytes(&bytes).map_err(|error| unreadable(error.to_string()))

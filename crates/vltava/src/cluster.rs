@@ -4,6 +4,7 @@
 //! every broker serves, and then only watches. Brokers run in process groups of their own, so that Ctrl-C reaches the
 //! parent alone and stops them in an orderly way; should the parent be killed, the kernel tells them (see `serve`).
 
+mod directory;
 mod secure;
 
 use std::io::Write as _;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
+use vltava_cli::connect::local_cluster::{broker_directory, http_port};
 use vltava_client::{ClientError, Security};
 use vltava_host::{fs, net, task};
 
@@ -33,13 +35,12 @@ const LOGIN_PATIENCE: Duration = Duration::from_secs(15);
 /// How long supervision waits for standard output to take a line.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub const DEFAULT_DATA_DIR: &str = vltava_cli::connect::local_cluster::DEFAULT_DATA_DIR;
-pub const DEFAULT_BROKERS: u16 = 3;
-pub const DEFAULT_BASE_PORT: u16 = 9092;
+pub const MAX_BROKERS: u16 = 99;
 
 pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
     // Bad arguments are reported before any file is written.
     plan(arguments, None)?;
+    directory::check(arguments)?;
     // One thread: the kernel ties "the parent died" to the thread that started the child.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
@@ -121,7 +122,7 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
     let plans = (0..count).map(|index| {
         let node_id = index + 1;
         let client_port = arguments.base_port + index;
-        let directory = data_dir.join(format!("broker-{node_id}"));
+        let directory = broker_directory(&data_dir, node_id.into());
         let mut settings = vec![
             ("node.id", node_id.to_string()),
             ("process.roles", "broker,controller".to_owned()),
@@ -162,33 +163,11 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
     Ok(plans.collect())
 }
 
-const fn http_port(base_port: u16, brokers: u16, index: u16) -> u16 {
-    base_port + 2 * brokers + index
-}
-
-/// The HTTP listeners of a cluster that was started without options, in the order of node ids.
-pub fn default_http_listeners() -> Vec<String> {
-    (0..DEFAULT_BROKERS)
-        .map(|index| format!("127.0.0.1:{}", http_port(DEFAULT_BASE_PORT, DEFAULT_BROKERS, index)))
-        .collect()
-}
-
-/// The HTTP listeners of the cluster that was last started in `data_dir`, in the order of node ids.
-pub fn http_listeners(data_dir: &Path) -> anyhow::Result<Vec<String>> {
-    let setting = |node_id: usize, name: &str| {
-        let file = data_dir.join(format!("broker-{node_id}/server.properties"));
-        let mut settings = vltava_cli::connect::read_settings(&file.to_string_lossy())?;
-        settings.remove(name).with_context(|| format!("{} does not set {name}", file.display()))
-    };
-    let brokers = setting(1, "controller.quorum.voters")?.split(',').count();
-    (1..=brokers).map(|node_id| setting(node_id, "vltava.http.listener")).collect()
-}
-
 /// Someone else's broker on one of our ports would answer in the place of ours.
 pub async fn check_ports(arguments: &ClusterArguments) -> anyhow::Result<()> {
     for port in arguments.base_port..arguments.base_port + 3 * arguments.brokers {
         if let Err(error) = net::bind(&arguments.host.to_string(), port).await {
-            bail!("port {port} cannot be used ({error}): choose another --base-port");
+            bail!("port {port} cannot be used ({error}): stop what listens there, or choose another --base-port");
         }
     }
     Ok(())
@@ -351,9 +330,11 @@ async fn supervise(
     let line = format!("bootstrap.servers={}", bootstrap.join(","));
     // The cluster runs whether or not anybody reads this.
     let _ = tokio::time::timeout(PRINT_TIMEOUT, task::blocking(move || writeln!(std::io::stdout(), "{line}"))).await;
-    let console = |broker: &Broker| crate::console::url(&broker.plan.directory.join("server.properties"));
-    if let Some(url) = brokers.iter().find_map(console) {
-        tracing::info!("console at {url}");
+    // Each broker serves its own, so the others remain when one is killed.
+    for broker in brokers.iter() {
+        if let Some(url) = crate::console::url(&broker.plan.directory.join("server.properties")) {
+            tracing::info!(node_id = broker.plan.node_id, "console at {url}");
+        }
     }
     loop {
         tokio::select! {
@@ -371,7 +352,7 @@ async fn supervise(
                     node_id = broker.plan.node_id,
                     %status,
                     log = %broker.plan.log_file.display(),
-                    "a broker ended by itself; the others go on without it"
+                    "a broker ended by itself; the others go on without it until the cluster is restarted"
                 );
             }
         }

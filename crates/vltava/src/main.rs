@@ -27,12 +27,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use vltava_cli::connect::local_cluster;
 use vltava_cli::console::Console;
 use vltava_cli::{kafka, people};
 
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
-#[command(name = "vltava", version, arg_required_else_help = true)]
+#[command(name = "vltava", version, arg_required_else_help = true, after_help = tools_help())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -112,13 +113,14 @@ pub struct HealthArguments {
 #[derive(clap::Args)]
 pub struct ClusterArguments {
     /// How many brokers to run. Each votes in the metadata quorum.
-    #[arg(long, default_value_t = cluster::DEFAULT_BROKERS, value_parser = clap::value_parser!(u16).range(1..=99))]
+    #[arg(long, default_value_t = local_cluster::DEFAULT_BROKERS)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(cluster::MAX_BROKERS)))]
     brokers: u16,
     /// Where data and logs are kept. Started again on the same directory, the cluster has the same data.
-    #[arg(long, default_value = cluster::DEFAULT_DATA_DIR)]
+    #[arg(long, default_value = local_cluster::DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// The first broker's port. The others follow, and after them the ports that brokers use among themselves.
-    #[arg(long, default_value_t = cluster::DEFAULT_BASE_PORT)]
+    #[arg(long, default_value_t = local_cluster::DEFAULT_BASE_PORT)]
     base_port: u16,
     /// The address that brokers listen on and are reached at.
     #[arg(long, default_value = "127.0.0.1")]
@@ -146,6 +148,11 @@ fn main() -> ExitCode {
     if let Some((tool, arguments)) = kafka::Tool::requested(&command_line) {
         return talk(async |console| kafka::run(tool, arguments, console).await);
     }
+    if let [_, help, tool] = &command_line[..]
+        && let Some(tool) = kafka::Tool::named(tool.as_ref()).filter(|_| help == "help")
+    {
+        return talk(async |console| kafka::run(tool, &["--help".to_owned()], console).await);
+    }
     let outcome = match connect::script_command_line(&command_line)
         .map_or_else(Arguments::parse, Arguments::parse_from)
         .command
@@ -166,7 +173,8 @@ fn main() -> ExitCode {
         Command::People(command) => return talk(async |console| people::run(command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
-            clap_complete::generate(shell, &mut Arguments::command(), "vltava", &mut script);
+            let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
+            clap_complete::generate(shell, &mut Arguments::command().subcommands(tools), "vltava", &mut script);
             std::io::stdout().write_all(&script).map_err(Into::into)
         }
         Command::ManPages { directory } => man_pages(&directory),
@@ -179,6 +187,22 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn tool_names() -> impl Iterator<Item = &'static str> {
+    kafka::Tool::ALL.iter().filter(|tool| tool.is_implemented()).map(|tool| tool.name())
+}
+
+/// The end of `vltava --help`. Kafka's tools parse their own options, so they are not among the commands.
+fn tools_help() -> String {
+    let mut names: Vec<&str> = tool_names().collect();
+    names.sort_unstable();
+    let rows: Vec<String> = names.chunks(2).map(|row| format!("  {:<34}{}", row[0], row[1..].concat())).collect();
+    format!(
+        "Kafka's tools, with Kafka's options and output:\n{}\n\nRun one by its name, or link them with `vltava \
+         install-links`:\n  vltava kafka-topics --bootstrap-server localhost:9092 --list",
+        rows.iter().map(|row| row.trim_end()).collect::<Vec<_>>().join("\n")
+    )
 }
 
 /// Runs what talks to brokers, on one thread.

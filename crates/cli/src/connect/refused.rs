@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::{ClientError, Connection, Options};
 
-use super::DEFAULT_TIMEOUT;
+use super::{DEFAULT_TIMEOUT, advice};
 use crate::console::Console;
 use crate::kafka::Failure;
 
@@ -34,9 +34,8 @@ pub async fn fail_if_refused(bootstrap: &str, limit: Duration, console: &mut Con
         }
         sleep(RETRY_INTERVAL).await;
     }
-    Err(Failure::Message(format!(
-        "no broker answered at {bootstrap} (connection refused); is one running? try `vltava serve`"
-    )))
+    let advice = advice::when_refused(bootstrap);
+    Err(Failure::Message(format!("no broker answered at {bootstrap} (connection refused); {advice}")))
 }
 
 /// A chosen timeout applies in full. So does the default when a script addresses another host, because init containers

@@ -110,6 +110,12 @@ impl Tool {
         Self::ALL.iter().copied().find(|tool| tool.name() == name)
     }
 
+    /// Whether the tool does more than say that its feature is missing.
+    #[must_use]
+    pub const fn is_implemented(self) -> bool {
+        !matches!(self, Self::DelegationTokens | Self::ShareGroups | Self::StreamsGroups)
+    }
+
     /// What a command line asks for: the tool that the program was called as, or that its first argument names, and the
     /// arguments that are left.
     #[must_use]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,7 +18,6 @@ use crate::connect::{self, Target, local_cluster};
 use crate::console::Console;
 
 pub(super) const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
-const DEFAULT_BOOTSTRAP_SERVER: &str = "localhost:9092";
 
 /// Time for a broker that is starting to accept connections. People do not want to wait for one that is not there.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(3);
@@ -28,7 +28,8 @@ const MAX_QUORUM_WAIT: Duration = Duration::from_secs(6);
 /// Where the cluster is, and how to show what it says.
 #[derive(Debug, Args)]
 pub struct Common {
-    /// Brokers to begin with, host:port, separated by commas [default: those of --command-config, or localhost:9092].
+    /// Brokers to begin with, host:port, separated by commas [default: those of --command-config, of a running
+    /// `vltava cluster`, or localhost:9092].
     #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
     #[arg(alias = "broker-list")]
     bootstrap_server: Option<String>,
@@ -44,6 +45,9 @@ pub struct Common {
     pub(super) output: Format,
     #[arg(skip)]
     has_reported_lost_quorum: AtomicBool,
+    /// Looked up once, so that all clients of a command reach the same cluster.
+    #[arg(skip)]
+    default_bootstrap: OnceLock<String>,
 }
 
 impl Common {
@@ -109,11 +113,13 @@ impl Common {
     pub(super) fn settings(&self, pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
         let mut settings = self.config_file().as_deref().map(connect::read_settings).transpose()?.unwrap_or_default();
         let bootstrap = self.bootstrap_server.clone().or_else(|| settings.remove(BOOTSTRAP_SERVERS));
-        settings.insert(BOOTSTRAP_SERVERS.to_owned(), bootstrap.unwrap_or_else(|| DEFAULT_BOOTSTRAP_SERVER.to_owned()));
+        settings.extend(bootstrap.map(|bootstrap| (BOOTSTRAP_SERVERS.to_owned(), bootstrap)));
         for pair in pairs {
             let (name, value) = pair.split_once('=').with_context(|| format!("{pair:?} is not written NAME=VALUE"))?;
             settings.insert(name.to_owned(), value.to_owned());
         }
+        let default = || self.default_bootstrap.get_or_init(local_cluster::default_bootstrap).clone();
+        settings.entry(BOOTSTRAP_SERVERS.to_owned()).or_insert_with(default);
         Ok(settings)
     }
 

@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use vltava_cli::connect::local_cluster::CLIENT_PROPERTIES;
+use vltava_cli::connect::local_cluster::{CLIENT_PROPERTIES, SECRETS};
 use vltava_cli::connect::read_settings;
 use vltava_client::Security;
 use vltava_host::{clock, fs, random};
@@ -19,7 +19,6 @@ use vltava_security::tls::{Acceptor, CertificateAuthority};
 const ADMIN: &str = "admin";
 const NODE: &str = "vltava-node";
 const MECHANISM: &str = "SCRAM-SHA-512";
-const SECRETS: &str = "secrets";
 const HEADER: &str = "# The administrator of this `vltava cluster --secure`. Use it with --command-config.\n";
 
 /// The files in the data directory of a secured cluster.

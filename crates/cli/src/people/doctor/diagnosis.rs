@@ -55,7 +55,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
 }
 
 fn connection(facts: &Facts) -> Vec<Finding> {
-    let fix = "Start a broker with `vltava serve FILE`, or correct --bootstrap-server and --command-config.";
+    let fix = "Correct --bootstrap-server and --command-config, or start the cluster's brokers on their own data.";
     facts.connection_failure.iter().map(|failure| Finding::critical(Check::Connection, failure, fix)).collect()
 }
 

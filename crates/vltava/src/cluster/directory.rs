@@ -1,0 +1,36 @@
+//! Checks the arguments of `vltava cluster` against the cluster that its data directory holds already.
+
+use anyhow::{bail, ensure};
+use vltava_cli::connect::local_cluster::{LocalCluster, broker_directory};
+
+use crate::ClusterArguments;
+
+/// Changes no file.
+pub fn check(arguments: &ClusterArguments) -> anyhow::Result<()> {
+    let (data_dir, brokers) = (&arguments.data_dir, usize::from(arguments.brokers));
+    let directory = data_dir.display();
+    let last_started = LocalCluster::read(data_dir).ok();
+    if let Some(cluster) = last_started.as_ref().filter(|cluster| cluster.has_processes(data_dir) && cluster.is_live())
+    {
+        bail!(
+            "the cluster in {directory} is running already, at {}; to restart it, stop it first with Ctrl-C in its terminal",
+            cluster.bootstrap()
+        );
+    }
+    let has_data = |node_id: &usize| broker_directory(data_dir, *node_id).join("data").exists();
+    let stored = (1..=usize::from(super::MAX_BROKERS)).rfind(has_data).unwrap_or(0);
+    ensure!(
+        2 * brokers > stored,
+        "{directory} holds a cluster of {stored} brokers, and --brokers {brokers} is no majority of its quorum: start it \
+         with --brokers {stored}, or choose another --data-dir for a new cluster (move away the directories of brokers \
+         that have left the quorum)"
+    );
+    let size = last_started.map_or(0, |cluster| cluster.http_listeners().len()).max(stored);
+    if brokers < size {
+        tracing::warn!(
+            "starting {brokers} of the {size} brokers of {directory}: the others still count as voters and replicas, \
+             unless they were removed; --brokers {size} starts all"
+        );
+    }
+    Ok(())
+}
