@@ -47,7 +47,7 @@ const OPTIONS: &[OptionSpec] = &[
     flag("export", "With --reset-offsets: print the offsets as CSV, for --from-file."),
     value("to-offset", "offset", "Reset to this offset."),
     value("from-file", "path to CSV file", "Reset to the offsets of this file: [group,]topic,partition,offset."),
-    value("to-datetime", "datetime", "Reset to the first record since YYYY-MM-DDThh:mm:ss.sss."),
+    value("to-datetime", "datetime", "Reset to the first record since YYYY-MM-DDThh:mm:ss[.sss]."),
     value("by-duration", "duration", "Reset to the first record since so long ago: PnDTnHnMnS."),
     flag("to-earliest", "Reset to the first record."),
     flag("to-latest", "Reset to the end."),

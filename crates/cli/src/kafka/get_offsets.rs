@@ -8,6 +8,7 @@ use vltava_client::admin::{
 
 use super::names::{Filter, is_internal};
 use super::options::{OptionSpec, Options, flag, value};
+use super::time::parse_datetime;
 use super::{Failure, exceptions, last_words};
 use crate::connect::Target;
 use crate::console::Console;
@@ -26,7 +27,7 @@ const OPTIONS: &[OptionSpec] = &[
         "time",
         "<timestamp> / -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or earliest-local / -5 or latest-tiered \
          / -6 or earliest-pending-upload",
-        "The offset of the first record since a time in milliseconds, or a place (default: latest).",
+        "The offset of the first record since a time in milliseconds or ISO 8601, or a place (default: latest).",
     ),
     value("command-config", "config file", "A properties file with settings of the client."),
     flag("exclude-internal-topics", "Without internal topics."),
@@ -157,7 +158,7 @@ fn timestamp(text: &str) -> Result<i64, Failure> {
         "earliest-local" => EARLIEST_LOCAL,
         "latest-tiered" => LATEST_TIERED,
         "earliest-pending-upload" => EARLIEST_PENDING_UPLOAD,
-        other => other.parse().map_err(|_| {
+        other => other.parse().ok().or_else(|| Some(parse_datetime(other)?.max(0))).ok_or_else(|| {
             Failure::Message(format!(
                 "Malformed time argument {other}. Please use -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or \
                  earliest-local / -5 or latest-tiered / -6 or earliest-pending-upload, or a specified long format timestamp"

@@ -6,20 +6,20 @@ use vltava_host::clock;
 use super::Failure;
 use super::options::{OptionSpec, Options, flag, value};
 use super::time::{parse_datetime, parse_duration};
-use crate::connect::Target;
+use crate::connect::{Target, local_cluster};
 use crate::console::Console;
-use crate::people::groups::Place;
+use crate::people::place::Place;
 use crate::people::streams::Reset;
 
 const OPTIONS: &[OptionSpec] = &[
     value("application-id", "id", "REQUIRED: The application.id."),
-    value("bootstrap-server", "server to connect to", "The brokers, host:port, by commas. Default: localhost:9092."),
+    value("bootstrap-server", "server to connect to", "The brokers, host:port, by commas. Default: the local cluster."),
     value("input-topics", "list", "The topics to rewind, by commas."),
     value("internal-topics", "list", "The internal topics to delete, by commas. Default: all."),
     flag("to-earliest", "Rewind to the earliest offsets. This is the default."),
     flag("to-latest", "Skip to the latest offsets."),
     value("to-offset", "Long", "Go to this offset."),
-    value("to-datetime", "String", "Go to the first record at or after YYYY-MM-DDThh:mm:ss.sss."),
+    value("to-datetime", "String", "Go to the first record at or after YYYY-MM-DDThh:mm:ss[.sss]."),
     value("by-duration", "String", "Go back from now by PnDTnHnMnS."),
     flag("dry-run", "Show the actions without performing them."),
     value("command-config", "file name", "A properties file with settings of the client."),
@@ -39,8 +39,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let id = options.value("application-id")?.unwrap_or_default();
     let list = |name| options.values(name).flat_map(|list| list.split(',')).map(str::to_owned).collect::<Vec<_>>();
     let (inputs, chosen, to) = (list("input-topics"), list("internal-topics"), place(&options)?);
-    let bootstrap = options.value("bootstrap-server")?.unwrap_or("localhost:9092");
-    let target = Target::new(bootstrap, options.value("command-config")?.or(options.value("config-file")?))?;
+    let bootstrap = options.value("bootstrap-server")?.map_or_else(local_cluster::default_bootstrap, str::to_owned);
+    let target = Target::new(&bootstrap, options.value("command-config")?.or(options.value("config-file")?))?;
     let mut admin = super::reach(&target, console).await?;
     let failed = |error| Failure::Message(format!("ERROR: {error:#}"));
 

@@ -1,33 +1,57 @@
 //! `vltava consume`: shows records.
+//!
+//! [`bounds`] asks the cluster for the [`range`] of each partition, and [`output`] turns the records in it into bytes.
 
-use std::collections::BTreeMap;
+mod bounds;
+mod last;
+mod output;
+mod progress;
+mod range;
+mod template;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::time::Duration;
 
-use anstyle::{AnsiColor, Style};
-use anyhow::{Context as _, bail};
-use bytes::Bytes;
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, timeout, timeout_at};
-use vltava_client::{ConsumeError, Consumer, ConsumerRecord, Start, TopicPartition};
-use vltava_types::Offset;
+use tokio::time::timeout;
+use vltava_client::{Consumer, Settings, Start, TopicPartition};
 
-use super::report::Format;
+use super::failures::together;
+use super::place::{Place, place};
 use super::stall::{CLOSE_LIMIT, Transfer};
 use super::{Common, Outcome};
 use crate::console::Console;
-use crate::performance::date_time;
+use output::Output;
+use progress::ProgressTimer;
+use range::{Range, Verdict};
+use template::Template;
+
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The search for the last records keeps this many offsets of a partition in memory.
+const MAX_LAST: i64 = 1_000_000;
 
 #[derive(Debug, Args)]
+#[command(after_help = template::HELP)]
 pub struct Consume {
-    /// The topic to read.
-    topic: String,
-    /// Where to begin: beginning, end, or an offset.
-    #[arg(long, default_value = "beginning", value_parser = start)]
-    from: Start,
-    /// Only this partition.
+    /// The topics to read.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Where to begin: beginning, end, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+    #[arg(long, default_value = "beginning", value_name = "PLACE", value_parser = start, allow_hyphen_values = true)]
+    from: Place,
+    /// Stop before this offset, or before the first record of this time or age.
+    #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["follow", "group"])]
+    until: Option<Place>,
+    /// Begin with the last so many records of each partition.
+    #[arg(long, alias = "tail", value_name = "N", value_parser = clap::value_parser!(u32).range(..=MAX_LAST))]
+    #[arg(conflicts_with_all = ["from", "group"])]
+    last: Option<u32>,
+    /// Only this partition of each topic.
     #[arg(short, long)]
     partition: Option<i32>,
     /// Go on with what comes, until Ctrl-C, instead of stopping at the present end.
@@ -42,6 +66,12 @@ pub struct Consume {
     /// Skip aborted transactions, and do not read past an open one.
     #[arg(long)]
     read_committed: bool,
+    /// Print only the values, unchanged, each followed by a newline.
+    #[arg(long, conflicts_with_all = ["format", "output"])]
+    values: bool,
+    /// Print each record in this format, such as '%p:%o %k %v\n'. The placeholders are listed below.
+    #[arg(long, value_parser = Template::parse, allow_hyphen_values = true, conflicts_with = "output")]
+    format: Option<Template>,
     /// Set one setting of the consumer by Kafka's name. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
@@ -49,257 +79,179 @@ pub struct Consume {
     common: Common,
 }
 
-fn start(text: &str) -> Result<Start, String> {
-    match text {
-        "beginning" | "earliest" => Ok(Start::Earliest),
-        "end" | "latest" => Ok(Start::Latest),
-        number => match number.parse() {
-            Ok(offset) if offset >= 0 => Ok(Start::Offset(Offset(offset))),
-            _ => Err("expected beginning, end or an offset".to_owned()),
-        },
+fn start(text: &str) -> Result<Place, String> {
+    match text.strip_prefix('-').map(str::parse::<u64>) {
+        Some(Ok(count)) => Err(format!("for the last records of each partition, use --last {count}")),
+        _ => place(text),
     }
 }
 
-pub async fn run(arguments: Consume, console: &mut Console<'_>) -> Outcome {
-    let mut settings = arguments.common.client_settings(&arguments.settings)?;
-    if let Some(group) = &arguments.group {
-        settings.set("group.id", group.clone());
-        settings.set_default("auto.offset.reset", if arguments.from == Start::Latest { "latest" } else { "earliest" });
+pub async fn run(mut arguments: Consume, console: &mut Console<'_>) -> Outcome {
+    let mut seen = BTreeSet::new();
+    arguments.topics.retain(|topic| seen.insert(topic.clone()));
+    arguments.check()?;
+    let mut consumer = consumer(arguments.consumer_settings()?)?;
+    let Consume { common, topics, partition, .. } = &arguments;
+    let transfer = Transfer { common, settings: &arguments.settings, topics, partition: *partition, is_write: false };
+    let mut timer = ProgressTimer::new(&transfer);
+    let mut admin = common.admin_with(&arguments.settings, console).await?;
+    let partitions = partitions(&arguments, &mut consumer, &timer).await?;
+    let mut ranges = BTreeMap::new();
+    if arguments.group.is_some() {
+        consumer.subscribe(topics.iter().cloned())?;
+    } else {
+        ranges = bounds::look_up(&arguments, &partitions, &mut admin, &mut timer, console).await?;
+        consumer.assign(ranges.iter().map(|(partition, range)| (partition.clone(), range.start)));
     }
-    settings.set_default("allow.auto.create.topics", "false");
-    if arguments.read_committed {
-        settings.set("isolation.level", "read_committed");
-    }
-    let mut consumer = Consumer::from_settings(&mut settings)?;
-    if let Some(name) = settings.names().next() {
-        bail!("{name} is not a setting of the consumer");
-    }
-    let Consume { common, topic, partition, .. } = &arguments;
-    let transfer = Transfer { common, settings: &arguments.settings, topic, partition: *partition, is_write: false };
-    let deadline = Instant::now() + common.limit();
-    transfer.check_cluster(console).await?;
-    let count = look_up(&transfer, deadline, consumer.partition_count(topic)).await?;
-    let count = count.with_context(|| format!("topic {} does not exist", arguments.topic))?;
-    let ends = match arguments.group {
-        Some(_) => {
-            consumer.subscribe([arguments.topic.clone()])?;
-            None
-        }
-        None => {
-            let partitions: Vec<i32> = match arguments.partition {
-                Some(partition) if (0..count).contains(&partition) => vec![partition],
-                Some(partition) => {
-                    bail!("topic {} has partitions 0 to {}, not {partition}", arguments.topic, count - 1)
-                }
-                None => (0..count).collect(),
-            };
-            let assigned = partitions.iter().map(|index| TopicPartition::new(arguments.topic.as_str(), *index));
-            let assigned: Vec<_> = assigned.collect();
-            let ends = match arguments.follow {
-                true => None,
-                false => Some(look_up(&transfer, deadline, consumer.offsets(topic, -1)).await?),
-            };
-            consumer.assign(assigned.iter().map(|partition| (partition.clone(), arguments.from)));
-            ends.map(|ends| ends.into_iter().filter(|(partition, _)| assigned.contains(partition)).collect())
-        }
-    };
-    let timer = ProgressTimer { transfer: &transfer, deadline, has_started: false, has_warned: false };
-    let outcome = show(&arguments, &mut consumer, ends, timer, console).await;
+    drop(admin);
+    let outcome = show(&arguments, &mut consumer, ranges, timer, console).await;
     let closed = timeout(if outcome.is_ok() { common.limit() } else { CLOSE_LIMIT }, consumer.close()).await;
     outcome?;
     Ok(closed.ok().with_context(|| format!("cannot commit the offsets within {} s", common.limit().as_secs()))??)
 }
 
-/// The answer to one request before the first record.
-async fn look_up<T>(
-    transfer: &Transfer<'_>,
-    deadline: Instant,
-    request: impl Future<Output = Result<T, ConsumeError>>,
-) -> anyhow::Result<T> {
-    match timeout_at(deadline, request).await {
-        Ok(Err(ConsumeError::Client(error))) if error.is_retriable() => {
-            let cause = transfer.cause().await.filter(|cause| !cause.is_empty());
-            bail!("cannot read {}: {}", transfer.topic, cause.unwrap_or_else(|| error.to_string()))
+impl Consume {
+    fn check(&self) -> Outcome {
+        // kcat and rpk take the format with -f.
+        if let Some(format) = self.topics.iter().find(|topic| topic.contains('%')) {
+            bail!("{format} is not a topic name; a format goes after --format, and -f means --follow");
         }
-        Ok(outcome) => Ok(outcome?),
-        Err(_) => Err(transfer.timed_out(transfer.common.limit()).await),
-    }
-}
-
-/// Decides what happens when the consumer has made no progress for `--timeout`.
-struct ProgressTimer<'a> {
-    transfer: &'a Transfer<'a>,
-    deadline: Instant,
-    has_started: bool,
-    /// Of the present outage.
-    has_warned: bool,
-}
-
-impl ProgressTimer<'_> {
-    fn on_progress(&mut self) {
-        (self.has_started, self.has_warned) = (true, false);
-        self.deadline = Instant::now() + self.transfer.common.limit();
-    }
-
-    /// A command that runs until Ctrl-C outlasts an outage once it has started. It also waits while nothing is wrong with
-    /// the cluster, because a group's rebalance may take longer than the timeout.
-    async fn on_no_progress(&mut self, is_endless: bool, console: &mut Console<'_>) -> Outcome {
-        let limit = self.transfer.common.limit();
-        if Instant::now() < self.deadline || self.has_warned {
-            return Ok(());
+        ensure!(
+            self.group.is_none() || [Place::EARLIEST, Place::LATEST].contains(&self.from),
+            "a group continues at its committed offsets; move them with `vltava groups reset`, or leave out --group"
+        );
+        if let (Place::Offset(from), Some(Place::Offset(until))) | (Place::Time(from), Some(Place::Time(until @ 0..))) =
+            (self.from, self.until)
+        {
+            ensure!(from <= until, "--until is before --from");
         }
-        if !is_endless {
-            return Err(self.transfer.timed_out(limit).await);
-        }
-        if let Some(cause) = self.transfer.cause().await {
-            let error = self.transfer.error(limit, &cause);
-            anyhow::ensure!(self.has_started, error);
-            console.complain(format_args!("warning: {error}; still trying"))?;
-            self.has_warned = true;
-        }
-        self.deadline = Instant::now() + limit;
         Ok(())
     }
+
+    const fn is_endless(&self) -> bool {
+        self.follow || self.group.is_some()
+    }
+
+    fn consumer_settings(&self) -> anyhow::Result<Settings> {
+        let mut settings = self.common.client_settings(&self.settings)?;
+        if let Some(group) = &self.group {
+            settings.set("group.id", group.clone());
+        }
+        // Also when retention deletes the next record: `latest` would skip all that remain.
+        let is_new_only = self.group.is_some() && self.from == Place::LATEST;
+        settings.set_default("auto.offset.reset", if is_new_only { "latest" } else { "earliest" });
+        settings.set_default("allow.auto.create.topics", "false");
+        if self.read_committed {
+            settings.set("isolation.level", "read_committed");
+        }
+        Ok(settings)
+    }
+
+    fn output(&self, colours: bool) -> Output {
+        match self.format.clone().or_else(|| self.values.then(Template::values)) {
+            Some(template) => Output::Template(template),
+            None => Output::new(self.common.output, &self.topics, colours),
+        }
+    }
+}
+
+fn consumer(mut settings: Settings) -> anyhow::Result<Consumer> {
+    let consumer = Consumer::from_settings(&mut settings)?;
+    if let Some(name) = settings.names().next() {
+        bail!("{name} is not a setting of the consumer");
+    }
+    Ok(consumer)
+}
+
+/// The partitions to read. The error names every topic that is missing, or lacks the partition.
+async fn partitions(
+    arguments: &Consume,
+    consumer: &mut Consumer,
+    timer: &ProgressTimer<'_>,
+) -> anyhow::Result<Vec<TopicPartition>> {
+    let (mut partitions, mut failures) = (vec![], vec![]);
+    for topic in &arguments.topics {
+        match (timer.request(consumer.partition_count(topic)).await?, arguments.partition) {
+            (None, _) => failures.push(format!("topic {topic} does not exist")),
+            (Some(count), Some(index)) if !(0..count).contains(&index) => {
+                failures.push(format!("topic {topic} has partitions 0 to {}, not {index}", count - 1));
+            }
+            (Some(_), Some(index)) => partitions.push(TopicPartition::new(topic, index)),
+            (Some(count), None) => partitions.extend((0..count).map(|index| TopicPartition::new(topic, index))),
+        }
+    }
+    together(failures.into_iter().map(|failure| Err(anyhow::Error::msg(failure))))?;
+    Ok(partitions)
+}
+
+/// `ranges` holds the partitions that are not read to their end yet. A member of a group has none.
+async fn show(
+    arguments: &Consume,
+    consumer: &mut Consumer,
+    mut ranges: BTreeMap<TopicPartition, Range>,
+    mut timer: ProgressTimer<'_>,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let output = arguments.output(console.colours);
+    let is_endless = arguments.is_endless();
+    let mut remaining = arguments.max.unwrap_or(u64::MAX);
+    pause_finished(consumer, &mut ranges);
+    while remaining > 0 && (is_endless || !ranges.is_empty()) {
+        let positions = consumer.positions();
+        let records = tokio::select! {
+            biased;
+            _ = interrupt.recv() => return Ok(()),
+            records = consumer.poll(POLL_TIMEOUT) => records?,
+        };
+        // A follower that has nothing to read is not waiting for the cluster.
+        let has_progressed =
+            !records.is_empty() || has_moved(consumer, &positions) || (is_endless && is_fetching(consumer));
+        let mut bytes = Vec::new();
+        for record in records {
+            let partition = TopicPartition::new(&*record.topic, record.partition);
+            let verdict = ranges.get_mut(&partition).map(|range| range.on_record(record.offset, record.timestamp));
+            if remaining == 0 || verdict == Some(Verdict::After) {
+                // Not shown, and so not consumed.
+                if consumer.position(&partition).is_some_and(|position| record.offset < position) {
+                    consumer.seek(partition, Start::Offset(record.offset));
+                }
+            } else if verdict != Some(Verdict::Before) {
+                remaining -= 1;
+                output.write(&record, &mut bytes);
+            }
+        }
+        console.out.write_all(&bytes)?;
+        console.out.flush()?;
+        pause_finished(consumer, &mut ranges);
+        if has_progressed {
+            timer.on_progress();
+        } else if is_endless {
+            timer.outlast_outage(console).await?;
+        } else if !ranges.is_empty() {
+            timer.fail_if_late().await?;
+        }
+    }
+    Ok(())
+}
+
+fn pause_finished(consumer: &mut Consumer, ranges: &mut BTreeMap<TopicPartition, Range>) {
+    ranges.retain(|partition, range| {
+        let is_finished = consumer.position(partition).is_some_and(|position| range.is_finished_at(position));
+        if is_finished {
+            consumer.pause(partition);
+        }
+        !is_finished
+    });
+}
+
+/// Positions also advance over aborted records.
+fn has_moved(consumer: &Consumer, before: &bounds::Offsets) -> bool {
+    before.iter().any(|(partition, before)| consumer.position(partition) > Some(*before))
 }
 
 /// Whether the last fetch of every partition succeeded. A member of a group may have no partition.
 fn is_fetching(consumer: &Consumer) -> bool {
     let has_work = consumer.assignment().next().is_some() || consumer.generation_id().is_some();
     has_work && consumer.assignment().all(|partition| consumer.current_lag(partition).is_some())
-}
-
-async fn show(
-    arguments: &Consume,
-    consumer: &mut Consumer,
-    ends: Option<BTreeMap<TopicPartition, Offset>>,
-    mut timer: ProgressTimer<'_>,
-    console: &mut Console<'_>,
-) -> Outcome {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut shown = 0;
-    let is_at_end = |consumer: &Consumer| {
-        let positions = consumer.positions();
-        let is_there =
-            |(partition, end): (&TopicPartition, &Offset)| positions.get(partition).is_some_and(|at| end <= at);
-        ends.as_ref().is_some_and(|ends| ends.iter().all(is_there))
-    };
-    while arguments.max.is_none_or(|max| shown < max) && !is_at_end(consumer) {
-        let positions = consumer.positions();
-        let records = tokio::select! {
-            biased;
-            _ = interrupt.recv() => return Ok(()),
-            records = consumer.poll(Duration::from_millis(200)) => records?,
-        };
-        // Positions also advance over aborted records. A follower that has nothing to read is not waiting for the cluster.
-        let has_moved = positions.iter().any(|(partition, before)| consumer.position(partition) > Some(*before));
-        let has_progressed = !records.is_empty() || has_moved || (ends.is_none() && is_fetching(consumer));
-        let mut text = String::new();
-        for record in records {
-            let partition = TopicPartition::new(&*record.topic, record.partition);
-            let is_beyond =
-                ends.as_ref().is_some_and(|ends| ends.get(&partition).is_some_and(|end| *end <= record.offset));
-            if arguments.max.is_some_and(|max| max <= shown) {
-                // Not shown, and so not consumed.
-                if consumer.positions().get(&partition).is_some_and(|at| record.offset < *at) {
-                    consumer.seek(partition, Start::Offset(record.offset));
-                }
-                continue;
-            }
-            if !is_beyond {
-                shown += 1;
-                text.push_str(&line(&record, arguments.common.output, console.colours));
-                text.push('\n');
-            }
-        }
-        console.text(text)?;
-        console.out.flush()?;
-        if has_progressed {
-            timer.on_progress();
-        } else if !is_at_end(consumer) {
-            timer.on_no_progress(ends.is_none(), console).await?;
-        }
-    }
-    Ok(())
-}
-
-fn line(record: &ConsumerRecord, format: Format, colours: bool) -> String {
-    let headers: Vec<Value> =
-        record.headers.iter().map(|header| json!([text(&header.key), header.value.as_ref().map(text)])).collect();
-    let fields = [
-        ("partition", json!(record.partition)),
-        ("offset", json!(record.offset.0)),
-        ("timestamp", json!(record.timestamp.0)),
-        ("key", json!(record.key.as_ref().map(text))),
-        ("value", json!(record.value.as_ref().map(text))),
-        ("headers", json!(headers)),
-    ];
-    match format {
-        Format::Json => {
-            let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\": {value}")).collect();
-            format!("{{{}}}", fields.join(", "))
-        }
-        Format::Yaml => {
-            let fields: Vec<String> = fields.iter().map(|(name, value)| format!("{name}: {value}")).collect();
-            format!("- {}", fields.join("\n  "))
-        }
-        Format::Table => {
-            let paint = |style: Style, text: String| if colours { format!("{style}{text}{style:#}") } else { text };
-            let place = format!("{}:{}", record.partition, record.offset);
-            let mut line = paint(Style::new().dimmed(), format!("{place:<10} {}", date_time(record.timestamp.0)));
-            if let Some(key) = &record.key {
-                line.push_str(&format!("  {}", paint(Style::new().fg_color(Some(AnsiColor::Cyan.into())), plain(key))));
-            }
-            let value = record.value.as_ref().map_or_else(|| "(null)".to_owned(), plain);
-            line.push_str(&format!("  {value}"));
-            for header in &record.headers {
-                let value = header.value.as_ref().map_or_else(|| "(null)".to_owned(), plain);
-                line.push_str(&paint(Style::new().dimmed(), format!("  {}={value}", plain(&header.key))));
-            }
-            line
-        }
-    }
-}
-
-/// Text, or bytes in hexadecimal digits where they are no text.
-fn text(bytes: &Bytes) -> String {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.to_owned(),
-        Err(_) => bytes.iter().fold("0x".to_owned(), |hex, byte| hex + &format!("{byte:02x}")),
-    }
-}
-
-/// The same without what would move the cursor of a terminal.
-fn plain(bytes: &Bytes) -> String {
-    text(bytes).chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use expect_test::expect;
-    use vltava_protocol::batch::{RecordHeader, TimestampType};
-    use vltava_types::{LeaderEpoch, TimestampMs};
-
-    use super::*;
-
-    #[test]
-    fn records_are_shown_in_each_format() {
-        let record = ConsumerRecord {
-            topic: "t".into(),
-            partition: 2,
-            offset: Offset(7),
-            leader_epoch: LeaderEpoch(0),
-            timestamp: TimestampMs(1_700_000_000_123),
-            timestamp_type: TimestampType::CreateTime,
-            key: Some(Bytes::from_static(b"\xff\x01")),
-            value: Some(Bytes::from_static(b"a\x1b[31m")),
-            headers: vec![RecordHeader { key: "h".into(), value: None }],
-        };
-        expect![[r#"2:7        2023-11-14 22:13:20:123  0xff01  a�[31m  h=(null)"#]].assert_eq(&line(
-            &record,
-            Format::Table,
-            false,
-        ));
-        expect![[r#"{"partition": 2, "offset": 7, "timestamp": 1700000000123, "key": "0xff01", "value": "a\u001b[31m", "headers": [["h",null]]}"#]]
-            .assert_eq(&line(&record, Format::Json, false));
-    }
 }

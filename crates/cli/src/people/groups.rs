@@ -11,12 +11,12 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_types::Offset;
 
 use super::failures::Failures;
+use super::place::{Place, place};
 use super::probe::Probe;
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
 use crate::kafka::group_offsets::{self, Group, Row};
-use crate::kafka::time::parse_datetime;
 
 /// Up to this lag, the rest of a partition is fetched to see whether it holds only transaction markers.
 const MAX_TRAILING_MARKERS: i64 = 16;
@@ -48,8 +48,8 @@ pub enum Command {
         /// The topics; those that the group has offsets for if not given.
         #[arg(short, long = "topic")]
         topics: Vec<String>,
-        /// earliest, latest, an offset, or the time of a record as YYYY-MM-DDThh:mm:ss.sss.
-        #[arg(long, value_name = "PLACE", value_parser = place)]
+        /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+        #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
         to: Place,
         /// Do it, instead of showing what would be done.
         #[arg(long)]
@@ -62,26 +62,6 @@ pub enum Command {
         #[arg(required = true)]
         groups: Vec<String>,
     },
-}
-
-/// Where to set an offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    Offset(i64),
-    /// As ListOffsets takes it.
-    Time(i64),
-}
-
-pub(super) fn place(text: &str) -> Result<Place, String> {
-    match text {
-        "earliest" => Ok(Place::Time(EARLIEST)),
-        "latest" => Ok(Place::Time(LATEST)),
-        _ => match (text.parse(), parse_datetime(text)) {
-            (Ok(offset), _) if offset >= 0 => Ok(Place::Offset(offset)),
-            (_, Some(time)) => Ok(Place::Time(time)),
-            _ => Err("write earliest, latest, an offset, or YYYY-MM-DDThh:mm:ss.sss".to_owned()),
-        },
-    }
 }
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
@@ -240,16 +220,7 @@ mod tests {
     use expect_test::expect;
 
     use super::super::report::Format;
-    use super::{Place, Row, lag, offsets, place};
-
-    #[test]
-    fn places_are_names_offsets_or_times() {
-        assert_eq!(place("earliest"), Ok(Place::Time(-2)));
-        assert_eq!(place("17"), Ok(Place::Offset(17)));
-        assert_eq!(place("1970-01-01T00:00:01.000"), Ok(Place::Time(1000)));
-        assert!(place("-1").is_err());
-        assert!(place("soon").is_err());
-    }
+    use super::{Row, lag, offsets};
 
     #[test]
     fn lag_is_shown_where_it_is_known() {

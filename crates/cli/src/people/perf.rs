@@ -70,7 +70,9 @@ pub async fn run(command: Perf, console: &mut Console<'_>) -> Outcome {
             (words, &arguments.common, &arguments.settings, &arguments.topic)
         }
     };
-    let transfer = Transfer { common, settings, topic, partition: None, is_write: matches!(command, Perf::Produce(_)) };
+    let topics = std::slice::from_ref(topic);
+    let transfer =
+        Transfer { common, settings, topics, partition: None, is_write: matches!(command, Perf::Produce(_)) };
     let waited = transfer.check_cluster(console).await?;
     words.push(format!("--bootstrap-server={}", common.settings(&[])?[BOOTSTRAP_SERVERS]));
     words.extend(common.config_file().map(|file| format!("--command-config={file}")));

@@ -64,7 +64,8 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
         settings.set("transactional.id", id);
     }
     let Produce { common, topic, partition, .. } = &arguments;
-    let transfer = Transfer { common, settings: &arguments.settings, topic, partition: *partition, is_write: true };
+    let topics = std::slice::from_ref(topic);
+    let transfer = Transfer { common, settings: &arguments.settings, topics, partition: *partition, is_write: true };
     for (name, value) in transfer.producer_timeouts(&settings) {
         settings.set(name, value);
     }

@@ -95,7 +95,6 @@ impl Report {
         }
     }
 
-    /// Scalars and lists are written as JSON, which YAML contains.
     fn yaml(&self) -> String {
         if self.rows.is_empty() {
             return "[]\n".to_owned();
@@ -104,11 +103,25 @@ impl Report {
         for row in &self.rows {
             for (index, (name, value)) in self.columns.iter().zip(row).enumerate() {
                 let lead = if index == 0 { "- " } else { "  " };
-                let _ = writeln!(text, "{lead}{name}: {value}");
+                let _ = writeln!(text, "{lead}{name}: {}", yaml_value(value));
             }
         }
         text
     }
+}
+
+/// The value as JSON, which YAML contains, except for the characters that YAML forbids or takes for line breaks.
+pub(super) fn yaml_value(value: &Value) -> String {
+    let mut text = String::new();
+    for character in value.to_string().chars() {
+        match character {
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                let _ = write!(text, "\\u{:04x}", u32::from(character));
+            }
+            _ => text.push(character),
+        }
+    }
+    text
 }
 
 fn cell(value: &Value) -> String {

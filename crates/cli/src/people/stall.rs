@@ -7,11 +7,11 @@ use anyhow::anyhow;
 use tokio::time::Instant;
 use vltava_client::admin::{ConfigResourceType, QuorumState};
 use vltava_client::{Admin, ApiError, Settings};
-use vltava_protocol::messages::metadata_response::MetadataResponsePartition;
+use vltava_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use vltava_types::ErrorCode;
 
-use super::Common;
 use super::failures::some_of;
+use super::{Common, topic_name};
 use crate::console::Console;
 use crate::watchdog::Watchdog;
 
@@ -30,7 +30,7 @@ pub struct Transfer<'a> {
     pub common: &'a Common,
     /// The values of `--set`.
     pub settings: &'a [String],
-    pub topic: &'a str,
+    pub topics: &'a [String],
     pub partition: Option<i32>,
     pub is_write: bool,
 }
@@ -74,7 +74,7 @@ impl Transfer<'_> {
     }
 
     pub fn error(&self, waited: Duration, cause: &str) -> anyhow::Error {
-        let (topic, seconds) = (self.topic, waited.as_secs());
+        let (topic, seconds) = (some_of(self.topics), waited.as_secs());
         let problem = match self.is_write {
             true => format!(
                 "cannot write to {topic}: no acknowledgement for {seconds} s (unacknowledged records may be written)"
@@ -98,14 +98,20 @@ impl Transfer<'_> {
         if admin.check_quorum(LOOKUP_LIMIT * 2 / 3).await == QuorumState::Lost {
             return Some("the metadata quorum is lost; see `vltava doctor`".to_owned());
         }
-        self.cause_in_topic(&mut admin).await
+        for topic in admin.topics(Some(self.topics)).await.ok()? {
+            if let Some(cause) = self.cause_in_topic(topic, &mut admin).await {
+                return Some(cause);
+            }
+        }
+        None
     }
 
-    async fn cause_in_topic(&self, admin: &mut Admin) -> Option<String> {
-        let topic = admin.topics(Some(&[self.topic.to_owned()])).await.ok()?.pop()?;
+    async fn cause_in_topic(&self, topic: MetadataResponseTopic, admin: &mut Admin) -> Option<String> {
+        let name = topic_name(&topic).to_owned();
         match ApiError::check(topic.error_code, None) {
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
-                return Some("the topic does not exist".to_owned());
+                let topic = if self.topics.len() == 1 { "the topic" } else { &name };
+                return Some(format!("{topic} does not exist"));
             }
             Err(error) => return Some(error.to_string()),
             Ok(()) => {}
@@ -114,14 +120,14 @@ impl Transfer<'_> {
         partitions.retain(|partition| self.partition.is_none_or(|index| index == partition.partition_index));
         let names = |is_affected: &dyn Fn(&MetadataResponsePartition) -> bool| {
             let affected = partitions.iter().filter(|partition| is_affected(partition));
-            let names = some_of(affected.map(|partition| format!("{}-{}", self.topic, partition.partition_index)));
+            let names = some_of(affected.map(|partition| format!("{name}-{}", partition.partition_index)));
             (!names.is_empty()).then_some(names)
         };
         if let Some(names) = names(&|partition| partition.leader_id < 0) {
             return Some(format!("there is no leader for {names}; see `vltava doctor`"));
         }
         if self.is_write
-            && let Some(minimum) = self.min_insync_replicas(admin).await
+            && let Some(minimum) = min_insync_replicas(&name, admin).await
             && let Some(names) =
                 names(&|partition| partition.isr_nodes.len() < minimum.min(partition.replica_nodes.len()))
         {
@@ -141,10 +147,9 @@ impl Transfer<'_> {
         }
         None
     }
+}
 
-    async fn min_insync_replicas(&self, admin: &mut Admin) -> Option<usize> {
-        let topic =
-            admin.describe_configs(None, &[(ConfigResourceType::Topic, self.topic.to_owned())]).await.ok()?.pop()?;
-        topic.configs.iter().find(|config| config.name.as_str() == "min.insync.replicas")?.value.as_ref()?.parse().ok()
-    }
+async fn min_insync_replicas(topic: &str, admin: &mut Admin) -> Option<usize> {
+    let topic = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic.to_owned())]).await.ok()?.pop()?;
+    topic.configs.iter().find(|config| config.name.as_str() == "min.insync.replicas")?.value.as_ref()?.parse().ok()
 }

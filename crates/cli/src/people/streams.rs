@@ -9,7 +9,8 @@ use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
 use super::failures::Failures;
-use super::groups::{Place, offsets_at, place};
+use super::groups::offsets_at;
+use super::place::{Place, place};
 use super::report::Report;
 use super::{Common, Outcome, cannot};
 use crate::console::Console;
@@ -29,8 +30,8 @@ pub enum Command {
         /// The topics to rewind; all that the application has offsets for if not given.
         #[arg(short = 't', long = "input-topic", value_name = "TOPIC")]
         input_topics: Vec<String>,
-        /// earliest, latest, an offset, or the time of a record as YYYY-MM-DDThh:mm:ss.sss.
-        #[arg(long, value_name = "PLACE", value_parser = place, default_value = "earliest")]
+        /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+        #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true, default_value = "earliest")]
         to: Place,
         /// Do it, instead of showing what would be done.
         #[arg(long)]
