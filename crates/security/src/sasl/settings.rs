@@ -32,6 +32,15 @@ pub(super) const MAX_DOCUMENT_BYTES: usize = 1024 * 1024;
 
 /// Reads a file of at most [`MAX_DOCUMENT_BYTES`] as UTF-8, or as UTF-16 if it has that byte order mark.
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
+    read_decoded(path, |bytes| str::from_utf8(bytes).ok().map(str::to_owned))
+}
+
+/// The same, but replaces bytes that are not UTF-8, as Java does in a JAAS file.
+pub(super) fn read_text_lossy(path: &Path) -> Result<String, String> {
+    read_decoded(path, |bytes| Some(String::from_utf8_lossy(bytes).into_owned()))
+}
+
+fn read_decoded(path: &Path, utf8: fn(&[u8]) -> Option<String>) -> Result<String, String> {
     let mut bytes = Vec::new();
     let file = fs::OpenOptions::new().read(true).open(path);
     file.and_then(|file| file.take(MAX_DOCUMENT_BYTES as u64 + 1).read_to_end(&mut bytes))
@@ -46,7 +55,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, String> {
     let text = match bytes.as_slice() {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest).ok().map(str::to_owned),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => utf8(rest),
     };
     text.filter(|text| !text.contains('\0')).ok_or_else(|| "the file is not UTF-8 text; save it as UTF-8".to_owned())
 }

@@ -6,6 +6,9 @@
 //! ```
 //!
 //! Names and values are words or quoted strings with Java's escapes. Comments are `// ...` and `/* ... */`.
+//!
+//! Java and Kafka read it with `java.io.StreamTokenizer`, whose leniency this parser shares: a single `/` begins a
+//! comment too, a string ends with its line, and a comment ends with the text.
 
 use std::collections::BTreeMap;
 
@@ -49,11 +52,13 @@ struct Parser<'a> {
     line: usize,
     /// Java expands `${name}` in files only.
     properties: Option<Lookup<'a>>,
+    /// The first string or comment that was not closed. It is the likely cause of any later error.
+    unclosed: Option<JaasError>,
 }
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str, properties: Option<Lookup<'a>>) -> Self {
-        Self { rest: text, line: 1, properties }
+        Self { rest: text, line: 1, properties, unclosed: None }
     }
 
     fn module(&mut self, without_class: &'static str) -> Result<LoginModule, JaasError> {
@@ -65,13 +70,13 @@ impl<'a> Parser<'a> {
         }
         let mut options = BTreeMap::new();
         loop {
-            let unterminated = self.error(
-                "expected ';' or another option; a value with special characters must be in straight double quotes",
-            );
+            let last_line = self.line;
             if self.accept(';')? {
                 return Ok(LoginModule { class, options, line });
             }
-            let name = self.text()?.ok_or(unterminated)?;
+            let unterminated =
+                "expected ';' or another option; a value with special characters must be in straight double quotes";
+            let name = self.text()?.ok_or(self.error_on(last_line, unterminated))?;
             self.expect('=', "expected '=' after the name of an option; is a ';' or a quote missing before it?")?;
             let value = self.text()?.ok_or(self.error("expected a value in straight double quotes after '='"))?;
             options.insert(name, self.expand(value)?);
@@ -84,7 +89,12 @@ impl<'a> Parser<'a> {
         while let Some((before, after)) = rest.split_once("${")
             && let Some((name, after)) = after.split_once('}')
         {
-            let property = if name == "/" { Some("/".to_owned()) } else { properties(name) };
+            let property = match name {
+                "/" => Some("/".to_owned()),
+                // Java leaves `${{name}}` as it is.
+                _ if name.starts_with('{') => Some(format!("${{{name}}}")),
+                _ => properties(name),
+            };
             expanded += before;
             expanded += &property.ok_or(self.error("a value refers to a ${property} that no -D option defines"))?;
             rest = after;
@@ -96,28 +106,34 @@ impl<'a> Parser<'a> {
     fn text(&mut self) -> Result<Option<String>, JaasError> {
         self.skip_blanks()?;
         if let Some(quote) = self.take_if(|next| matches!(next, '"' | '\'')) {
-            return self.quoted(quote).map(Some);
+            return Ok(Some(self.quoted(quote)));
         }
-        let in_word = |next: char| next.is_alphanumeric() || matches!(next, '.' | '-' | '_' | '$' | '*');
+        let is_file = self.properties.is_some();
+        let in_word = |next: char| match next {
+            ';' | '=' | '/' | '"' | '\'' => false,
+            _ if is_blank(next) => false,
+            _ => !is_file || !next.is_ascii() || next.is_alphanumeric() || matches!(next, '.' | '-' | '_' | '$' | '*'),
+        };
         let word: String = std::iter::from_fn(|| self.take_if(in_word)).collect();
         Ok((!word.is_empty()).then_some(word))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<String, JaasError> {
-        let unclosed = self.error("a quoted value is not closed on its line");
+    fn quoted(&mut self, quote: char) -> String {
         let mut text = String::new();
-        loop {
-            match self.take_if(|next| !is_line_end(next)).ok_or(unclosed)? {
-                '\\' => text.push(self.escape().ok_or(unclosed)?),
-                next if next == quote => return Ok(text),
+        while let Some(next) = self.take_if(|next| !is_line_end(next)) {
+            match next {
+                '\\' => text.extend(self.escape()),
+                next if next == quote => return text,
                 next => text.push(next),
             }
         }
+        self.unclosed = Some(self.error("a quoted value is not closed on its line"));
+        text
     }
 
     /// The escapes of `java.io.StreamTokenizer`.
     fn escape(&mut self) -> Option<char> {
-        Some(match self.take_if(|next| !is_line_end(next))? {
+        Some(match self.take_if(|_| true)? {
             'a' => '\x07',
             'b' => '\x08',
             'f' => '\x0c',
@@ -135,8 +151,8 @@ impl<'a> Parser<'a> {
     }
 
     fn expect(&mut self, symbol: char, otherwise: &'static str) -> Result<(), JaasError> {
-        let missing = self.error(otherwise);
-        if self.accept(symbol)? { Ok(()) } else { Err(missing) }
+        let last_line = self.line;
+        if self.accept(symbol)? { Ok(()) } else { Err(self.error_on(last_line, otherwise)) }
     }
 
     fn accept(&mut self, symbol: char) -> Result<bool, JaasError> {
@@ -151,16 +167,19 @@ impl<'a> Parser<'a> {
 
     fn skip_blanks(&mut self) -> Result<(), JaasError> {
         loop {
-            if self.rest.starts_with("//") {
-                while self.take_if(|next| !is_line_end(next)).is_some() {}
-            } else if let Some(comment) = self.rest.strip_prefix("/*") {
-                let (_, after) = comment.split_once("*/").ok_or(self.error("a comment is not closed"))?;
-                while self.rest.len() > after.len() {
+            if let Some(comment) = self.rest.strip_prefix("/*") {
+                let after = comment.split_once("*/").map(|(_, after)| after);
+                if after.is_none() {
+                    self.unclosed = Some(self.error("a comment is not closed"));
+                }
+                while self.rest.len() > after.map_or(0, str::len) {
                     self.take_if(|_| true);
                 }
-            } else if self.rest.starts_with('#') {
+            } else if self.rest.starts_with('/') {
+                while self.take_if(|next| !is_line_end(next)).is_some() {}
+            } else if self.rest.starts_with('#') && self.properties.is_some() {
                 return Err(self.error("'#' is not allowed outside quotes; a comment begins with //"));
-            } else if self.take_if(|next| next.is_whitespace() || next == '\u{feff}').is_none() {
+            } else if self.take_if(is_blank).is_none() {
                 return Ok(());
             }
         }
@@ -176,8 +195,16 @@ impl<'a> Parser<'a> {
     }
 
     fn error(&self, problem: &'static str) -> JaasError {
-        JaasError { line: self.line, problem }
+        self.error_on(self.line, problem)
     }
+
+    fn error_on(&self, line: usize, problem: &'static str) -> JaasError {
+        self.unclosed.unwrap_or(JaasError { line, problem })
+    }
+}
+
+fn is_blank(character: char) -> bool {
+    character <= ' ' || character.is_whitespace() || character == '\u{feff}'
 }
 
 fn is_line_end(character: char) -> bool {

@@ -19,13 +19,13 @@ fn errors_name_the_line_and_quote_nothing() {
         "S {\n a.B required\n p=\"secret\"\n};",
         "S {\r\n a.B required\r\n p=\"secret;\r\n};",
         "S {\r a.B required\r p=\"a\"secret\";\r};",
-        "S {\n a.B required p=\u{201c}secret\u{201d};\n};",
+        "S {\n a.B required p=@secret;\n};",
         "S {\n a.B p=secret;\n};",
         "S { a.B required p=\"${secret}\"; };",
         "S { a.B required; };\nS { a.B required; };",
         "S { a.B required;",
         "\n# secret",
-        "/* secret",
+        "S { /* secret",
     ]
     .map(|text| JaasFile::parse(text, &|_| None).unwrap_err().to_string() + "\n");
     expect![[r#"
@@ -59,7 +59,8 @@ fn a_file_reads_the_same_however_it_was_saved() {
     for bytes in [windows.into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
         assert_eq!(read(&bytes).unwrap(), clean);
     }
-    assert!(read(b"p=\"\xe9\"").unwrap_err().problem.contains("save it as UTF-8"));
+    assert_eq!(read(&[b"/* caf\xe9 */", text.as_bytes()].concat()).unwrap(), clean);
+    assert!(read(b"S\0 \0{\0").unwrap_err().problem.contains("save it as UTF-8"));
     assert_eq!(JaasFile::from_java_options("-Xmx1G").unwrap(), JaasFile::default());
 }
 
