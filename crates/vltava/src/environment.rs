@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use vltava_cli::{properties, text_file};
+
+use crate::settings::bitnami;
+
 /// Variables that steer Kafka's scripts and its JVM, and are no properties.
 const NOT_PROPERTIES: [&str; 16] = [
     "KAFKA_CLUSTERS_DIR",
@@ -24,29 +28,58 @@ const NOT_PROPERTIES: [&str; 16] = [
 
 /// `KAFKA_A_B` is `a.b`, `__` stands for `_` and `___` for `-`; `CLUSTER_ID` is `cluster.id`.
 ///
-/// Bitnami's `KAFKA_CFG_A_B` is `a.b` too and takes precedence; its `KAFKA_KRAFT_CLUSTER_ID` is `cluster.id`.
+/// Bitnami's `KAFKA_CFG_A_B` is `a.b` too and takes precedence; its `KAFKA_KRAFT_CLUSTER_ID` is `cluster.id`. In its
+/// names, the listeners `SASL_SSL` and `SASL_PLAINTEXT` keep their single underscore.
 pub fn properties(variables: impl Iterator<Item = (String, String)>) -> BTreeMap<String, String> {
-    let (mut properties, mut bitnami) = (BTreeMap::new(), BTreeMap::new());
+    let (mut properties, mut prefixed) = (BTreeMap::new(), BTreeMap::new());
     for (variable, value) in variables {
         if variable == "CLUSTER_ID" {
             properties.insert("cluster.id".to_owned(), value);
         } else if variable == "KAFKA_KRAFT_CLUSTER_ID" {
-            bitnami.insert("cluster.id".to_owned(), value);
+            prefixed.insert("cluster.id".to_owned(), value);
         } else if let Some(name) = variable.strip_prefix("KAFKA_CFG_") {
-            bitnami.insert(property_name(name), value);
+            let name = property_name(name).replace(".sasl.ssl.", ".sasl_ssl.");
+            prefixed.insert(name.replace(".sasl.plaintext.", ".sasl_plaintext."), property_value(value));
         } else if let Some(name) = variable.strip_prefix("KAFKA_")
             && !NOT_PROPERTIES.contains(&variable.as_str())
+            && !bitnami::is_variable(&variable)
             && !is_service_link(name, &value)
         {
-            properties.insert(property_name(name), value);
+            properties.insert(property_name(name), property_value(value));
         }
     }
-    properties.extend(bitnami);
+    properties.extend(prefixed);
     properties
 }
 
 fn property_name(variable: &str) -> String {
     variable.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
+}
+
+/// The images write each variable into a properties file, so a backslash continues a line or begins an escape.
+///
+/// Two things that Java would lose are kept: the lines after a plain line break, as in PEM text, and a backslash before
+/// a dot or before a letter or digit that is no escape, as in the pattern `\w+\.com`.
+fn property_value(value: String) -> String {
+    if !value.contains('\\') {
+        return value;
+    }
+    let mut line = String::from("value=");
+    let normalized = text_file::normalize_line_endings(&value);
+    let mut characters = normalized.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\n' => line.push_str(r"\n"),
+            '\\' => {
+                let escaped = characters.next();
+                let is_kept = |next: char| next == '.' || (next.is_alphanumeric() && !"fnrtu".contains(next));
+                line.push_str(if escaped.is_some_and(is_kept) { r"\\" } else { r"\" });
+                line.extend(escaped);
+            }
+            other => line.push(other),
+        }
+    }
+    properties::parse(&line).ok().and_then(|mut parsed| parsed.remove("value")).unwrap_or(value)
 }
 
 /// Kubernetes tells every pod of a service called `kafka` by variables such as `KAFKA_PORT=tcp://10.0.0.1:9092`,
@@ -64,7 +97,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 mod tests {
     use expect_test::{Expect, expect};
 
-    use super::properties;
+    use super::{properties, property_value};
 
     fn check(variables: &[(&str, &str)], expected: Expect) {
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -97,6 +130,19 @@ mod tests {
             &[("KAFKA_CFG_NODE_ID", "0"), ("KAFKA_NODE_ID", "1"), ("KAFKA_KRAFT_CLUSTER_ID", "abc")],
             expect!["cluster.id=abc\nnode.id=0"],
         );
+    }
+
+    #[test]
+    fn values_have_the_escapes_of_a_properties_file() {
+        for (value, expected) in [
+            ("a \\\n  b \\\r\n\tc;\n", "a b c;\n"),
+            (r#"a \ b=\"c\" d\=\\w"#, r#"a  b="c" d=\w"#),
+            ("BEGIN\\n\\\nkey\nEND\\u0021\\", "BEGIN\nkey\nEND!"),
+            (r"^(\w+)\.com/\1", r"^(\w+)\.com/\1"),
+            (r"C:\users", r"C:\users"),
+        ] {
+            assert_eq!(property_value(value.to_owned()), expected);
+        }
     }
 
     #[test]

@@ -43,6 +43,7 @@ async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     crate::zookeeper_copies::check(&config).await?;
     let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
+    let is_broker = config.roles.broker;
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
     http::start(config.http.as_ref(), phases, crate::console::from_config(&config)?).await?;
@@ -55,6 +56,10 @@ async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
         node = Node::start_observed(config, progress) => node?,
     };
     phase.send_replace(Phase::Up(node.view()));
+    if !is_broker {
+        // Start scripts wait for this phrase. A broker logs it when it opens to clients.
+        tracing::info!("the controller is up: Kafka Server started");
+    }
     let failure = tokio::select! {
         biased;
         signal = signals.next() => {

@@ -1,9 +1,10 @@
 //! Where a node's properties come from: the file, then the environment, then the command line.
 
+pub mod bitnami;
 mod data_directory;
 mod image_listeners;
 mod image_secrets;
-mod providers;
+mod unused_voters;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,7 +14,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use vltava_broker::config::{BrokerConfig, ReadConfig};
 use vltava_broker::security::Security;
-use vltava_cli::properties;
+use vltava_cli::formatted::{self, Formatted};
+use vltava_cli::{properties, providers};
 use vltava_host::fs;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::broker_config;
@@ -44,24 +46,40 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
     }
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     providers::resolve(&mut properties)?;
+    let variables = variables().collect();
+    let variables = bitnami::Variables(&variables);
+    bitnami::tls::fill_in(&mut properties, &variables)?;
     let mut warnings = data_directory::choose(&mut properties, image_log_dir)?;
     if std::env::var_os(IMAGE_SETTINGS).is_some() {
         let is_confluent_style = std::env::var_os("KAFKA_ZOOKEEPER_CONNECT").is_some();
         warnings.extend(image_listeners::fill_in(&mut properties, is_confluent_style));
     }
-    let mut read = BrokerConfig::from_properties(&properties, &host_name)
-        .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))?;
+    unused_voters::name_controller_listener(&mut properties);
+    if let Some(formatted) = Formatted::find(&formatted::directories(&properties))? {
+        formatted.apply(&mut properties)?;
+    }
+    let validate = |properties: &BTreeMap<String, String>| {
+        BrokerConfig::from_properties(properties, &host_name)
+            .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))
+    };
+    let mut read = validate(&properties)?;
+    // These depend on the listeners, which are known only now.
+    let additions = bitnami::users::additions(&read.config, &variables)?;
+    if !additions.properties.is_empty() {
+        properties.extend(additions.properties);
+        read = validate(&properties)?;
+    }
+    warnings.extend(additions.warnings);
     read.warnings.extend(warnings);
     Ok(read)
 }
 
 /// `serve --check`: prints the warnings, the static settings and the resulting topic defaults. Secrets are hidden.
 pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
-    let ReadConfig { config, mut warnings } = read(arguments)?;
-    warnings.extend(Security::load(&config)?.warnings());
-    for warning in warnings {
-        crate::logging::print(format_args!("warning: {warning}"));
-    }
+    let warn = |warning: &String| crate::logging::print(format_args!("warning: {warning}"));
+    let ReadConfig { config, warnings } = read(arguments)?;
+    warnings.iter().for_each(warn);
+    Security::load(&config)?.warnings().iter().for_each(warn);
     let mut text = String::from("# Broker settings\n");
     for (name, value) in &config.properties {
         if let Some(definition) = broker_config(name) {
@@ -83,7 +101,7 @@ pub fn read_properties(file: &Path) -> anyhow::Result<BTreeMap<String, String>> 
 /// The file that was named; else, as in the official Kafka image, one that was mounted; else, if nobody set anything, the
 /// image's own. The image says where these are.
 fn file(named: Option<PathBuf>, is_anything_set: bool) -> Option<PathBuf> {
-    let mounted = || std::env::var_os("VLTAVA_MOUNTED_SETTINGS").map(PathBuf::from).filter(|file| file.exists());
+    let mounted = || std::env::split_paths(&std::env::var_os("VLTAVA_MOUNTED_SETTINGS")?).find(|file| file.exists());
     let default = || std::env::var_os(IMAGE_SETTINGS).map(PathBuf::from).filter(|_| !is_anything_set);
     named.or_else(mounted).or_else(default)
 }

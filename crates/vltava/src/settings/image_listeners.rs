@@ -45,19 +45,23 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, is_confluent_style: bo
     warning
 }
 
-fn name_and_port(listener: &str) -> Option<(String, String)> {
+pub(super) fn name_and_port(listener: &str) -> Option<(String, String)> {
     let (name, address) = listener.split_once("://")?;
     Some((name.to_ascii_uppercase(), address.rsplit_once(':')?.1.to_owned()))
 }
 
 /// The first controller listener, on the port that `controller.quorum.voters` gives for this node.
 fn controller_listener(properties: &BTreeMap<String, String>) -> Option<(String, String)> {
+    let name = Values::new(properties).list("controller.listener.names").into_iter().next()?;
+    Some((name.to_ascii_uppercase(), own_voter_port(properties)?))
+}
+
+pub(super) fn own_voter_port(properties: &BTreeMap<String, String>) -> Option<String> {
     let values = Values::new(properties);
-    let name = values.list("controller.listener.names").into_iter().next()?;
     let is_broker_id = !properties.contains_key("node.id") && properties.contains_key("broker.id");
     let prefix = format!("{}@", values.int(if is_broker_id { "broker.id" } else { "node.id" }));
     let voters = values.list("controller.quorum.voters");
-    name_and_port(&format!("{name}://{}", voters.iter().find_map(|voter| voter.strip_prefix(&prefix))?))
+    Some(voters.iter().find_map(|voter| voter.strip_prefix(&prefix))?.rsplit_once(':')?.1.to_owned())
 }
 
 #[cfg(test)]
