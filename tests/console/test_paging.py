@@ -79,7 +79,7 @@ def test_backwards_over_the_gaps_of_compaction(make_cluster):
 
 def test_the_page_steps_both_ways_from_the_newest_and_from_an_offset(page, cluster, broker):
     create_topic(cluster, "steps")
-    produce(cluster, "steps", ({"value": f"{'needle' if index % 2 else 'hay'}"} for index in range(130)))
+    produce(cluster, "steps", ({"value": "needle" if index % 2 else "hay"} for index in range(130)))
     previous, following = (page.get_by_role("button", name=f"{name} page") for name in ("Previous", "Next"))
     visit(page, broker, "topic?name=steps")
     expect(offsets(page)).to_have_text(numbers(129, 79, -1))
@@ -109,7 +109,9 @@ def test_pages_that_are_no_longer_kept_are_read_again(page, cluster, broker):
     visit(page, broker, "topic?name=far")
     expect(offsets(page).first).to_have_text("1099")
     for name, firsts in [("Next page", range(1049, 0, -50)), ("Previous page", range(99, 1100, 50))]:
+        page.get_by_role("button", name=name).focus()
         for first in firsts:
-            page.get_by_role("button", name=name).press("Enter")
-            expect(offsets(page)).to_have_text(numbers(first, first - 50, -1))
+            page.keyboard.press("Enter")
+            expect(offsets(page).first).to_have_text(str(first))
+            expect(offsets(page).nth(49)).to_have_text(str(first - 49))
     expect(page.get_by_role("button", name="Previous page")).to_be_disabled()

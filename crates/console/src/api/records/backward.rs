@@ -318,7 +318,7 @@ mod tests {
     }
 
     fn any_records(max_gap: i64) -> impl Strategy<Value = Vec<(usize, i64, bool)>> {
-        let gap = || prop_oneof![20 => Just(0), 4 => 0..5_i64, 1 => 0..max_gap];
+        let gap = move || prop_oneof![20 => Just(0), 4 => 0..5_i64, 1 => 0..max_gap];
         (prop_oneof![1..4_usize, 30..50_usize], 0.0..1.0).prop_flat_map(move |(partitions, share)| {
             vec((0..partitions, gap(), proptest::bool::weighted(share)), 0..200)
         })
