@@ -12,6 +12,7 @@ from schemas import Message
 from scope import Scope
 
 RETENTION = [{"Name": "retention.ms", "Value": "86400000"}]
+USER = {"PrincipalType": "User", "PrincipalName": "alice"}
 
 
 def alter_topic(scope: Scope) -> Message:
@@ -178,6 +179,10 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "AlterUserScramCredentials": lambda s: {"Upsertions": [credential(s)]},
     "AlterUserScramCredentials/delete": lambda s: {"Deletions": [stored_credential(s)]},
     "DescribeUserScramCredentials": lambda s: {"Users": [stored_credential(s)]},
+    "CreateDelegationToken": lambda _: {"Renewers": [USER], "MaxLifetimeMs": -1},
+    "RenewDelegationToken": lambda _: {"Hmac": b"hmac", "RenewPeriodMs": -1},
+    "ExpireDelegationToken": lambda _: {"Hmac": b"hmac", "ExpiryTimePeriodMs": -1},
+    "DescribeDelegationToken": lambda _: {"Owners": [USER]},
     # Groups.
     "FindCoordinator": lambda _: {"Key": "key", "CoordinatorKeys": ["key"]},
     "JoinGroup": lambda s: s.member("instance").join(),

@@ -16,12 +16,12 @@ SETTINGS: list[Intended] = [
     Intended(
         reason="A security setting that is not enforced stops the start.",
         subject="setting", path="starts", vltava=".* is a security setting .*",
-        case=r"(ssl\.|sasl\.|delegation\.token\.|authorizer\.|security\.providers|connections\.max\.reauth).*",
+        case=r"(ssl\.|authorizer\.|connections\.max\.reauth).*",
     ),
     Intended(
         reason="A TLS or SASL setting is checked only if a listener uses it.",
         subject="setting", path="starts", kafka="False", vltava="True",
-        case=r"(ssl|sasl)\.[\w.]+\.class=nonsense|connection\.failed\.authentication\.delay\.ms=.*",
+        case=r"(ssl|sasl)\.[\w.]+\.(class|algorithm)=nonsense|connection\.failed\.authentication\.delay\.ms=.*",
     ),
     Intended(
         reason="An empty security setting counts as unset.",
@@ -56,6 +56,10 @@ SETTINGS: list[Intended] = [
         subject="setting", path="creates topic", case=r"internal\.segment\.bytes=.*",
     ),
     Intended(
+        reason="This limit is not enforced, so a topic may not set it.",
+        subject="setting", path="creates topic", case=r"max\.decompressed\.message\.bytes=.*", vltava="INVALID_CONFIG",
+    ),
+    Intended(
         reason="NaN passes Kafka's range check only because every comparison with it is false.",
         subject="setting", case=r".*cleanable(\.dirty)?\.ratio=NaN",
     ),
@@ -73,11 +77,23 @@ REQUESTS: list[Intended] = [
     # What Vltava does not have, or has in addition.
     Intended(
         subject="ApiVersions", vltava="absent",
-        path=r"ApiKeys\[(3[89]|4[01]|7[6-9]|8[3-9]|9[0-2])\]",
-        reason="Delegation tokens, share groups and streams groups are not implemented.",
+        path=r"ApiKeys\[(7[6-9]|8[3-9]|9[0-3])\]",
+        reason="Share groups and streams groups are not implemented.",
     ),
     Intended(
-        subject="ApiVersions", path=r"\w+Features\[(metadata|kraft|share|streams)\.version\]", vltava="absent",
+        subject="ApiVersions", path=r"ApiKeys\[94\]", vltava="absent",
+        reason="UnregisterController is new in Kafka 4.4. Vltava serves the APIs of 4.3.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"ApiKeys\[(18|28|42)\].MaxVersion",
+        reason="Kafka 4.4 adds a version to ApiVersions, TxnOffsetCommit and DeleteGroups. Vltava serves those of 4.3.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"\w+Features\[metadata\.version\]\.M\w+", vltava="30",
+        reason="The level is fixed at 4.3-IV0. It only tells tools which APIs are served.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"\w+Features\[(kraft|share|streams)\.version\]", vltava="absent",
         reason="These features version Kafka's own metadata log, or group types that are not implemented.",
     ),
     Intended(
@@ -116,6 +132,17 @@ REQUESTS: list[Intended] = [
     Intended(
         subject="IncrementalAlterConfigs", case=".*/broker Resources.ResourceType=8", vltava="INVALID_REQUEST",
         reason="Vltava has no Log4j loggers; its log filter is set at start-up.",
+    ),
+    Intended(
+        subject="IncrementalAlterConfigs", kafka="NONE", vltava="INVALID_REQUEST",
+        case=r"v1 dynamic (max\.connection\.creation\.rate|max\.decompressed\.message\.bytes|metric\.reporters"
+             r"|transaction\.partition\.verification\.enable|follower\.fetch\.last\.tiered\.offset\.enable)",
+        reason="These are not implemented and are more than tuning, so a change is refused instead of ignored.",
+    ),
+    Intended(
+        subject="IncrementalAlterConfigs", kafka="INVALID_REQUEST", vltava="NONE",
+        case=r"v1 dynamic log\.((retention|roll|roll\.jitter)\.hours|flush\.scheduler\.interval\.ms)",
+        reason="Every synonym of a dynamic setting can change at run time. Kafka accepts only the first.",
     ),
     Intended(
         subject="Fetch", case=r".*[ .]ReplicaId=(0|1|2|max)",
@@ -199,6 +226,10 @@ REQUESTS: list[Intended] = [
     Intended(
         subject="CreatePartitions", case=r"v\d __(consumer_offsets|transaction_state)", vltava="INVALID_PARTITIONS",
         reason="Coordinators are found by partition count, so more partitions would hide the existing state.",
+    ),
+    Intended(
+        subject="CreatePartitions", case=".* Topics.Count=max", kafka="POLICY_VIOLATION",
+        vltava="INVALID_REPLICA_ASSIGNMENT", reason="The count is too large, and it does not match the assignments.",
     ),
     Intended(
         subject="DescribeConfigs", path=r"Results.Configs\[retention.ms\].Synonyms", kafka="absent",

@@ -79,6 +79,10 @@ NEEDS = {
     "DescribeClientQuotas": "DescribeConfigs.Cluster",
     "AlterUserScramCredentials": "Alter.Cluster",
     "DescribeUserScramCredentials": "Describe.Cluster",
+    "CreateDelegationToken": "",
+    "RenewDelegationToken": "",
+    "ExpireDelegationToken": "",
+    "DescribeDelegationToken": "",
     "SaslHandshake": "",
     "SaslAuthenticate": "",
 }
@@ -188,6 +192,22 @@ def test_denied_and_allowed(scope, users, choose_versions, example):
                 with scope.case(f"{example} valid"):
                     assert not is_denied(api, users[user].call(api, version, **EXAMPLES[example](scope))), user
     assert_all_intended(pair.mismatches)
+
+
+def test_a_delegation_token_for_another_owner_needs_a_permission(scope, users):
+    owner = scope.name()
+    grant(scope, ("CreateTokens.User", f"User:{owner}"))
+    for user, name, renewer_type, expected in [
+        ("nobody", owner, "User", "DELEGATION_TOKEN_AUTHORIZATION_FAILED"),
+        ("nobody", "nobody", "User", "DELEGATION_TOKEN_AUTH_DISABLED"),
+        ("nobody", "", "Group", "INVALID_PRINCIPAL_TYPE"),
+        (GUEST, owner, "User", "DELEGATION_TOKEN_AUTH_DISABLED"),
+    ]:
+        with scope.case(f"token for {name!r}"):
+            renewers = [{"PrincipalType": renewer_type, "PrincipalName": "renewer"}]
+            request = {"OwnerPrincipalType": "User", "OwnerPrincipalName": name, "Renewers": renewers}
+            assert errors(users[user].call("CreateDelegationToken", **request)) == {expected}
+    assert_all_intended(scope.pair.mismatches)
 
 
 def test_describe_reveals_existence_and_allows_no_more(scope, users):

@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from endpoint import BROKER
 from intended import assert_all_intended
 from mismatch import Mismatch
+from pair import SETTINGS
 
 from harness.history import EAGER
 from harness.kafka import java_command
@@ -207,6 +209,16 @@ def test_described_broker_defaults(validator, admin, vltava):
         if name in described and described[name].is_default and described[name].value != definition["default"]:
             mismatches.append(Mismatch("setting", name, "default", definition["default"], described[name].value))
     assert_all_intended(mismatches)
+
+
+def test_broker_settings_that_can_change_at_run_time(validator, scope):
+    for name, definition in validator.definitions["broker"].items():
+        if definition["default"] and not definition["internal"]:
+            with scope.case(f"dynamic {name}"):
+                configs = [{"Name": name, "Value": SETTINGS.get(name, definition["default"])}]
+                resource = {"ResourceType": BROKER, "ResourceName": "", "Configs": configs}
+                scope.pair.call("IncrementalAlterConfigs", Resources=[resource], ValidateOnly=True)
+    assert_all_intended(scope.pair.mismatches)
 
 
 def test_topic_settings_at_their_bounds(validator, admin):

@@ -10,10 +10,10 @@ from harness.processes import Cluster, free_ports
 from pair import Pair
 from schemas import Message
 
-RESOURCE_TYPES = {"Topic": 2, "Group": 3, "Cluster": 4, "TransactionalId": 5}
+RESOURCE_TYPES = {"Topic": 2, "Group": 3, "Cluster": 4, "TransactionalId": 5, "User": 7}
 OPERATIONS = {
     "All": 2, "Read": 3, "Write": 4, "Create": 5, "Delete": 6, "Alter": 7, "Describe": 8, "ClusterAction": 9,
-    "DescribeConfigs": 10, "AlterConfigs": 11, "IdempotentWrite": 12,
+    "DescribeConfigs": 10, "AlterConfigs": 11, "IdempotentWrite": 12, "CreateTokens": 13,
 }
 LITERAL, PREFIXED = 3, 4
 DENY, ALLOW = 2, 3

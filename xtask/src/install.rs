@@ -22,6 +22,8 @@ pub const NEWEST_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.16.
 /// Everything that the suite in `tests/deploy` needs from PyPI; the schemas of Kubernetes are in kubernetes-validate.
 pub const DEPLOYMENT: &[&str] =
     &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "kubernetes-validate==1.34.1", "cel-python==0.5.0"];
+pub const CONTAINERS: &[&str] =
+    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "testcontainers==4.15.0"];
 pub const OLD_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.6.1"];
 /// Its librdkafka repeats the SCRAM nonce, as all before 2.6.1 do.
 pub const OLD_SCRAM_CONFLUENT: &[&str] = &["confluent-kafka==2.5.3"];
@@ -77,8 +79,17 @@ pub fn eslint() -> anyhow::Result<PathBuf> {
 
 /// Kafka's own command line tools; returns a file with their class path.
 pub fn kafka_tools() -> anyhow::Result<PathBuf> {
-    let source = root().join("tests/cli/pom.xml");
-    let directory = target().join("clients/kafka-tools");
+    maven_class_path("tests/cli/pom.xml", "kafka-tools")
+}
+
+/// The Apache Kafka of the differential test; returns a file with its class path.
+pub fn kafka_broker() -> anyhow::Result<PathBuf> {
+    maven_class_path("tests/differential/pom.xml", "kafka-broker")
+}
+
+fn maven_class_path(pom: &str, name: &str) -> anyhow::Result<PathBuf> {
+    let source = root().join(pom);
+    let directory = target().join("clients").join(name);
     std::fs::create_dir_all(&directory)?;
     let class_path = directory.join("classpath.txt");
     once(&directory, &std::fs::read_to_string(&source)?, || {

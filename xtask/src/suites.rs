@@ -67,6 +67,8 @@ pub enum Suite {
     LongChaos,
     /// The Streams suite on Apache Kafka, and a project that depends on the library by its git URL.
     LongStreams,
+    /// Random regular expressions and host names, compared with Java.
+    LongPatterns,
 }
 
 impl Suite {
@@ -103,6 +105,7 @@ impl Suite {
         Self::LongSim,
         Self::LongChaos,
         Self::LongStreams,
+        Self::LongPatterns,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -122,7 +125,7 @@ impl Suite {
 
     pub fn title(self) -> String {
         match self {
-            Self::Differential => "Differential test against Apache Kafka 4.3.1",
+            Self::Differential => "Differential test against Apache Kafka 4.4.0",
             Self::Readme => "README, quick start and tarball",
             Self::Lints => "Lints",
             Self::Style => "rustfmt, ruff, mypy and ESLint",
@@ -132,6 +135,7 @@ impl Suite {
             Self::LongChaos => "Chaos, fifteen minutes",
             Self::Streams => "Streams beside Kafka Streams 4.3.1, and the examples",
             Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
+            Self::LongPatterns => "Patterns and host names beside Java",
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
@@ -190,6 +194,9 @@ impl Suite {
             }
             Self::Streams => streams(&[]),
             Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
+            Self::LongPatterns => run(cargo()
+                .args(["test", "-p", "vltava-security", "--lib", "java_peer", "--", "--ignored"])
+                .env("TOOLS_CLASS_PATH", install::kafka_tools()?)),
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
@@ -234,7 +241,7 @@ impl Suite {
 }
 
 pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
-    run(process_tests("differential")?.args(arguments))
+    run(process_tests("differential")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?).args(arguments))
 }
 
 /// The build of the workspace's tests also builds the examples, so this usually compiles nothing.
