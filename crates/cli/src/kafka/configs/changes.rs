@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use vltava_client::admin::ConfigChange;
 
-use crate::connect::read_settings;
+use crate::connect::read_unresolved;
 use crate::kafka::Failure;
 use crate::kafka::options::Options;
 
 /// What `--add-config`, `--add-config-file` and `--delete-config` ask for: deletions first.
 pub fn changes(options: &Options) -> Result<Vec<ConfigChange>, Failure> {
     let mut added = match options.value("add-config-file")? {
-        Some(file) => read_settings(file)?,
+        Some(file) => read_unresolved(file)?,
         None => BTreeMap::new(),
     };
     if let Some(text) = options.value("add-config")? {
