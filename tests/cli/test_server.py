@@ -32,7 +32,7 @@ def test_a_node_is_started_and_stopped_as_kafkas_are(bin_directory, tmp_path):
 
     made = run("kafka-storage.sh", "random-uuid")
     formatted = run("kafka-storage.sh", "format", "-t", made.stdout.strip(), "-c", "server.properties", "--standalone")
-    assert (formatted.returncode, "No format is needed" in formatted.stdout) == (0, True)
+    assert (formatted.returncode, "Formatting directory" in formatted.stdout) == (0, True)
     assert run("kafka-server-stop.sh").stdout == "No kafka server to stop\n"
     started = run("kafka-server-start.sh", "-daemon", "server.properties", "--override", f"log.dirs={tmp_path}/data")
     assert started.returncode == 0
@@ -42,7 +42,7 @@ def test_a_node_is_started_and_stopped_as_kafkas_are(bin_directory, tmp_path):
             return wire.metadata(connection, [])["brokers"]
 
     wait_for("the node", live, 60)
-    assert (tmp_path / "data").is_dir() and not (tmp_path / "wrong").exists()
+    assert (tmp_path / "data").is_dir() and not (tmp_path / "wrong" / "meta.properties").exists()
     assert (tmp_path / "logs" / "kafkaServer.out").stat().st_size > 0
     assert run("kafka-server-stop.sh", "--node-id=8").returncode == 0
     assert live()

@@ -24,7 +24,7 @@ from confluent_kafka.admin import (
 
 from harness import sasl, wire
 from harness.certificates import openssl
-from harness.processes import Cluster, Home, binary, wait_for
+from harness.processes import Cluster, Home, wait_for
 
 PASSWORD, WRONG = "correct-h0rse", "wrong-h0rse"
 SCRAM = "SCRAM-SHA-256"
@@ -380,18 +380,6 @@ def test_a_restart_does_not_restore_initial_users(tmp_path, nodes):
     server.await_log(INITIAL_USERS, "no further effect")
     logins = [("alice", PASSWORD), ("bob", PASSWORD), ("carol", PASSWORD), ("carol", "new")]
     assert [server.accepts(SCRAM, *login) for login in logins] == [True, False, False, True]
-
-
-def test_format_with_add_scram_says_what_to_set(tmp_path):
-    user, file = f"{SCRAM}=[name=alice,password={PASSWORD}]", tmp_path / "server.properties"
-    command = [binary(), "kafka-storage", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", file, "--add-scram", user]
-    for line, exit_code in [("", 1), (f"{INITIAL_USERS}={user.replace('correct', 'other')}", 1),
-                            (f"{INITIAL_USERS}={user}", 0)]:
-        file.write_text(line)
-        result = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert result.returncode == exit_code
-        assert INITIAL_USERS in result.stdout + result.stderr
-        assert "h0rse" not in result.stdout + result.stderr
 
 
 def with_jaas_file(directory, text, listeners=("LOGIN",), **settings):

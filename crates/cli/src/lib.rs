@@ -11,6 +11,7 @@
 mod acl_names;
 pub mod connect;
 pub mod console;
+pub mod formatted;
 mod input;
 pub mod install_links;
 pub mod kafka;
@@ -19,6 +20,7 @@ pub mod people;
 mod performance;
 mod progress;
 pub mod properties;
+pub mod providers;
 pub mod text_file;
 mod watchdog;
 mod writer;

@@ -13,7 +13,7 @@ pub const INITIAL_USERS: &str = "vltava.scram.initial.users";
 
 const FORM: &str =
     "expected the form SCRAM-SHA-256=[name=alice,password=secret]; put a value with ',' or ']' in \"...\"";
-const KEYS: [&str; 5] = ["name", "password", "saltedpassword", "salt", "iterations"];
+const KEYS: [&str; 7] = ["name", "password", "saltedpassword", "salt", "iterations", "storedkey", "serverkey"];
 
 /// One user's credential for one mechanism. `Debug` omits the password.
 #[derive(Clone, PartialEq, Eq)]
@@ -38,6 +38,11 @@ pub struct InitialUserError {
 enum Password {
     Clear(String),
     Salted(Vec<u8>),
+    /// Unlike the salted password, these do not let their reader log in.
+    Derived {
+        stored_key: Vec<u8>,
+        server_key: Vec<u8>,
+    },
 }
 
 impl InitialUser {
@@ -58,6 +63,38 @@ impl InitialUser {
         }
     }
 
+    /// Parses one argument of `--add-scram`. There, as in Kafka, an unquoted value may also contain `]` and `"`.
+    pub fn parse_argument(text: &str) -> Result<Vec<Self>, &'static str> {
+        if let Ok(users) = Self::parse_list(text) {
+            return if users.is_empty() { Err(FORM) } else { Ok(users) };
+        }
+        let (mechanism, pairs) = text.trim().strip_suffix(']').and_then(|text| text.split_once("=[")).ok_or(FORM)?;
+        let mut values = BTreeMap::new();
+        for pair in pairs.split_terminator(',') {
+            let (key, value) = pair.split_once('=').filter(|(key, _)| KEYS.contains(key)).ok_or(FORM)?;
+            values.insert(key, value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value));
+        }
+        values.retain(|_, value| !value.is_empty());
+        let user = Self::from_values(mechanism, &values)?;
+        match Self::parse_list(&user.derived_entry()) {
+            Ok(again) if again.iter().map(|again| &again.name).eq([&user.name]) => Ok(vec![user]),
+            _ => Err("a name cannot contain both a quotation mark and a bracket"),
+        }
+    }
+
+    /// An entry for [`Self::parse_list`] with the same credential and without the password.
+    #[must_use]
+    pub fn derived_entry(&self) -> String {
+        let ScramCredential { salt, stored_key, server_key, iterations } = self.credential();
+        let [salt, stored_key, server_key] = [salt, stored_key, server_key].map(|bytes| STANDARD.encode(bytes));
+        let (mechanism, name, quote) =
+            (self.mechanism.name(), &self.name, if self.name.contains('"') { "" } else { "\"" });
+        format!(
+            "{mechanism}=[name={quote}{name}{quote},iterations={iterations},salt={salt},storedkey={stored_key},\
+             serverkey={server_key}]"
+        )
+    }
+
     /// Derives the credential, with a random salt unless the entry has one.
     #[must_use]
     pub fn credential(&self) -> ScramCredential {
@@ -65,26 +102,40 @@ impl InitialUser {
         let salted = match &self.password {
             Password::Clear(password) => &self.mechanism.salted_password(password.as_bytes(), &salt, self.iterations),
             Password::Salted(salted) => salted,
+            Password::Derived { stored_key, server_key } => {
+                let (stored_key, server_key) = (stored_key.clone(), server_key.clone());
+                return ScramCredential { salt, stored_key, server_key, iterations: self.iterations };
+            }
         };
         ScramCredential::from_salted_password(self.mechanism, salted, &salt, self.iterations)
     }
 
     fn parse(text: &mut &str) -> Result<Self, &'static str> {
         let (mechanism, rest) = text.split_once("=[").ok_or(FORM)?;
-        let mechanism = ScramMechanism::from_name(mechanism).ok_or("expected SCRAM-SHA-256 or SCRAM-SHA-512")?;
         *text = rest;
-        let values = key_values(text)?;
+        Self::from_values(mechanism, &key_values(text)?)
+    }
+
+    fn from_values(mechanism: &str, values: &BTreeMap<&str, &str>) -> Result<Self, &'static str> {
+        let mechanism = ScramMechanism::from_name(mechanism).ok_or("expected SCRAM-SHA-256 or SCRAM-SHA-512")?;
         let get = |key| values.get(key).copied();
         let base64 = |key| get(key).map(|value| STANDARD.decode(value)).transpose();
         let salt = base64("salt").map_err(|_| "salt is not base64")?;
         let salted = base64("saltedpassword").map_err(|_| "saltedpassword is not base64")?;
         let password = match (get("password"), salted) {
-            (Some(password), None) => Password::Clear(password.to_owned()),
+            (Some(password), _) => Password::Clear(password.to_owned()),
             (None, Some(salted)) if salt.is_some() && salted.len() == mechanism.key_length() => {
                 Password::Salted(salted)
             }
             (None, Some(_)) => return Err("saltedpassword needs its salt, and the length of the mechanism's hash"),
-            _ => return Err("expected either password or saltedpassword"),
+            (None, None) => {
+                let key = |name| {
+                    base64(name).ok().flatten().filter(|key| salt.is_some() && key.len() == mechanism.key_length())
+                };
+                let (stored_key, server_key) =
+                    key("storedkey").zip(key("serverkey")).ok_or("expected password or saltedpassword")?;
+                Password::Derived { stored_key, server_key }
+            }
         };
         let iterations = get("iterations").map_or(Some(DEFAULT_ITERATIONS), |number| number.parse().ok());
         let iterations =
