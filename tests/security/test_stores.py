@@ -141,7 +141,7 @@ def test_the_command_in_the_message_reissues_a_certificate(authority, check, tmp
     cluster = SecureCluster(tmp_path / "cluster", protocol="SSL")
     (broker,) = cluster.brokers
     store = server.key_store()
-    broker.settings |= {f"listener.name.client.{name}": value for name, value in server.settings().items()}
+    broker.settings["listener.name.client.ssl.keystore.location"] = str(store)
     nodes.append(broker)
     broker.start()
     wait_for("the broker", lambda: broker.get("/readyz")[0] == 200, 60)

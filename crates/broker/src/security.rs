@@ -34,8 +34,7 @@ impl Security {
         let of_clients = || config.listeners.iter().map(|listener| (&listener.name, listener.security_protocol));
         let of_nodes = || node_listeners.iter().map(|listener| (&listener.name, listener.security_protocol));
         let needs_jaas = of_clients().chain(of_nodes()).any(|(_, protocol)| uses_sasl(protocol));
-        let jaas =
-            if needs_jaas { JaasFile::from_environment().map_err(io::Error::other)? } else { JaasFile::default() };
+        let jaas = if needs_jaas { JaasFile::of_server() } else { JaasFile::default() };
         let settings = |(name, protocol)| ListenerSettings { config, jaas: &jaas, name, protocol };
 
         let mut listeners = BTreeMap::new();
@@ -202,7 +201,7 @@ impl ListenerSettings<'_> {
         // Kafka's default is Kerberos. The first enabled mechanism takes its place.
         let first_enabled = || {
             let enabled = self.config.listener_setting(self.name, "sasl.enabled.mechanisms")?;
-            enabled.split(',').next().map(str::to_owned)
+            enabled.split(',').find(|name| sasl::Mechanism::from_setting("", name).is_ok()).map(str::to_owned)
         };
         let lookup = |name: &str| self.setting(name).or_else(|| first_enabled().filter(|_| name == mechanism_setting));
         let failed = |error: String| self.error(format!("this node cannot connect to other nodes: {error}"));

@@ -107,7 +107,8 @@ fn mistakes_in_security_settings_are_named() {
         warning: listener.name.sasl.ssl.ssl.client.auth has no effect: this node has no listener SASL"#]],
     );
     check(
-        "listener.name.plaintext.ssl.client.auth=yes\nsuper.users=User:a;b",
+        "listener.name.plaintext.ssl.client.auth=yes\nsuper.users=User:a;b
+         authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
         expect![[r#"
         error: Invalid value yes for configuration listener.name.plaintext.ssl.client.auth: String must be one of: required, requested, none
         error: super.users has "b"; it is written User:name;User:name"#]],
