@@ -76,7 +76,7 @@ smoke:
 image:
     cargo xtask image
 
-# Run the compose files in containers. Needs a Docker engine.
+# Run the compose files and the Testcontainers modules. Needs a Docker engine.
 containers:
     cargo xtask containers
 

@@ -1,6 +1,6 @@
 # The image of a broker: one binary, the libraries it needs, and links by Kafka's names. No shell, no package manager.
 #   docker build -t vltava -f deploy/Dockerfile .
-# The variant with bash, BusyBox and netcat, for CMD-SHELL health checks and scripts:
+# The variant with bash, BusyBox and netcat, for Testcontainers, CMD-SHELL health checks and scripts:
 #   docker build -t vltava:shell --target shell -f deploy/Dockerfile .
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
@@ -10,12 +10,13 @@ RUN apt-get update && apt-get install --yes --no-install-recommends build-essent
 WORKDIR /source
 COPY . .
 RUN cargo build --locked --profile dist --package vltava
-RUN deploy/image/assemble target/dist/vltava /image && deploy/image/assemble-shell /shell
+RUN deploy/image/assemble target/dist/vltava /image && deploy/image/assemble-shell /shell target/dist/vltava
 
 FROM scratch AS minimal
 COPY --from=build /image /
 ENV PATH=/usr/local/bin:/opt/kafka/bin
-ENV VLTAVA_MOUNTED_SETTINGS=/mnt/shared/config/server.properties
+ENV VLTAVA_MOUNTED_SETTINGS=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties
+ENV VLTAVA_MOUNTED_JAAS_FILES=/bitnami/kafka/config/kafka_jaas.conf:/opt/bitnami/kafka/config/kafka_jaas.conf
 ENV VLTAVA_DEFAULT_SETTINGS=/etc/vltava/server.properties
 ENV VLTAVA_VOLUME_LOG_DIRS=/var/lib/vltava/data:/var/lib/vltava/vltava-data:/var/lib/kafka/data:/bitnami/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs
 USER 1000:1000
@@ -29,6 +30,8 @@ CMD ["serve"]
 FROM minimal AS shell
 COPY --from=build /shell /
 ENV PATH=/usr/local/bin:/opt/kafka/bin:/bin
+# Testcontainers for Node waits for the first check. With a start period, engines would delay it by five seconds.
+HEALTHCHECK --interval=1s --timeout=3s --retries=45 CMD ["/usr/local/bin/vltava", "health", "--ready"]
 ENTRYPOINT ["/usr/local/bin/entrypoint"]
 CMD ["serve"]
 
