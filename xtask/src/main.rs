@@ -303,7 +303,7 @@ fn soak(arguments: &[String]) -> anyhow::Result<()> {
 
 fn containers() -> anyhow::Result<()> {
     image::build()?;
-    let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
+    let python = install::python("containers", install::CONTAINERS)?;
     run(Command::new(python)
         .args(["-m", "pytest"])
         .current_dir(root().join("tests/containers"))
