@@ -277,6 +277,10 @@ REQUESTS: list[Intended] = [
         reason="An upgrade always computes a new target assignment, because the classic one may be incomplete.",
     ),
     Intended(
+        subject="ConsumerGroupDescribe", path="Groups.AssignmentEpochWhileEmpty",
+        reason="Kafka 4.4 advances it when the last member leaves. Vltava, like Kafka 4.3, does so at the next join.",
+    ),
+    Intended(
         subject="OffsetCommit", case=".* downgraded before rejoining", kafka="ILLEGAL_GENERATION", vltava="NONE",
         reason="A downgraded group takes its members' generation, not the group epoch, so they can still commit.",
     ),

@@ -114,6 +114,11 @@ class Pair:
             if api in LISTINGS and not any(map(request.get, ("Topics", "TopicPartitions", "Users"))):
                 for response in (kafka, vltava):
                     self._drop_foreign(response, *LISTINGS[api])
+            if api == "ConsumerGroupDescribe":
+                # A name of its own lets intended.py cover the epoch of an empty group and no other.
+                for group in kafka.get("Groups", []) + vltava.get("Groups", []):
+                    if group["GroupState"] == "Empty":
+                        group["AssignmentEpochWhileEmpty"] = group.pop("AssignmentEpoch")
             LOG.debug("%s: %s v%d %.1500s\n  Kafka  %.1500s\n  Vltava %.1500s",
                       self.label, api, version, request, kafka, vltava)
             self._compare(api, version, kafka, vltava)
