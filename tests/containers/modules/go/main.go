@@ -40,7 +40,9 @@ func run(ctx context.Context, scenario string, input *bufio.Scanner) (err error)
 		return fmt.Errorf("unknown scenario %q", scenario)
 	}
 	container, err := kafka.Run(ctx, "vltava-shell:8.0.0", options...)
-	defer func() { err = errors.Join(err, testcontainers.TerminateContainer(container, testcontainers.StopTimeout(0))) }()
+	defer func() {
+		err = errors.Join(err, testcontainers.TerminateContainer(container, testcontainers.StopTimeout(0)))
+	}()
 	if err != nil {
 		return err
 	}
