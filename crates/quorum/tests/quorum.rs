@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use vltava_host::{fs, net, random};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{
@@ -341,20 +341,21 @@ async fn the_next_leader_is_elected_and_reached_over_connections_that_stand() {
     // Long enough for all to have found each other.
     sleep(Duration::from_secs(3)).await;
     // Whoever connects from now on is kept waiting, as by a name service that does not answer.
-    let mut mute = Vec::new();
+    let mut mute = BTreeMap::new();
     for (id, node) in &mut cluster.nodes {
         node.accepting.abort();
-        mute.push(eventually("the port is free", || net::bind("127.0.0.1", cluster.ports[id])).await);
+        mute.insert(*id, eventually("the port is free", || net::bind("127.0.0.1", cluster.ports[id])).await);
     }
     cluster.kill(leader).await;
-    assert_ne!(cluster.leader().await, leader);
-    let elected = Instant::now();
+    let next_leader = cluster.leader().await;
+    assert_ne!(next_leader, leader);
     for node in cluster.nodes.values() {
         // This one takes a session, which is opened anew.
         call(&node.handle, heartbeat(9, epoch)).await;
     }
-    let pause = elected.elapsed();
-    assert!(pause < Duration::from_millis(700), "no heartbeat was answered for {pause:?}");
+    // A node that had waited for a new connection would have left it in the listener's queue.
+    let attempt = timeout(Duration::from_millis(50), mute[&next_leader].accept()).await;
+    assert!(attempt.is_err(), "a node opened a new connection to the next leader");
     for node in cluster.nodes.values() {
         allocate(&node.handle, 9, epoch).await;
     }
