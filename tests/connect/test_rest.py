@@ -72,9 +72,9 @@ def test_plugins_validation_loggers_and_bad_requests(make_worker, tmp_path):
     validate = "/connector-plugins/FileStreamSinkConnector/config/validate"
     sink = file_sink("t", tmp_path / "out")
     assert worker.call("PUT", validate, sink)[1]["error_count"] == 0
-    configs = worker.call("PUT", validate, sink | {"topic": "t"})[1]["configs"]
+    configs = worker.call("PUT", validate, sink | {"transform": "t"})[1]["configs"]
     assert [error for each in configs for error in each["value"]["errors"]] == [
-        "topic is not a supported setting; did you mean topics?"
+        "transform is not a supported setting; did you mean transforms?"
     ]
     assert not (tmp_path / "out").exists()
 

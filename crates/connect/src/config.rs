@@ -1,14 +1,15 @@
 //! Declared settings and typed access to their values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use regex::Regex;
 
-use crate::{FileAccess, secrets};
+use crate::{FileAccess, pattern, secrets};
 
 /// Names and values, as a properties file holds them.
 pub type Properties = BTreeMap<String, String>;
@@ -20,6 +21,8 @@ pub struct Config {
     /// What [`Config::section`] removed from the names. Errors restore it.
     prefix: String,
     files: FileAccess,
+    /// Shared with the sections.
+    warnings: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// A setting that cannot be used.
@@ -32,7 +35,7 @@ pub struct ConfigError {
     pub message: String,
 }
 
-/// The declaration of a setting. A connector with an undeclared setting is rejected.
+/// The declaration of a setting, or of all with a prefix if the name ends in `.*`. An undeclared setting is logged.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     pub(crate) name: &'static str,
@@ -59,6 +62,8 @@ pub(crate) enum Presence {
     Optional,
     Default(&'static str),
     Superseded,
+    /// Refused, unless it has this value.
+    Unsupported(&'static str),
 }
 
 impl Setting {
@@ -86,6 +91,23 @@ impl Setting {
     #[must_use]
     pub const fn superseded(name: &'static str, reason: &'static str) -> Self {
         Self { name, kind: Kind::String, presence: Presence::Superseded, documentation: reason }
+    }
+
+    /// A setting of Kafka's that is not implemented, and that would change data or security if it were ignored. Any
+    /// value but `harmless`, which may be empty, is refused with `advice`.
+    #[must_use]
+    pub const fn unsupported(name: &'static str, harmless: &'static str, advice: &'static str) -> Self {
+        Self { name, kind: Kind::String, presence: Presence::Unsupported(harmless), documentation: advice }
+    }
+
+    fn covers(&self, name: &str) -> bool {
+        self.name.strip_suffix('*').map_or(self.name == name, |prefix| name.starts_with(prefix))
+    }
+
+    /// Whether the same data is copied as safely without it.
+    fn is_tuning(&self) -> bool {
+        const WORDS: [&str; 8] = ["tasks", "batch", "size", "poll", "retry", "retries", "backoff", "attempts"];
+        self.presence == Presence::Superseded || self.name.split('.').any(|word| WORDS.contains(&word))
     }
 }
 
@@ -149,10 +171,7 @@ impl Config {
 
     /// A regular expression that matches whole strings only.
     pub fn pattern(&self, name: &str) -> Result<Regex, ConfigError> {
-        let pattern = self.text(name)?;
-        Regex::new(pattern)
-            .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
-            .map_err(|error| self.invalid(name, error))
+        pattern::compile(self.text(name)?).map_err(|error| self.invalid(name, error))
     }
 
     /// A path that [`Config::files`] allows now. Check it again before each use: links can change.
@@ -178,6 +197,30 @@ impl Config {
         ConfigError { name: format!("{}{name}", self.prefix), message }
     }
 
+    /// As [`Config::get`], for a setting whose empty value has a meaning.
+    pub(crate) fn get_or_empty(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|value| value.trim())
+    }
+
+    pub(crate) fn text_or_empty(&self, name: &str) -> Result<&str, ConfigError> {
+        self.get_or_empty(name).map_or_else(|| self.text(name), Ok)
+    }
+
+    /// As [`Config::list`], for a list that must have items.
+    pub(crate) fn items(&self, name: &str) -> Result<Vec<String>, ConfigError> {
+        Some(self.list(name)).filter(|items| !items.is_empty()).ok_or_else(|| self.invalid(name, "the list is empty"))
+    }
+
+    /// Notes that a setting has no effect. Whoever accepts the settings logs this, so that a restart does not.
+    pub(crate) fn warn(&self, name: &str, reason: impl Display) {
+        let warning = format!("{}{name} has no effect: {reason}", self.prefix);
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(warning);
+    }
+
+    pub(crate) fn take_warnings(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     pub(crate) fn with_files(self, files: FileAccess) -> Self {
         Self { files, ..self }
     }
@@ -190,7 +233,8 @@ impl Config {
     pub(crate) fn section(&self, prefix: &str) -> Self {
         let values =
             self.values.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
-        Self { values: values.collect(), prefix: format!("{}{prefix}", self.prefix), files: self.files.clone() }
+        let (files, warnings) = (self.files.clone(), Arc::clone(&self.warnings));
+        Self { values: values.collect(), prefix: format!("{}{prefix}", self.prefix), files, warnings }
     }
 
     /// Fills in defaults, and fails if a required setting is absent.
@@ -201,21 +245,41 @@ impl Config {
                 Presence::Default(default) if self.get(setting.name).is_none() => {
                     self.values.insert(setting.name.to_owned(), default.to_owned());
                 }
-                Presence::Default(_) | Presence::Optional | Presence::Superseded => {}
+                Presence::Unsupported(harmless)
+                    if self.get(setting.name).is_some_and(|value| !value.eq_ignore_ascii_case(harmless)) =>
+                {
+                    return Err(self.invalid(setting.name, format!("not supported; {}", setting.documentation)));
+                }
+                Presence::Superseded if self.get(setting.name).is_some() => {
+                    self.warn(setting.name, setting.documentation)
+                }
+                Presence::Default(_) | Presence::Optional | Presence::Superseded | Presence::Unsupported(_) => {}
             }
         }
         Ok(self)
     }
 
-    /// As [`Config::with_defaults`], and fails for a name that is neither declared nor starts with one of `prefixes`.
+    /// As [`Config::with_defaults`], and warns of each name that is neither declared nor starts with one of `prefixes`.
+    /// Fails if it is a misspelling of an absent setting that bears on the data, such as `exclud` for `exclude`.
     pub(crate) fn declared(self, settings: &[Setting], prefixes: &[String]) -> Result<Self, ConfigError> {
-        let Some(name) = self.undeclared(settings, prefixes).next() else { return self.with_defaults(settings) };
-        let distances = settings.iter().map(|setting| (strsim::damerau_levenshtein(name, setting.name), setting.name));
-        let hint = match distances.min().filter(|(distance, _)| *distance <= 2) {
-            Some((_, nearest)) => format!("; did you mean {}{nearest}?", self.prefix),
-            None => "; remove it".to_owned(),
-        };
-        Err(self.error(name, format!("{}{name} is not a supported setting{hint}", self.prefix)))
+        for name in self.undeclared(settings, prefixes) {
+            let candidates = settings.iter().filter(|setting| setting.name.len().abs_diff(name.len()) <= 2);
+            let nearest = candidates
+                .map(|setting| (strsim::damerau_levenshtein(name, setting.name), setting))
+                .filter(|(distance, setting)| *distance <= if setting.name.len() < 8 { 1 } else { 2 })
+                .min_by_key(|(distance, _)| *distance);
+            let Some((_, meant)) = nearest else {
+                self.warn(name, "it is not a known setting");
+                continue;
+            };
+            let hint = format!("did you mean {}{}?", self.prefix, meant.name);
+            let is_set = self.get(meant.name).or_else(|| self.get(&format!("{}.regex", meant.name))).is_some();
+            if !is_set && !meant.is_tuning() {
+                return Err(self.error(name, format!("{}{name} is not a supported setting; {hint}", self.prefix)));
+            }
+            self.warn(name, format!("it is not a known setting; {hint}"));
+        }
+        self.with_defaults(settings)
     }
 
     pub(crate) fn undeclared<'a>(
@@ -224,18 +288,10 @@ impl Config {
         prefixes: &[String],
     ) -> impl Iterator<Item = &'a str> + use<'a> {
         let is_declared = |name: &str| {
-            settings.iter().any(|setting| setting.name == name)
+            settings.iter().any(|setting| setting.covers(name))
                 || prefixes.iter().any(|prefix| name.starts_with(prefix))
         };
         self.values.keys().map(String::as_str).filter(|name| !is_declared(name)).collect::<Vec<_>>().into_iter()
-    }
-
-    pub(crate) fn log_superseded(&self, settings: &[Setting]) {
-        for setting in settings.iter().filter(|setting| setting.presence == Presence::Superseded) {
-            if self.get(setting.name).is_some() {
-                tracing::warn!("{} has no effect: {}", setting.name, setting.documentation);
-            }
-        }
     }
 
     /// Settings from `name=value` words.
@@ -266,6 +322,7 @@ mod tests {
             "Invalid value 0 for configuration a.size: must be at least 1"
         );
         assert_eq!(size("a.topics=t").unwrap_err(), "a.topics is not a supported setting; did you mean a.topic?");
+        assert_eq!(size("a.topic=t a.topics=u a.sise=1 a.other=1"), Ok(5));
         assert_eq!(
             size("a.topic=").unwrap_err(),
             "Missing required configuration \"a.topic\" which has no default value."

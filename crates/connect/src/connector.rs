@@ -1,5 +1,8 @@
 //! What a connector implements. The worker does the rest: conversion, transforms, offsets, restarts and status.
 
+use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
 use crate::{Config, ConfigError, Offsets, Record, Setting};
 
 /// Reads an external system. After an error or a pause, the worker drops the source and creates another one.
@@ -24,6 +27,76 @@ pub struct SourceBatch {
     /// The offsets that changed. They must cover every record so far. Records without offsets are committed together
     /// with the next batch that has some.
     pub offsets: Offsets,
+    pub(crate) rejections: Vec<Rejection>,
+    pub(crate) gaps: Vec<String>,
+    pub(crate) positions: Positions,
+}
+
+/// Where a record is in the external system.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Position {
+    /// For messages, such as `the line at byte 120 of a.txt`. It must not quote the record.
+    pub description: String,
+    /// The changed offsets that cover everything before this record, and not the record. If the record stops the task,
+    /// the worker delivers the batch up to the last position that has them, and commits them.
+    pub resume: Option<Offsets>,
+}
+
+/// Input that did not become a record.
+#[derive(Debug)]
+pub(crate) struct Rejection {
+    /// How many records of the batch precede it.
+    pub(crate) index: usize,
+    pub(crate) position: Position,
+    pub(crate) cause: String,
+}
+
+#[derive(Default)]
+pub(crate) struct Positions(Option<Box<dyn Fn(usize) -> Position + Send + Sync + UnwindSafe + RefUnwindSafe>>);
+
+impl SourceBatch {
+    /// A source ends a batch once its records reach this size, so that memory does not grow with their width.
+    pub const MAX_BYTES: usize = 1 << 20;
+
+    /// Reports input that cannot become a record, after the records pushed so far. `errors.tolerance` decides whether
+    /// the worker skips it or stops the task, so the source continues, and `offsets` covers this input too.
+    pub fn reject(&mut self, position: Position, cause: impl fmt::Display) {
+        self.rejections.push(Rejection { index: self.records.len(), position, cause: format!("{cause:#}") });
+    }
+
+    /// Reports input that is lost and cannot be read again. The worker logs it, counts it and shows it in the status.
+    pub fn report_gap(&mut self, description: impl Into<String>) {
+        self.gaps.push(description.into());
+    }
+
+    /// Gives the position of `records[index]`. The worker asks for few records. Without positions, an
+    /// error names the batch's offsets, and a record that stops the task withholds its whole batch.
+    pub fn set_positions(
+        &mut self,
+        position: impl Fn(usize) -> Position + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
+    ) {
+        self.positions = Positions(Some(Box::new(position)));
+    }
+}
+
+impl Position {
+    #[must_use]
+    pub fn new(description: impl Into<String>, resume: Option<Offsets>) -> Self {
+        Self { description: description.into(), resume }
+    }
+}
+
+impl Positions {
+    pub(crate) fn get(&self, index: usize) -> Option<Position> {
+        self.0.as_ref().map(|position| position(index))
+    }
+}
+
+impl fmt::Debug for Positions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Positions").finish_non_exhaustive()
+    }
 }
 
 /// Writes to an external system. After an error or a pause, the worker drops the sink and creates another one, which
@@ -45,6 +118,11 @@ pub trait Sink: Send + Sized + 'static {
     /// Makes all records written so far durable, also after a failed put. The worker commits their offsets afterwards.
     fn flush(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send {
         async { Ok(()) }
+    }
+
+    /// Describes data that was lost since the last call, as [`SourceBatch::report_gap`] does. Called after each flush.
+    fn take_gaps(&mut self) -> Vec<String> {
+        Vec::new()
     }
 }
 

@@ -107,6 +107,21 @@ impl Value {
         Self::Object(Box::new(fields.into_iter().collect()))
     }
 
+    pub(crate) fn or_default_of<'a>(&'a self, schema: Option<&'a Schema>) -> &'a Self {
+        schema.and_then(|schema| schema.default.as_ref()).filter(|_| matches!(self, Self::Null)).unwrap_or(self)
+    }
+
+    /// Whether it has bytes that are not UTF-8, which its text cannot show.
+    pub(crate) fn has_binary(&self) -> bool {
+        match self {
+            Self::Bytes(bytes) => str::from_utf8(bytes).is_err(),
+            Self::Array(items) => items.iter().any(Self::has_binary),
+            Self::Object(fields) => fields.values().any(Self::has_binary),
+            Self::Map(entries) => entries.iter().any(|(key, value)| key.has_binary() || value.has_binary()),
+            _ => false,
+        }
+    }
+
     /// The type, for messages that must not quote a record.
     pub(crate) const fn type_name(&self) -> &'static str {
         match self {
@@ -185,6 +200,10 @@ impl Schema {
         matches!(self.kind, Type::Struct(_))
     }
 
+    pub(crate) fn is_logical(&self) -> bool {
+        [Self::DECIMAL, Self::DATE, Self::TIME, Self::TIMESTAMP].into_iter().any(|name| self.is_named(name))
+    }
+
     pub(crate) fn is_named(&self, name: &str) -> bool {
         self.name.as_deref() == Some(name)
     }
@@ -197,7 +216,24 @@ impl fmt::Display for Data {
     }
 }
 
-struct Text<'a>(&'a Value, Option<&'a Schema>);
+/// As Java's `Double.toString` and `Float.toString`.
+pub(crate) struct JavaFloat<T>(pub(crate) T);
+
+impl<T: Copy + Into<f64> + fmt::Debug + fmt::UpperExp> fmt::Display for JavaFloat<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let wide: f64 = self.0.into();
+        if wide.is_infinite() {
+            return formatter.write_str(if wide < 0.0 { "-Infinity" } else { "Infinity" });
+        }
+        if wide.is_nan() || wide == 0.0 || (1e-3..1e7).contains(&wide.abs()) {
+            return write!(formatter, "{:?}", self.0);
+        }
+        let text = format!("{:E}", self.0);
+        formatter.write_str(&if text.contains('.') { text } else { text.replace('E', ".0E") })
+    }
+}
+
+pub(crate) struct Text<'a>(pub(crate) &'a Value, pub(crate) Option<&'a Schema>);
 
 impl fmt::Display for Text<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -210,8 +246,8 @@ impl fmt::Display for Text<'_> {
             (Value::Null, _) => formatter.write_str("null"),
             (Value::Boolean(value), _) => write!(formatter, "{value}"),
             (Value::Int(value), _) => write!(formatter, "{value}"),
-            (Value::Float(value), Some(Type::Float32)) => write!(formatter, "{:?}", *value as f32),
-            (Value::Float(value), _) => write!(formatter, "{value:?}"),
+            (Value::Float(value), Some(Type::Float32)) => JavaFloat(*value as f32).fmt(formatter),
+            (Value::Float(value), _) => JavaFloat(*value).fmt(formatter),
             (Value::Decimal(text) | Value::String(text), _) => formatter.write_str(text),
             (Value::Bytes(bytes), _) => formatter.write_str(&String::from_utf8_lossy(bytes)),
             (Value::Array(items), _) => {
@@ -254,5 +290,19 @@ impl<T> SchemaCache<T> {
             None => (Arc::clone(schema), derive()?),
         };
         Ok(&self.0.insert(entry).1)
+    }
+}
+
+impl SchemaCache<Arc<Schema>> {
+    /// Replaces a schema, if there is one, by the one derived from it.
+    pub(crate) fn replace(
+        &mut self,
+        schema: &mut Option<Arc<Schema>>,
+        derive: impl FnOnce(&Schema) -> anyhow::Result<Arc<Schema>>,
+    ) -> anyhow::Result<()> {
+        if let Some(schema) = schema {
+            *schema = Arc::clone(self.get(schema, || derive(schema))?);
+        }
+        Ok(())
     }
 }

@@ -34,15 +34,17 @@ mod data;
 mod file;
 mod file_access;
 mod offsets;
+mod pattern;
 mod plugins;
 mod postgres;
 pub mod rest;
 mod secrets;
+mod time;
 mod transform;
 mod worker;
 
 pub use config::{Config, ConfigError, Kind, Properties, Setting};
-pub use connector::{InvalidRecord, Sink, SinkError, Source, SourceBatch};
+pub use connector::{InvalidRecord, Position, Sink, SinkError, Source, SourceBatch};
 pub use data::{Data, Field, Fields, Record, Schema, Type, Value};
 pub use file_access::FileAccess;
 pub use offsets::Offsets;

@@ -110,6 +110,7 @@ pub(crate) trait AnySink: Send {
     fn start(&mut self) -> BoxFuture<'_, anyhow::Result<()>>;
     fn put<'a>(&'a mut self, records: &'a [Record]) -> BoxFuture<'a, Result<(), SinkError>>;
     fn flush(&mut self) -> BoxFuture<'_, anyhow::Result<()>>;
+    fn take_gaps(&mut self) -> Vec<String>;
 }
 
 impl<S: Sink> AnySink for S {
@@ -123,5 +124,9 @@ impl<S: Sink> AnySink for S {
 
     fn flush(&mut self) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(Sink::flush(self))
+    }
+
+    fn take_gaps(&mut self) -> Vec<String> {
+        Sink::take_gaps(self)
     }
 }

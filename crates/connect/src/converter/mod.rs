@@ -1,6 +1,9 @@
 //! Converters between the bytes of a key or value and [`Data`].
 
+mod charset;
+pub(crate) mod header;
 pub(crate) mod json;
+mod number;
 
 use std::sync::Arc;
 
@@ -8,98 +11,155 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 
 use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Schema, Setting, Type, Value};
+use charset::Charset;
 use json::JsonConverter;
 
-pub(crate) const JSON: &str = "org.apache.kafka.connect.json.JsonConverter";
-const STRING: &str = "org.apache.kafka.connect.storage.StringConverter";
-const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";
-pub(crate) const CLASSES: [&str; 3] = [JSON, STRING, BYTES];
+pub(crate) const KEY: &str = "key.converter";
+pub(crate) const VALUE: &str = "value.converter";
+pub(crate) const HEADER: &str = "header.converter";
 
-/// One list for all classes, since configs often keep `schemas.enable` when they change the class.
-pub(crate) const SETTINGS: &[Setting] = &[
-    Setting::with_default("schemas.enable", Kind::Boolean, "true", "Whether JSON has a schema and payload envelope."),
-    Setting::with_default("decimal.format", Kind::String, "BASE64", "How JSON holds decimals: BASE64 or NUMERIC."),
-    Setting::with_default(
-        "replace.null.with.default",
-        Kind::Boolean,
-        "true",
-        "Whether a schema's default replaces null.",
-    ),
-    Setting::with_default("encoding", Kind::String, "UTF-8", "The encoding of strings. Only UTF-8 is supported."),
-    Setting::optional("schemas.cache.size", Kind::Long, "Accepted for compatibility; the cache has a fixed size."),
+pub(crate) const JSON: &str = "org.apache.kafka.connect.json.JsonConverter";
+pub(crate) const SIMPLE_HEADER: &str = "org.apache.kafka.connect.storage.SimpleHeaderConverter";
+const STRING: &str = "org.apache.kafka.connect.storage.StringConverter";
+
+const STRING_SETTINGS: &[Setting] = &[
+    Setting::with_default("converter.encoding", Kind::String, "UTF-8", "The character set."),
+    Setting::optional("encoding", Kind::String, "Only UTF-8. Other character sets need converter.encoding."),
 ];
 
+/// Kafka's bundled converters.
+pub(crate) static CLASSES: [Class; 10] = [
+    Class::plain("org.apache.kafka.connect.converters.BooleanConverter", |_| Ok(number(Type::Boolean))),
+    Class::plain("org.apache.kafka.connect.converters.ByteArrayConverter", |_| {
+        Ok(Format::Bytes(optional(Type::Bytes)))
+    }),
+    Class::plain("org.apache.kafka.connect.converters.DoubleConverter", |_| Ok(number(Type::Float64))),
+    Class::plain("org.apache.kafka.connect.converters.FloatConverter", |_| Ok(number(Type::Float32))),
+    Class::plain("org.apache.kafka.connect.converters.IntegerConverter", |_| Ok(number(Type::Int32))),
+    Class::plain("org.apache.kafka.connect.converters.LongConverter", |_| Ok(number(Type::Int64))),
+    Class::plain("org.apache.kafka.connect.converters.ShortConverter", |_| Ok(number(Type::Int16))),
+    Class {
+        name: JSON,
+        settings: json::SETTINGS,
+        build: |config| Ok(Format::Json(JsonConverter::new(config)?.into())),
+    },
+    Class::plain(SIMPLE_HEADER, |_| Ok(Format::SimpleHeader)),
+    Class { name: STRING, settings: STRING_SETTINGS, build: string },
+];
+
+pub(crate) struct Class {
+    pub(crate) name: &'static str,
+    pub(crate) settings: &'static [Setting],
+    build: fn(&Config) -> Result<Format, ConfigError>,
+}
+
 pub(crate) struct Converter {
-    /// `key.converter` or `value.converter`.
+    /// [`KEY`], [`VALUE`] or [`HEADER`].
     setting: &'static str,
     format: Format,
 }
 
 enum Format {
     Json(Box<JsonConverter>),
-    String(Arc<Schema>),
+    String(Arc<Schema>, Charset),
     Bytes(Arc<Schema>),
+    Number(Arc<Schema>),
+    SimpleHeader,
+}
+
+impl Class {
+    const fn plain(name: &'static str, build: fn(&Config) -> Result<Format, ConfigError>) -> Self {
+        Self { name, settings: &[], build }
+    }
+
+    /// As in Kafka, `a.b.XConverter` is also found as `XConverter` and as `X`.
+    fn is_named(&self, name: &str) -> bool {
+        let simple = self.name.rsplit('.').next().unwrap_or(self.name);
+        self.name == name || simple == name || simple.strip_suffix("Converter") == Some(name)
+    }
 }
 
 impl Converter {
-    /// A connector that names a converter configures it alone, as in Kafka. Otherwise it overrides the worker's options.
+    /// As in Kafka, the class and all its options come from the connector if it names a class, and else from the worker.
     pub(crate) fn new(setting: &'static str, connector: &Config, worker: &Config) -> Result<Self, ConfigError> {
         let prefix = format!("{setting}.");
-        let config = match connector.get(setting) {
-            Some(_) => connector.clone(),
-            None => {
-                let mut values = worker.values().clone();
-                values.extend(connector.values().clone().into_iter().filter(|(name, _)| name.starts_with(&prefix)));
-                Config::new(values)
+        let config = if connector.get(setting).is_some() { connector } else { worker };
+        if connector.get(setting).is_none() {
+            let ignored = connector.section(&prefix);
+            for name in ignored.values().keys() {
+                ignored.warn(name, format!("the connector does not set {setting}, so the worker's converter applies"));
             }
+        }
+        let name = config.text(setting)?;
+        let classes = || CLASSES.iter().filter(|class| setting == HEADER || class.name != SIMPLE_HEADER);
+        let Some(class) = classes().find(|class| class.is_named(name)) else {
+            let names = classes().filter_map(|class| class.name.rsplit('.').next()).collect::<Vec<_>>().join(", ");
+            return Err(config.invalid(setting, format!("the available converters are {names}. {JAVA_WORKERS}")));
         };
-        let class = config.text(setting)?;
-        let is_class = |full: &&str| *full == class || full.rsplit('.').next() == Some(class);
-        let Some(class) = CLASSES.into_iter().find(is_class) else {
-            return Err(
-                config.invalid(setting, format!("the available converters are {}. {JAVA_WORKERS}", CLASSES.join(", ")))
-            );
-        };
-        let options = config.section(&prefix).declared(SETTINGS, &[])?;
-        options.choice("encoding", &[("UTF-8", ()), ("UTF8", ())])?;
-        let optional = |kind| Arc::new(Schema::new(kind).with_optional(true));
-        let format = match class {
-            JSON => Format::Json(Box::new(JsonConverter::new(&options)?)),
-            STRING => Format::String(optional(Type::String)),
-            _ => Format::Bytes(optional(Type::Bytes)),
-        };
-        Ok(Self { setting, format })
+        Ok(Self { setting, format: (class.build)(&config.section(&prefix).declared(class.settings, &[])?)? })
     }
 
     /// `None` is a null key or value.
     pub(crate) fn encode(&mut self, data: Data) -> anyhow::Result<Option<Bytes>> {
-        let encoded = match (&mut self.format, data) {
-            (Format::Json(converter), data) => converter.encode(&data).context(self.setting)?,
-            (_, Data { value: Value::Null, .. }) => None,
-            (_, Data { value: Value::Bytes(bytes), .. }) => Some(bytes),
-            (Format::String(_), Data { value: Value::String(text), .. }) => Some(text.into()),
-            (Format::String(_), data) => Some(data.to_string().into()),
-            (Format::Bytes(_), data) => {
-                bail!("{}: ByteArrayConverter needs bytes, not {}", self.setting, data.value.type_name())
-            }
-        };
-        Ok(encoded)
+        self.format.encode(data).context(self.setting)
     }
 
     pub(crate) fn decode(&mut self, bytes: Option<&Bytes>) -> anyhow::Result<Data> {
-        let setting = self.setting;
-        match (&mut self.format, bytes) {
-            (Format::Json(_), None) => Ok(Data::default()),
-            (Format::Json(converter), Some(bytes)) => converter.decode(bytes, setting).context(setting),
-            (Format::String(schema) | Format::Bytes(schema), None) => Ok(Data::new(schema, Value::Null)),
-            (Format::String(schema), Some(bytes)) => {
-                let text =
-                    str::from_utf8(bytes).with_context(|| format!("{setting}: not text; use ByteArrayConverter"))?;
-                Ok(Data::new(schema, Value::String(text.to_owned())))
-            }
-            (Format::Bytes(schema), Some(bytes)) => Ok(Data::new(schema, Value::Bytes(bytes.clone()))),
-        }
+        self.format.decode(bytes, self.setting).context(self.setting)
     }
+}
+
+impl Format {
+    fn encode(&mut self, data: Data) -> anyhow::Result<Option<Bytes>> {
+        const UNFIT: &str = "the text has a character that converter.encoding lacks";
+        Ok(Some(match (self, data) {
+            (Self::Json(converter), data) => return converter.encode(&data),
+            (_, Data { value: Value::Null, .. }) => return Ok(None),
+            (Self::SimpleHeader, data) => header::text(&data.value, data.schema.as_deref())?.into(),
+            (Self::Number(schema), data) => number::encode(&schema.kind, &data.value)?,
+            (_, Data { value: Value::Bytes(bytes), .. }) => bytes,
+            (Self::String(_, charset), Data { value: Value::String(text), .. }) => {
+                charset.encode(text).context(UNFIT)?
+            }
+            (Self::String(..), data) if data.value.has_binary() => bail!("a field is not text; use JsonConverter"),
+            (Self::String(_, charset), data) => charset.encode(data.to_string()).context(UNFIT)?,
+            (Self::Bytes(_), data) => bail!("ByteArrayConverter needs bytes, not {}", data.value.type_name()),
+        }))
+    }
+
+    fn decode(&mut self, bytes: Option<&Bytes>, setting: &str) -> anyhow::Result<Data> {
+        Ok(match (self, bytes) {
+            (Self::SimpleHeader, _) => unreachable!("headers are passed on as bytes"),
+            (Self::Json(_), None) => Data::default(),
+            (Self::Json(converter), Some(bytes)) => converter.decode(bytes, setting)?,
+            (Self::String(schema, _) | Self::Bytes(schema) | Self::Number(schema), None) => {
+                Data::new(schema, Value::Null)
+            }
+            (Self::String(schema, charset), Some(bytes)) => match charset.decode(bytes) {
+                Some(text) => Data::new(schema, Value::String(text)),
+                // Sinks that ignore keys often run with this converter. One that uses the key gets it intact.
+                None if setting == KEY => Data::new(&optional(Type::Bytes), Value::Bytes(bytes.clone())),
+                None => bail!("not text; use ByteArrayConverter, or set {setting}.converter.encoding"),
+            },
+            (Self::Bytes(schema), Some(bytes)) => Data::new(schema, Value::Bytes(bytes.clone())),
+            (Self::Number(schema), Some(bytes)) => Data::new(schema, number::decode(&schema.kind, bytes)?),
+        })
+    }
+}
+
+fn string(config: &Config) -> Result<Format, ConfigError> {
+    if config.get("encoding").is_some() && config.choice("encoding", Charset::NAMES) != Ok(Charset::Utf8) {
+        return Err(config.invalid("encoding", "the character set is chosen by the converter's converter.encoding"));
+    }
+    Ok(Format::String(optional(Type::String), config.choice("converter.encoding", Charset::NAMES)?))
+}
+
+fn number(kind: Type) -> Format {
+    Format::Number(optional(kind))
+}
+
+fn optional(kind: Type) -> Arc<Schema> {
+    Arc::new(Schema::new(kind).with_optional(true))
 }
 
 #[cfg(test)]
@@ -121,7 +181,7 @@ mod tests {
         assert_eq!(copy(string, "", b"a").unwrap(), r#""a""#);
         let envelope = r#"{"schema":{"type":"string","optional":true},"payload":"a"}"#;
         assert_eq!(copy(string, "value.converter=JsonConverter", b"a").unwrap(), envelope);
-        assert_eq!(copy(string, "value.converter.schemas.enable=true", b"a").unwrap(), envelope);
+        assert_eq!(copy(string, "value.converter.schemas.enable=true", b"a").unwrap(), r#""a""#);
         assert!(copy(string, string, b"\xff").unwrap_err().starts_with("value.converter: not text"));
         assert!(copy(string, bytes, b"a").unwrap_err().ends_with("needs bytes, not a string"));
     }

@@ -172,6 +172,7 @@ fn status_json(api: &Api, connector: &Description<'_>) -> Value {
 
 fn task_json(api: &Api, connector: &Description<'_>) -> Value {
     let task = &connector.task;
+    let event = |(time_ms, message): &(i64, String)| json!({"time_ms": time_ms, "message": message});
     let mut status = json!({
         "id": 0,
         "state": connector.task_state(),
@@ -179,7 +180,11 @@ fn task_json(api: &Api, connector: &Description<'_>) -> Value {
         "version": VERSION,
         "records": task.records,
         "last_progress_ms": task.last_progress_ms,
-        "last_error": task.last_error.as_ref().map(|(time_ms, message)| json!({"time_ms": time_ms, "message": message})),
+        "last_error": task.last_error.as_ref().map(event),
+        "skipped_records": task.skipped_records,
+        "dead_letters": task.dead_letters,
+        "gaps": task.gaps,
+        "last_gap": task.last_gap.as_ref().map(event),
         "restart_at_ms": task.restart_at_ms,
     });
     if let Some(failure) = &task.failure {

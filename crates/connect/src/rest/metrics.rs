@@ -19,10 +19,11 @@ use crate::worker::status::Report;
 type Labels = Vec<(&'static str, String)>;
 type Count = fn(&Report) -> u64;
 
-const COUNTERS: [(&str, &str, Count); 4] = [
+const COUNTERS: [(&str, &str, Count); 5] = [
     ("records", "Records acknowledged by the brokers or accepted by the sink", |task| task.records),
     ("skipped_records", "Invalid records skipped under errors.tolerance=all", |task| task.skipped_records),
     ("dead_letters", "Records written to the dead-letter topic", |task| task.dead_letters),
+    ("gaps", "Losses of data that the task could not prevent", |task| task.gaps),
     ("task_failures", "Failures of the task", |task| task.failures),
 ];
 

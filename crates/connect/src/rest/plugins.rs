@@ -9,29 +9,38 @@ use super::{ApiError, App, Reply, VERSION};
 use crate::config::Presence;
 use crate::worker::pipeline::{self, Definition};
 use crate::worker::properties_from_json;
-use crate::{Origin, Properties, Setting, WorkerError, converter};
+use crate::{Config, Origin, Properties, Setting, WorkerError, converter, transform};
 
 const GROUP: &str = "Common";
 
 pub(super) async fn list(State(api): App, Query(query): Query<Properties>) -> Json<Value> {
-    let mut plugins: Vec<_> =
-        api.worker.shared().plugins.iter().map(|plugin| (plugin.class, plugin.type_name())).collect();
+    let connectors = api.worker.shared().plugins.iter().map(|plugin| (plugin.class.to_owned(), plugin.type_name()));
+    let mut plugins: Vec<_> = connectors.collect();
     if query.get("connectorsOnly").is_some_and(|only| only == "false") {
-        plugins.extend(converter::CLASSES.map(|class| (class, "converter")));
+        plugins.extend(other_plugins().map(|(class, kind, _)| (class, kind)));
     }
     Json(plugins.into_iter().map(|(class, kind)| json!({"class": class, "type": kind, "version": VERSION})).collect())
 }
 
 pub(super) async fn config(State(api): App, Path(class): Path<String>) -> Reply {
-    let settings = match api.worker.shared().plugins.find(&class) {
-        Ok(plugin) => pipeline::settings(plugin),
-        Err(_) if converter::CLASSES.contains(&class.as_str()) => converter::SETTINGS.to_vec(),
-        Err(error) => return Err(ApiError(StatusCode::NOT_FOUND, error.message)),
-    };
+    let settings = api.worker.shared().plugins.find(&class).map(pipeline::settings).or_else(|error| {
+        let found = other_plugins().find(|(name, ..)| *name == class || name.rsplit('.').next() == Some(&class));
+        found.map(|(.., settings)| settings.to_vec()).ok_or(ApiError(StatusCode::NOT_FOUND, error.message))
+    })?;
     Ok(Json(settings.iter().map(definition).collect()))
 }
 
-/// Reports the first error.
+/// Each class with its type and its settings.
+fn other_plugins() -> impl Iterator<Item = (String, &'static str, &'static [Setting])> {
+    let converters = |kind| converter::CLASSES.iter().map(move |class| (class.name.to_owned(), kind, class.settings));
+    transform::classes::all()
+        .map(|class| (class.name, "transformation", class.settings))
+        .chain(transform::predicate::classes().map(|(name, settings)| (name, "predicate", settings)))
+        .chain(converters("converter").filter(|(name, ..)| name != converter::SIMPLE_HEADER))
+        .chain(converters("header_converter"))
+}
+
+/// Reports the first error, and every required setting that is missing.
 pub(super) async fn validate(State(api): App, Path(class): Path<String>, Json(body): Json<Value>) -> Reply {
     let plugins = &api.worker.shared().plugins;
     let plugin = plugins.find(&class).map_err(WorkerError::from)?;
@@ -40,24 +49,31 @@ pub(super) async fn validate(State(api): App, Path(class): Path<String>, Json(bo
     if plugins.find(named.trim()).map_err(WorkerError::from)?.class != plugin.class {
         return Err(ApiError(StatusCode::BAD_REQUEST, "connector.class differs from the class in the path".to_owned()));
     }
-    let error = api.worker.validate(&properties, Origin::Rest).err();
+    let (settings, config) = (pipeline::settings(plugin), Config::new(properties.clone()));
+    let required = settings.iter().filter(|setting| setting.presence == Presence::Required);
+    let mut errors: Vec<_> = required.filter_map(|setting| config.text(setting.name).err()).collect();
+    let first = api.worker.validate(&properties, Origin::Rest).err().filter(|first| !errors.contains(first));
+    errors.extend(first);
     let values = Definition { properties, origin: Origin::Rest }.masked(plugin);
     let entry = |name: &str, definition: Value| {
-        let errors: Vec<_> = error.iter().filter(|error| error.name == name).map(|error| &error.message).collect();
+        let errors: Vec<_> = errors.iter().filter(|error| error.name == name).map(|error| &error.message).collect();
         let value = json!({"name": name, "value": values.get(name), "recommended_values": [], "errors": errors, "visible": true});
         json!({"definition": definition, "value": value})
     };
-    let settings = pipeline::settings(plugin);
     let mut configs: Vec<_> = settings.iter().map(|setting| entry(setting.name, definition(setting))).collect();
-    let undeclared = error.iter().filter(|error| settings.iter().all(|setting| setting.name != error.name));
+    let undeclared = errors.iter().filter(|error| settings.iter().all(|setting| setting.name != error.name));
     configs.extend(undeclared.map(|error| entry(&error.name, Value::Null)));
-    Ok(Json(json!({"name": plugin.class, "error_count": error.iter().count(), "groups": [GROUP], "configs": configs})))
+    Ok(Json(json!({"name": plugin.class, "error_count": errors.len(), "groups": [GROUP], "configs": configs})))
 }
 
 fn definition(setting: &Setting) -> Value {
     let is_required = setting.presence == Presence::Required;
     let default = if let Presence::Default(default) = setting.presence { Some(default) } else { None };
-    let prefix = if setting.presence == Presence::Superseded { "No effect: " } else { "" };
+    let prefix = match setting.presence {
+        Presence::Superseded => "No effect: ",
+        Presence::Unsupported(_) => "Not supported: ",
+        Presence::Required | Presence::Optional | Presence::Default(_) => "",
+    };
     json!({
         "name": setting.name,
         "type": format!("{:?}", setting.kind).to_uppercase(),

@@ -5,16 +5,26 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 
+use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use crate::data::SchemaCache;
-use crate::{Config, ConfigError, Data, Field, Fields, Kind, Record, Schema, Setting, Type, Value};
+use crate::{Data, Field, Fields, Kind, Record, Schema, Setting, Type, Value};
 
 /// Replaces an object by one of its fields.
 pub(super) struct ExtractField {
+    target: Target,
     path: Vec<String>,
+}
+
+/// Wraps a key or value in an object with one field.
+pub(super) struct HoistField {
+    target: Target,
+    name: Arc<str>,
+    schemas: SchemaCache<Arc<Schema>>,
 }
 
 /// Drops and renames fields.
 pub(super) struct ReplaceField {
+    target: Target,
     rules: Rules,
     schemas: SchemaCache<Arc<Schema>>,
 }
@@ -27,6 +37,7 @@ struct Rules {
 
 /// Builds the key from fields of the value.
 pub(super) struct ValueToKey {
+    target: Target,
     fields: Vec<Arc<str>>,
     schemas: SchemaCache<Arc<Schema>>,
 }
@@ -40,36 +51,77 @@ impl ExtractField {
             "V1",
             "In V2, dots outside backticks select nested fields.",
         ),
+        REPLACE_NULL,
     ];
 
-    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+    pub(super) fn build(Arguments { config, target, .. }: &Arguments<'_>) -> Built {
         let field = config.text("field")?;
-        if !config.choice("field.syntax.version", &[("V1", false), ("V2", true)])? {
-            return Ok(Self { path: vec![field.to_owned()] });
-        }
-        let mut is_quoted = false;
-        let steps = field.split(|character| {
-            is_quoted ^= character == '`';
-            character == '.' && !is_quoted
-        });
-        let path = steps.map(|step| step.trim_matches('`').to_owned()).collect();
-        if is_quoted { Err(config.invalid("field", "a backtick is not closed")) } else { Ok(Self { path }) }
+        let path = match config.choice("field.syntax.version", &[("V1", false), ("V2", true)])? {
+            true => nested_path(field).ok_or_else(|| config.invalid("field", "a backtick is not closed"))?,
+            false => vec![field.to_owned()],
+        };
+        Ok(Box::new(Self { target: *target, path }))
     }
+}
 
-    pub(super) fn apply(&self, data: &mut Data) -> anyhow::Result<()> {
-        for name in &self.path {
-            if let Some(schema) = data.schema.take() {
-                let field = member(&schema, name)?;
+impl Transform for ExtractField {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
+        let data = self.target.of(record);
+        for (index, name) in self.path.iter().enumerate() {
+            let field = data.schema.take().map(|schema| member(&schema, name)).transpose()?;
+            if data.value == Value::Null {
                 // The field of a null struct is null, whatever its own schema says.
-                let becomes_optional = data.value == Value::Null && !field.optional;
-                data.schema =
-                    Some(if becomes_optional { Arc::new(Schema::clone(&field).with_optional(true)) } else { field });
+                data.schema = field.map(|field| Arc::new(Schema::clone(&field).with_optional(true)));
+                continue;
             }
-            if data.value != Value::Null {
-                data.value = fields(&mut data.value)?.swap_remove(name.as_str()).unwrap_or_default();
+            data.value = fields(&mut data.value, None)?.swap_remove(name.as_str()).unwrap_or_default();
+            if data.value == Value::Null && (self.target.replaces_null || index + 1 < self.path.len()) {
+                data.value = Value::Null.or_default_of(field.as_deref()).clone();
             }
+            data.schema = field;
         }
         Ok(())
+    }
+}
+
+/// The steps between dots (KIP-821). A step in backticks ends at the backtick before a dot, unless that is escaped.
+fn nested_path(mut rest: &str) -> Option<Vec<String>> {
+    let mut path = Vec::new();
+    loop {
+        let (step, after) = match rest.strip_prefix('`') {
+            Some(quoted) => {
+                let is_end = |&at: &usize| {
+                    !quoted[..at].ends_with('\\') && matches!(quoted.as_bytes().get(at + 1), None | Some(b'.'))
+                };
+                let end = quoted.match_indices('`').map(|(at, _)| at).find(is_end)?;
+                (quoted[..end].replace("\\`.", "`."), quoted.get(end + 2..))
+            }
+            None => {
+                rest.split_once('.').map_or((rest.to_owned(), None), |(step, after)| (step.to_owned(), Some(after)))
+            }
+        };
+        path.push(step);
+        let Some(after) = after else { return Some(path) };
+        rest = after;
+    }
+}
+
+impl HoistField {
+    pub(super) const SETTINGS: &[Setting] = &[Setting::required("field", Kind::String, "The name of the only field.")];
+
+    pub(super) fn build(Arguments { config, target, .. }: &Arguments<'_>) -> Built {
+        Ok(Box::new(Self { target: *target, name: config.text("field")?.into(), schemas: SchemaCache::default() }))
+    }
+}
+
+impl Transform for HoistField {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
+        let data = self.target.of(record);
+        data.value = Value::object([(Arc::clone(&self.name), std::mem::take(&mut data.value))]);
+        self.schemas.replace(&mut data.schema, |schema| {
+            let field = Field { name: Arc::clone(&self.name), schema: schema.clone().into() };
+            Ok(Schema::new(Type::Struct(vec![field])).into())
+        })
     }
 }
 
@@ -80,9 +132,10 @@ impl ReplaceField {
         Setting::optional("whitelist", Kind::List, "The old name of include."),
         Setting::optional("blacklist", Kind::List, "The old name of exclude."),
         Setting::optional("renames", Kind::List, "Pairs written old:new."),
+        REPLACE_NULL,
     ];
 
-    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+    pub(super) fn build(Arguments { config, target, .. }: &Arguments<'_>) -> Built {
         let rename = |pair: String| match pair.split_once(':') {
             Some((old, new)) if !old.is_empty() && !new.is_empty() => Ok((old.to_owned(), new.into())),
             _ => Err(config.invalid("renames", "write each pair old:new")),
@@ -92,14 +145,17 @@ impl ReplaceField {
             exclude: [config.list("exclude"), config.list("blacklist")].concat(),
             renames: config.list("renames").into_iter().map(rename).collect::<Result<_, _>>()?,
         };
-        Ok(Self { rules, schemas: SchemaCache::default() })
+        Ok(Box::new(Self { target: *target, rules, schemas: SchemaCache::default() }))
     }
+}
 
-    pub(super) fn apply(&mut self, data: &mut Data) -> anyhow::Result<()> {
+impl Transform for ReplaceField {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
+        let data = self.target.with_defaults(record);
         if data.value == Value::Null {
             return Ok(());
         }
-        let fields = fields(&mut data.value)?;
+        let fields = fields(&mut data.value, None)?;
         for (name, value) in std::mem::take(fields) {
             if let Some(name) = self.rules.new_name(&name) {
                 ensure!(fields.insert(Arc::clone(&name), value).is_none(), "two fields are named {name:?}");
@@ -107,7 +163,7 @@ impl ReplaceField {
         }
         if let Some(schema) = data.schema.as_mut().filter(|schema| schema.is_struct()) {
             let replace = |field: &Field| Some(Field { name: self.rules.new_name(&field.name)?, ..field.clone() });
-            let derive = || Ok(with_fields(schema, schema.fields().iter().filter_map(replace).collect()));
+            let derive = || Ok(with_fields(schema, schema.fields().iter().filter_map(replace).collect()).into());
             *schema = Arc::clone(self.schemas.get(schema, derive)?);
         }
         Ok(())
@@ -123,37 +179,41 @@ impl Rules {
 }
 
 impl ValueToKey {
-    pub(super) const SETTINGS: &[Setting] = &[Setting::required("fields", Kind::List, "The fields of the new key.")];
+    pub(super) const SETTINGS: &[Setting] =
+        &[Setting::required("fields", Kind::List, "The fields of the new key."), REPLACE_NULL];
 
-    pub(super) fn new(config: &Config) -> Self {
-        Self { fields: config.list("fields").into_iter().map(Into::into).collect(), schemas: SchemaCache::default() }
-    }
-
-    pub(super) fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
-        let values = fields(&mut record.value.value)?;
-        let key = self.fields.iter().map(|name| (Arc::clone(name), values.get(name).cloned().unwrap_or_default()));
-        record.key = Data { schema: None, value: Value::object(key) };
-        if let Some(schema) = &record.value.schema {
-            let field = |name: &Arc<str>| anyhow::Ok(Field { name: Arc::clone(name), schema: member(schema, name)? });
-            let derive =
-                || Ok(Arc::new(Schema::new(Type::Struct(self.fields.iter().map(field).collect::<Result<_, _>>()?))));
-            record.key.schema = Some(Arc::clone(self.schemas.get(schema, derive)?));
-        }
-        Ok(())
+    pub(super) fn build(Arguments { config, target, .. }: &Arguments<'_>) -> Built {
+        let fields = config.items("fields")?.into_iter().map(Into::into).collect();
+        Ok(Box::new(Self { target: *target, fields, schemas: SchemaCache::default() }))
     }
 }
 
-pub(super) fn fields(value: &mut Value) -> anyhow::Result<&mut Fields> {
+impl Transform for ValueToKey {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
+        let copy = |name: &Arc<str>| anyhow::Ok((Arc::clone(name), self.target.copy_field(record, name)?.value));
+        let key: Fields = self.fields.iter().map(copy).collect::<Result<_, _>>()?;
+        record.key = Data { schema: record.value.schema.clone(), value: Value::Object(key.into()) };
+        self.schemas.replace(&mut record.key.schema, |schema| {
+            let field = |name: &Arc<str>| anyhow::Ok(Field { name: Arc::clone(name), schema: member(schema, name)? });
+            Ok(Schema::new(Type::Struct(self.fields.iter().map(field).collect::<Result<_, _>>()?)).into())
+        })
+    }
+}
+
+/// The fields of an object. A schema, if one is given, must be that of a struct.
+pub(super) fn fields<'a>(value: &'a mut Value, schema: Option<&Schema>) -> anyhow::Result<&'a mut Fields> {
     match value {
+        Value::Object(_) if schema.is_some_and(|schema| !schema.is_struct()) => bail!("expected a struct, not a map"),
         Value::Object(fields) => Ok(fields),
         other => bail!("expected a struct or a JSON object, not {}", other.type_name()),
     }
 }
 
-pub(super) fn with_fields(schema: &Schema, fields: Vec<Field>) -> Arc<Schema> {
-    Arc::new(Schema { kind: Type::Struct(fields), default: None, ..schema.clone() })
+/// As in Kafka, the new struct is not optional.
+pub(super) fn with_fields(schema: &Schema, fields: Vec<Field>) -> Schema {
+    Schema { kind: Type::Struct(fields), optional: false, default: None, ..schema.clone() }
 }
 
-fn member(schema: &Schema, name: &str) -> anyhow::Result<Arc<Schema>> {
+pub(super) fn member(schema: &Schema, name: &str) -> anyhow::Result<Arc<Schema>> {
     schema.member(name).cloned().with_context(|| format!("the schema has no field {name:?}"))
 }

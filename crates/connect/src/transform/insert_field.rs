@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 
-use super::Part;
 use super::fields::{fields, with_fields};
+use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use crate::data::SchemaCache;
-use crate::{Config, ConfigError, Field, Kind, Record, Schema, Setting, Type, Value};
+use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
 
 pub(super) struct InsertField {
+    target: Target,
     insertions: Vec<(Field, Content)>,
     schemas: SchemaCache<Arc<Schema>>,
 }
@@ -30,13 +31,15 @@ impl InsertField {
         Setting::optional("timestamp.field", Kind::String, "The field for the timestamp."),
         Setting::optional("static.field", Kind::String, "The field for static.value."),
         Setting::optional("static.value", Kind::String, "A constant."),
+        REPLACE_NULL,
     ];
 
-    pub(super) fn new(config: &Config, is_source: bool) -> Result<Self, ConfigError> {
-        if is_source && config.get("offset.field").is_some() {
+    pub(super) fn build(Arguments { config, target, is_source, .. }: &Arguments<'_>) -> Built {
+        if *is_source && config.get("offset.field").is_some() {
             return Err(config.invalid("offset.field", "the records of a source have no offset yet"));
         }
-        let constant = config.get("static.field").map(|_| config.text("static.value")).transpose()?.unwrap_or_default();
+        let constant =
+            config.get("static.field").map(|_| config.text_or_empty("static.value")).transpose()?.unwrap_or_default();
         let candidates = [
             ("topic.field", Schema::new(Type::String), Content::Topic),
             ("partition.field", Schema::new(Type::Int32), Content::Partition),
@@ -53,11 +56,13 @@ impl InsertField {
         if insertions.is_empty() {
             return Err(config.invalid("type", "no field to insert is configured"));
         }
-        Ok(Self { insertions, schemas: SchemaCache::default() })
+        Ok(Box::new(Self { target: *target, insertions, schemas: SchemaCache::default() }))
     }
+}
 
-    pub(super) fn apply(&mut self, record: &mut Record, part: Part) -> anyhow::Result<()> {
-        if part.of(record).value == Value::Null {
+impl Transform for InsertField {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
+        if self.target.with_defaults(record).value == Value::Null {
             return Ok(());
         }
         for (field, content) in &self.insertions {
@@ -68,10 +73,10 @@ impl InsertField {
                 Content::Timestamp => record.timestamp.map(|timestamp| Value::Int(timestamp.0)),
                 Content::Constant(text) => Some(Value::String(text.clone())),
             };
-            let fields = fields(&mut part.of(record).value)?;
+            let fields = fields(&mut self.target.of(record).value, None)?;
             fields.extend(value.map(|value| (Arc::clone(&field.name), value)));
         }
-        if let Some(schema) = &mut part.of(record).schema {
+        if let Some(schema) = &mut self.target.of(record).schema {
             let derive = || {
                 ensure!(schema.is_struct(), "expected a struct");
                 let mut fields = schema.fields().to_vec();
@@ -79,7 +84,7 @@ impl InsertField {
                     ensure!(fields.iter().all(|old| old.name != field.name), "two fields are named {:?}", field.name);
                     fields.push(field.clone());
                 }
-                Ok(with_fields(schema, fields))
+                Ok(with_fields(schema, fields).into())
             };
             *schema = Arc::clone(self.schemas.get(schema, derive)?);
         }

@@ -1,25 +1,41 @@
 //! Single message transforms (KIP-66), each applied to the records that its predicate selects (KIP-585).
 
+mod cast;
+pub(crate) mod classes;
 mod fields;
+mod flatten;
+mod headers;
 mod insert_field;
-mod predicate;
+mod mask_field;
+pub(crate) mod predicate;
 mod regex_router;
+mod schema_metadata;
+mod timestamp_converter;
+mod timestamp_router;
 
 use anyhow::Context as _;
 
-use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting};
-use fields::{ExtractField, ReplaceField, ValueToKey};
-use insert_field::InsertField;
+use crate::converter::{self, Converter};
+use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value};
 use predicate::Predicate;
-use regex_router::RegexRouter;
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms.";
+
+const PLUGIN_VERSION: Setting = Setting::superseded("plugin.version", "the plugins are built in");
 
 const COMMON_SETTINGS: &[Setting] = &[
     Setting::required("type", Kind::String, "The class of the transform."),
     Setting::optional("predicate", Kind::String, "The alias of the predicate that selects the records."),
     Setting::with_default("negate", Kind::Boolean, "false", "Whether to select the other records instead."),
+    PLUGIN_VERSION,
 ];
+
+const REPLACE_NULL: Setting = Setting::with_default(
+    "replace.null.with.default",
+    Kind::Boolean,
+    "true",
+    "Whether a field's default replaces null.",
+);
 
 /// A connector's transforms, in order.
 pub(crate) struct Transforms {
@@ -30,31 +46,52 @@ struct Step {
     alias: String,
     /// The predicate, and the result that selects a record.
     condition: Option<(Predicate, bool)>,
-    transform: Transform,
+    transform: Box<dyn Transform>,
 }
 
-enum Transform {
-    ExtractField(Part, ExtractField),
-    ReplaceField(Part, ReplaceField),
-    InsertField(Part, InsertField),
-    ValueToKey(ValueToKey),
-    RegexRouter(RegexRouter),
-    Filter,
+trait Transform: Send + Sync {
+    /// After an error, the record is not used any more.
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()>;
+
+    fn drops_records(&self) -> bool {
+        false
+    }
+}
+
+type Built = Result<Box<dyn Transform>, ConfigError>;
+
+/// What a transform is built from.
+struct Arguments<'a> {
+    /// The transform's own settings.
+    config: Config,
+    target: Target,
+    is_source: bool,
+    connector: &'a Config,
+    worker: &'a Config,
 }
 
 /// What a transform works on.
+#[derive(Clone, Copy)]
+struct Target {
+    part: Part,
+    replaces_null: bool,
+}
+
 #[derive(Clone, Copy)]
 enum Part {
     Key,
     Value,
 }
 
+struct Filter;
+
 impl Transforms {
-    pub(crate) fn new(connector: &Config, is_source: bool) -> Result<Self, ConfigError> {
+    pub(crate) fn new(connector: &Config, worker: &Config, is_source: bool) -> Result<Self, ConfigError> {
         for alias in connector.list("predicates") {
             Predicate::new(connector, &alias)?;
         }
-        let steps = connector.list("transforms").into_iter().map(|alias| Step::new(connector, alias, is_source));
+        let steps =
+            connector.list("transforms").into_iter().map(|alias| Step::new(connector, worker, alias, is_source));
         Ok(Self { steps: steps.collect::<Result<_, _>>()? })
     }
 
@@ -64,51 +101,23 @@ impl Transforms {
             if step.condition.as_ref().is_some_and(|(predicate, selects)| predicate.test(record) != *selects) {
                 continue;
             }
-            match &mut step.transform {
-                Transform::ExtractField(part, transform) => transform.apply(part.of(record)),
-                Transform::ReplaceField(part, transform) => transform.apply(part.of(record)),
-                Transform::InsertField(part, transform) => transform.apply(record, *part),
-                Transform::ValueToKey(transform) => transform.apply(record),
-                Transform::RegexRouter(transform) => {
-                    transform.apply(record);
-                    Ok(())
-                }
-                Transform::Filter => return Ok(false),
+            if step.transform.drops_records() {
+                return Ok(false);
             }
-            .with_context(|| format!("transforms.{}", step.alias))?;
+            step.transform.apply(record).with_context(|| format!("transforms.{}", step.alias))?;
         }
         Ok(true)
     }
 }
 
 impl Step {
-    fn new(connector: &Config, alias: String, is_source: bool) -> Result<Self, ConfigError> {
-        let config = connector.section(&format!("transforms.{alias}.")).with_defaults(COMMON_SETTINGS)?;
-        let with = |settings: &[Setting]| config.clone().declared(&[COMMON_SETTINGS, settings].concat(), &[]);
-        let class = config.text("type")?.trim_start_matches(PACKAGE);
-        let (class, part) = match class.split_once('$') {
-            Some((class, "Key")) => (class, Some(Part::Key)),
-            Some((class, "Value")) => (class, Some(Part::Value)),
-            _ => (class, None),
+    fn new(connector: &Config, worker: &Config, alias: String, is_source: bool) -> Result<Self, ConfigError> {
+        let config = connector.section(&format!("transforms.{alias}."));
+        let Some(class) = classes::find(config.text("type")?) else {
+            let available = classes::describe();
+            return Err(config.invalid("type", format!("the available transforms are {available}. {JAVA_WORKERS}")));
         };
-        let transform = match (class, part) {
-            ("ExtractField", Some(part)) => {
-                Transform::ExtractField(part, ExtractField::new(&with(ExtractField::SETTINGS)?)?)
-            }
-            ("ReplaceField", Some(part)) => {
-                Transform::ReplaceField(part, ReplaceField::new(&with(ReplaceField::SETTINGS)?)?)
-            }
-            ("InsertField", Some(part)) => {
-                Transform::InsertField(part, InsertField::new(&with(InsertField::SETTINGS)?, is_source)?)
-            }
-            ("ValueToKey", None) => Transform::ValueToKey(ValueToKey::new(&with(ValueToKey::SETTINGS)?)),
-            ("RegexRouter", None) => Transform::RegexRouter(RegexRouter::new(&with(RegexRouter::SETTINGS)?)?),
-            ("Filter", None) => with(&[]).map(|_| Transform::Filter)?,
-            _ => {
-                let available = "ExtractField, ReplaceField and InsertField (each with $Key or $Value), ValueToKey, RegexRouter and Filter";
-                return Err(config.invalid("type", format!("the available transforms are {available}. {JAVA_WORKERS}")));
-            }
-        };
+        let config = config.declared(&[COMMON_SETTINGS, class.settings].concat(), &[])?;
         let negate = config.flag("negate")?;
         let condition = match config.get("predicate") {
             Some(name) if connector.list("predicates").iter().any(|listed| listed == name) => {
@@ -118,16 +127,59 @@ impl Step {
             None if negate => return Err(config.invalid("negate", "the transform has no predicate")),
             None => None,
         };
+        let replaces_null = config.get(REPLACE_NULL.name).is_some() && config.flag(REPLACE_NULL.name)?;
+        let target = Target { part: class.part, replaces_null };
+        let transform = (class.build)(&Arguments { config, target, is_source, connector, worker })?;
         Ok(Self { alias, condition, transform })
     }
 }
 
-impl Part {
+impl Arguments<'_> {
+    /// Built only for the transforms that add headers, so that any other connector may name any class.
+    fn header_converter(&self) -> Result<Converter, ConfigError> {
+        Converter::new(converter::HEADER, self.connector, self.worker)
+    }
+}
+
+impl Target {
     const fn of(self, record: &mut Record) -> &mut Data {
-        match self {
-            Self::Key => &mut record.key,
-            Self::Value => &mut record.value,
+        match self.part {
+            Part::Key => &mut record.key,
+            Part::Value => &mut record.value,
         }
+    }
+
+    /// As [`Target::of`], after `replace.null.with.default` was applied to the fields of a struct.
+    fn with_defaults(self, record: &mut Record) -> &mut Data {
+        let data = self.of(record);
+        if let (true, Some(schema), Value::Object(values)) = (self.replaces_null, &data.schema, &mut data.value) {
+            for field in schema.fields() {
+                if let Some(default) = &field.schema.default
+                    && let value @ Value::Null = values.entry(field.name.clone()).or_default()
+                {
+                    value.clone_from(default);
+                }
+            }
+        }
+        data
+    }
+
+    /// Without a schema, a missing field is null.
+    fn copy_field(self, record: &mut Record, name: &str) -> anyhow::Result<Data> {
+        let data = self.of(record);
+        let value = fields::fields(&mut data.value, None)?.get(name).unwrap_or(&Value::Null);
+        let schema = data.schema.as_deref().map(|schema| fields::member(schema, name)).transpose()?;
+        Ok(Data { value: value.or_default_of(schema.as_deref().filter(|_| self.replaces_null)).clone(), schema })
+    }
+}
+
+impl Transform for Filter {
+    fn apply(&mut self, _: &mut Record) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    fn drops_records(&self) -> bool {
+        true
     }
 }
 
@@ -136,7 +188,6 @@ mod tests {
     use vltava_types::Offset;
 
     use super::*;
-    use crate::converter::Converter;
 
     const SCHEMA: &str = r#"{"type":"struct","fields":[{"type":"int32","field":"id"},{"type":"struct","fields":[{"type":"string","field":"c.d"}],"field":"b"}]}"#;
     const PAYLOAD: &str = r#"{"id":1,"b":{"c.d":"x"}}"#;
@@ -149,7 +200,9 @@ mod tests {
             let bytes = (payload != "null").then(|| format!(r#"{{"schema":{schema},"payload":{payload}}}"#).into());
             let mut record = Record::new("db-users".into(), converter("v=JsonConverter").decode(bytes.as_ref())?);
             record.offset = Some(Offset(7));
-            if !Transforms::new(&Config::parse(&format!("transforms=t {settings}")), false)?.apply(&mut record)? {
+            if !Transforms::new(&Config::parse(&format!("transforms=t {settings}")), &Config::default(), false)?
+                .apply(&mut record)?
+            {
                 return Ok("dropped".to_owned());
             }
             let mut plain = converter("v=JsonConverter v.schemas.enable=false");
@@ -207,7 +260,7 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (settings, expected) in [
-            ("t.type=Flatten$Value", "the available transforms are"),
+            ("t.type=Flatten", "the available transforms are"),
             ("t.type=Filter t.predicate=p", "not listed in predicates"),
             ("t.type=ValueToKey t.field=id", "did you mean transforms.t.fields?"),
             ("t.type=ReplaceField$Value t.renames=id:b", "transforms.t: two fields are named \"b\""),

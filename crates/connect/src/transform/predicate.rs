@@ -4,26 +4,41 @@ use regex::Regex;
 
 use crate::{Config, ConfigError, Kind, Record, Setting, Value};
 
+const PACKAGE: &str = "org.apache.kafka.connect.transforms.predicates.";
+
+type Build = fn(&Config) -> Result<Predicate, ConfigError>;
+
+const CLASSES: [(&str, &[Setting], Build); 3] = [
+    ("HasHeaderKey", &[Setting::required("name", Kind::String, "The name of the header.")], |config| {
+        Ok(Predicate::HasHeaderKey(config.text("name")?.to_owned()))
+    }),
+    ("RecordIsTombstone", &[], |_| Ok(Predicate::RecordIsTombstone)),
+    ("TopicNameMatches", &[Setting::required("pattern", Kind::String, "Matches the whole topic name.")], |config| {
+        Ok(Predicate::TopicNameMatches(config.pattern("pattern")?))
+    }),
+];
+
 pub(super) enum Predicate {
     TopicNameMatches(Regex),
     HasHeaderKey(String),
     RecordIsTombstone,
 }
 
+/// The full names of the classes, with their settings.
+pub(crate) fn classes() -> [(String, &'static [Setting]); 3] {
+    CLASSES.map(|(name, settings, _)| (format!("{PACKAGE}{name}"), settings))
+}
+
 impl Predicate {
     pub(super) fn new(connector: &Config, alias: &str) -> Result<Self, ConfigError> {
         let config = connector.section(&format!("predicates.{alias}."));
-        let with = |names: &[&'static str]| {
-            let settings: Vec<_> = names.iter().map(|name| Setting::required(name, Kind::String, "")).collect();
-            config.clone().declared(&settings, &[])
+        let class = config.text("type")?.trim_start_matches(super::PACKAGE).trim_start_matches("predicates.");
+        let Some((_, settings, build)) = CLASSES.into_iter().find(|(name, ..)| *name == class) else {
+            let available = CLASSES.map(|(name, ..)| name).join(", ");
+            return Err(config.invalid("type", format!("the available predicates are {available}")));
         };
-        match config.text("type")?.trim_start_matches(super::PACKAGE).trim_start_matches("predicates.") {
-            "TopicNameMatches" => Ok(Self::TopicNameMatches(with(&["type", "pattern"])?.pattern("pattern")?)),
-            "HasHeaderKey" => Ok(Self::HasHeaderKey(with(&["type", "name"])?.text("name")?.to_owned())),
-            "RecordIsTombstone" => with(&["type"]).map(|_| Self::RecordIsTombstone),
-            _ => Err(config
-                .invalid("type", "the available predicates are TopicNameMatches, HasHeaderKey and RecordIsTombstone")),
-        }
+        let common = [Setting::required("type", Kind::String, "The class of the predicate."), super::PLUGIN_VERSION];
+        build(&config.declared(&[&common, settings].concat(), &[])?)
     }
 
     pub(super) fn test(&self, record: &Record) -> bool {

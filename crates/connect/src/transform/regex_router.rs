@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use regex::{Captures, Regex};
 
-use crate::{Config, ConfigError, Kind, Record, Setting};
+use super::{Arguments, Built, Transform};
+use crate::{Kind, Record, Setting};
 
 pub(super) struct RegexRouter {
     regex: Regex,
@@ -19,7 +20,7 @@ impl RegexRouter {
         Setting::required("replacement", Kind::String, "The new name, with $1 or ${name} for groups."),
     ];
 
-    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+    pub(super) fn build(Arguments { config, .. }: &Arguments<'_>) -> Built {
         let regex = config.pattern("regex")?;
         let mut unknown = None;
         // In Java, `$1_a` is group 1 and `_a`. In Rust it would be a group named `1_a`.
@@ -36,13 +37,16 @@ impl RegexRouter {
         });
         match unknown {
             Some(group) => Err(config.invalid("replacement", format!("the regex has no group {group}"))),
-            None => Ok(Self { replacement: replacement.into_owned(), regex, last: None }),
+            None => Ok(Box::new(Self { replacement: replacement.into_owned(), regex, last: None })),
         }
     }
+}
 
-    pub(super) fn apply(&mut self, record: &mut Record) {
+impl Transform for RegexRouter {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
         self.last.take_if(|(topic, _)| *topic != record.topic);
         let route = || (Arc::clone(&record.topic), self.regex.replace(&record.topic, &self.replacement).into());
         record.topic = Arc::clone(&self.last.get_or_insert_with(route).1);
+        Ok(())
     }
 }

@@ -7,13 +7,14 @@ use anyhow::Context as _;
 use vltava_client::consumer::IsolationLevel;
 use vltava_client::{
     Admin, AdminError, Consumer, ConsumerConfig, GroupProtocol, ProduceError, Producer, ProducerConfig, ProducerRecord,
-    Security, SettingError, Settings, TransactionConfig, TransactionalProducer,
+    RecordMetadata, Security, SettingError, Settings, TransactionConfig, TransactionalProducer,
 };
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_types::ErrorCode;
 
-use crate::{Config, ConfigError, InvalidRecord, Origin, Properties};
+use super::accepted;
+use crate::{Config, ConfigError, Origin, Properties};
 
 pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
 
@@ -46,7 +47,20 @@ pub(super) struct Clients {
 /// A producer that remembers its first failure.
 pub(super) struct CheckedProducer {
     producer: Producer,
-    failure: Arc<OnceLock<ProduceError>>,
+    failure: FirstFailure,
+}
+
+/// The first record that was not acknowledged: why, and its size.
+#[derive(Clone, Default)]
+pub(super) struct FirstFailure(Arc<OnceLock<(ProduceError, usize)>>);
+
+/// A broker refused a record among others, because a topic's settings changed or compression hid its size.
+#[derive(Debug, thiserror::Error)]
+#[error("a record was refused after later ones were sent: {error}; the restart looks for it")]
+pub(super) struct LateRefusal {
+    error: ProduceError,
+    /// The record has at least this size.
+    pub(super) min_bytes: usize,
 }
 
 /// Whether a top-level setting of the worker applies to all clients.
@@ -106,7 +120,7 @@ impl Clients {
 
     pub(super) fn checked_producer(&self) -> CheckedProducer {
         let producer = Producer::with_security(self.producer.clone(), self.producer_security.clone());
-        CheckedProducer { producer, failure: Arc::default() }
+        CheckedProducer { producer, failure: FirstFailure::default() }
     }
 
     pub(super) async fn transactional_producer(&self, id: String) -> anyhow::Result<TransactionalProducer> {
@@ -194,35 +208,71 @@ impl CheckedProducer {
         record: ProducerRecord,
         on_acknowledged: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<()> {
-        self.check()?;
-        let failure = Arc::clone(&self.failure);
-        let report = move |outcome| match outcome {
-            Ok(_) => on_acknowledged(),
-            Err(error) => _ = failure.set(error),
+        self.failure.check()?;
+        let (report, size) = (self.failure.report(&record, on_acknowledged), accepted::size(&record));
+        self.producer.produce(record, report).await.map_err(|error| classify(error, size))
+    }
+
+    /// Waits for the earlier records, and then for this one. The inner error is a refusal of this very record.
+    pub(super) async fn send_alone(&self, record: ProducerRecord) -> anyhow::Result<Result<(), ProduceError>> {
+        self.flush().await?;
+        let outcome = async {
+            let acknowledged = self.producer.send(record).await?;
+            self.producer.flush().await;
+            acknowledged.await.map(drop)
         };
-        self.producer.produce(record, report).await.map_err(|error| classify(&error))
+        match outcome.await {
+            Err(error) if !is_refusal(&error) => Err(classify(error, 0)),
+            outcome => Ok(outcome),
+        }
     }
 
     /// Succeeds only if every record so far was acknowledged.
     pub(super) async fn flush(&self) -> anyhow::Result<()> {
         self.producer.flush().await;
-        self.check()
-    }
-
-    fn check(&self) -> anyhow::Result<()> {
-        self.failure.get().map_or(Ok(()), |error| Err(classify(error)))
+        self.failure.check()
     }
 }
 
-fn classify(error: &ProduceError) -> anyhow::Error {
-    let message = format!("cannot produce a record: {error}");
-    match error {
-        ProduceError::TooLarge { .. }
-        | ProduceError::NoSuchPartition { .. }
-        | ProduceError::Refused(ErrorCode::MessageTooLarge | ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp) => {
-            InvalidRecord(message).into()
+impl FirstFailure {
+    /// The callback for a record.
+    pub(super) fn report<F: FnOnce() + Send + 'static>(
+        &self,
+        record: &ProducerRecord,
+        on_acknowledged: F,
+    ) -> impl FnOnce(Result<RecordMetadata, ProduceError>) + Send + use<F> {
+        let (first, size) = (Arc::clone(&self.0), accepted::size(record));
+        move |outcome| match outcome {
+            Ok(_) => on_acknowledged(),
+            Err(error) => _ = first.set((error, size)),
         }
-        _ => anyhow::anyhow!(message),
+    }
+
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        self.0.get().map_or(Ok(()), |(error, size)| Err(classify(error.clone(), *size)))
+    }
+}
+
+/// Whether the record itself is the cause, so that sending it again would fail again.
+pub(super) const fn is_refusal(error: &ProduceError) -> bool {
+    use ErrorCode::{InvalidRecord, InvalidTimestamp};
+    is_too_large(error)
+        || matches!(
+            error,
+            ProduceError::NoSuchPartition { .. } | ProduceError::Refused(InvalidRecord | InvalidTimestamp)
+        )
+}
+
+/// The producer splits a batch that is too large. Any other refusal fails the valid records of the batch too.
+const fn is_too_large(error: &ProduceError) -> bool {
+    use ErrorCode::{MessageTooLarge, RecordListTooLarge};
+    matches!(error, ProduceError::TooLarge { .. } | ProduceError::Refused(MessageTooLarge | RecordListTooLarge))
+}
+
+fn classify(error: ProduceError, size: usize) -> anyhow::Error {
+    match is_refusal(&error) {
+        true => LateRefusal { min_bytes: if is_too_large(&error) { size } else { 0 }, error }.into(),
+        false => anyhow::anyhow!("cannot produce a record: {error}"),
     }
 }
 

@@ -13,6 +13,13 @@ const SETTINGS: &[Setting] = &[
     Setting::with_default("bootstrap.servers", Kind::List, "localhost:9092", "The brokers to connect to first."),
     Setting::with_default("key.converter", Kind::String, converter::JSON, "The default converter of keys."),
     Setting::with_default("value.converter", Kind::String, converter::JSON, "The default converter of values."),
+    Setting::with_default(
+        "header.converter",
+        Kind::String,
+        converter::SIMPLE_HEADER,
+        "Encodes the headers that transforms add.",
+    ),
+    Setting::with_default("topic.creation.enable", Kind::Boolean, "true", "Whether sources may create their topics."),
     Setting::required("offset.storage.file.filename", Kind::String, "The file for source offsets."),
     Setting::with_default("offset.flush.interval.ms", Kind::Long, "60000", "How often a busy task commits offsets."),
     Setting::with_default("exactly.once.source.support", Kind::String, "disabled", "Whether sources use transactions."),
@@ -31,17 +38,17 @@ const SETTINGS: &[Setting] = &[
     Setting::with_default("vltava.restart.backoff.max.ms", Kind::Long, "60000", "The longest delay before a restart."),
     Setting::optional(FILE_DIRECTORY, Kind::List, "The directories whose files a request may name."),
     Setting::superseded("plugin.path", "the connectors are built in"),
-    Setting::superseded("header.converter", "headers are passed on as bytes"),
 ];
 
-const PREFIXES: [&str; 6] =
-    ["key.converter.", "value.converter.", "config.providers", "producer.", "consumer.", "admin."];
+const PREFIXES: [&str; 7] =
+    ["key.converter.", "value.converter.", "header.converter.", "config.providers", "producer.", "consumer.", "admin."];
 
 /// The validated settings of a worker, under Kafka's names.
 pub struct WorkerConfig {
     pub(crate) values: Config,
     pub(crate) rest: rest::RestConfig,
     pub(super) providers: Providers,
+    pub(super) creates_topics: bool,
     pub(super) flush_interval: Duration,
     pub(super) shutdown_timeout: Duration,
     pub(super) restart_backoff: Duration,
@@ -62,14 +69,14 @@ impl WorkerConfig {
         let providers = Providers::new(&Config::new(properties.clone()), read_properties)?;
         let settings = [SETTINGS, rest::SETTINGS].concat();
         let values = providers.resolve(properties, Origin::File)?.0.with_defaults(&settings)?;
-        values.log_superseded(&settings);
         for name in values.undeclared(&settings, &PREFIXES.map(str::to_owned)).filter(|name| !clients::is_shared(name))
         {
             tracing::warn!("{name} is not a setting of the standalone worker, and has no effect");
         }
-        for setting in ["key.converter", "value.converter"] {
+        for setting in [converter::KEY, converter::VALUE] {
             Converter::new(setting, &Config::default(), &values)?;
         }
+        values.take_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Clients::new(&values, &Config::default(), "worker", Origin::File)?;
         let offset_topic = OffsetTopic {
             name: values.text("offset.storage.topic")?.to_owned(),
@@ -81,6 +88,7 @@ impl WorkerConfig {
         Ok(Self {
             rest: rest::RestConfig::new(&values, read_properties)?,
             providers,
+            creates_topics: values.flag("topic.creation.enable")?,
             flush_interval: values.millis("offset.flush.interval.ms", 0)?,
             shutdown_timeout: values.millis("task.shutdown.graceful.timeout.ms", 0)?,
             restart_backoff: values.millis("vltava.restart.backoff.ms", 1)?,

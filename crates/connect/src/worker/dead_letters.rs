@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use vltava_client::{ConsumerRecord, ProducerRecord};
+use vltava_client::{ConsumerRecord, ProduceError, ProducerRecord};
+use vltava_host::clock;
 use vltava_protocol::batch::RecordHeader;
 
+use super::accepted::Accepted;
 use super::clients::{CheckedProducer, Clients};
 use super::supervisor::Context;
 use crate::{Config, ConfigError, Properties};
@@ -13,6 +15,7 @@ use crate::{Config, ConfigError, Properties};
 pub(super) struct DeadLetters {
     options: DeadLetterOptions,
     producer: CheckedProducer,
+    accepted: Accepted,
 }
 
 pub(super) struct DeadLetterOptions {
@@ -49,50 +52,52 @@ impl DeadLetterOptions {
 impl DeadLetters {
     pub(super) async fn open(options: DeadLetterOptions, clients: &Clients) -> anyhow::Result<Self> {
         clients.ensure_topic(&options.topic, 1, options.replication_factor, &Properties::new()).await?;
-        Ok(Self { options, producer: clients.checked_producer() })
+        Ok(Self { options, producer: clients.checked_producer(), accepted: Accepted::new(&clients.producer) })
     }
 
+    /// If the topic refuses the record, that is a gap, and a letter without the record says where it is.
     pub(super) async fn send(
-        &self,
+        &mut self,
         context: &Context<'_>,
         record: &ConsumerRecord,
         stage: Stage,
         cause: &str,
     ) -> anyhow::Result<()> {
-        let mut headers = record.headers.clone();
-        if self.options.has_context_headers {
-            let stage = match stage {
-                Stage::KeyConverter => "KEY_CONVERTER",
-                Stage::ValueConverter => "VALUE_CONVERTER",
-                Stage::Transformation => "TRANSFORMATION",
-                Stage::TaskPut => "TASK_PUT",
-            };
-            let facts = [
-                ("topic", record.topic.to_string()),
-                ("partition", record.partition.to_string()),
-                ("offset", record.offset.0.to_string()),
-                ("connector.name", context.name.to_owned()),
-                ("task.id", "0".to_owned()),
-                ("stage", stage.to_owned()),
-                ("exception.message", cause.to_owned()),
-            ];
-            let header = |(name, value): (&str, String)| RecordHeader {
-                key: format!("__connect.errors.{name}").into(),
-                value: Some(value.into()),
-            };
-            headers.extend(facts.map(header));
-        }
-        let letter = ProducerRecord {
+        let facts = || context_headers(context, record, stage, cause);
+        let mut letter = ProducerRecord {
             topic: self.options.topic.clone(),
             partition: None,
             timestamp: Some(record.timestamp).filter(|timestamp| timestamp.0 >= 0),
             key: record.key.clone(),
             value: record.value.clone(),
-            headers,
+            headers: record.headers.clone(),
         };
+        letter.headers.extend(self.options.has_context_headers.then(facts).into_iter().flatten());
+        let Err(refusal) = self.write(context, letter).await? else { return Ok(()) };
+        let (topic, place) = (self.options.topic.clone(), place(record));
+        context.on_gap(format!("the dead-letter topic {topic} refused {place}: {refusal}"));
+        let (key, headers) = (Some(place.into()), facts().into());
+        let _reported =
+            self.write(context, ProducerRecord { topic, key, headers, ..ProducerRecord::default() }).await?;
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        context: &Context<'_>,
+        letter: ProducerRecord,
+    ) -> anyhow::Result<Result<(), ProduceError>> {
         let status = Arc::clone(context.status);
-        let sent = self.producer.send(letter, move || status.update(|report| report.dead_letters += 1)).await;
-        sent.with_context(|| self.failure())
+        let count = move || status.update(|report| report.dead_letters += 1);
+        if self.accepted.covers(&letter, clock::now()) {
+            return self.producer.send(letter, count).await.map(Ok).with_context(|| self.failure());
+        }
+        let outcome = self.producer.send_alone(letter.clone()).await.with_context(|| self.failure())?;
+        if outcome.is_ok() {
+            self.accepted.insert(&letter);
+            count();
+        }
+        Ok(outcome)
     }
 
     /// Must succeed before the offsets of the dead letters are committed.
@@ -103,4 +108,28 @@ impl DeadLetters {
     fn failure(&self) -> String {
         format!("cannot write to the dead-letter topic {}", self.options.topic)
     }
+}
+
+pub(super) fn place(record: &ConsumerRecord) -> String {
+    format!("the record at topic {}, partition {}, offset {}", record.topic, record.partition, record.offset.0)
+}
+
+fn context_headers(context: &Context<'_>, record: &ConsumerRecord, stage: Stage, cause: &str) -> [RecordHeader; 7] {
+    let stage = match stage {
+        Stage::KeyConverter => "KEY_CONVERTER",
+        Stage::ValueConverter => "VALUE_CONVERTER",
+        Stage::Transformation => "TRANSFORMATION",
+        Stage::TaskPut => "TASK_PUT",
+    };
+    let facts = [
+        ("topic", record.topic.to_string()),
+        ("partition", record.partition.to_string()),
+        ("offset", record.offset.0.to_string()),
+        ("connector.name", context.name.to_owned()),
+        ("task.id", "0".to_owned()),
+        ("stage", stage.to_owned()),
+        ("exception.message", context.scrub(cause.to_owned())),
+    ];
+    facts
+        .map(|(name, value)| RecordHeader { key: format!("__connect.errors.{name}").into(), value: Some(value.into()) })
 }

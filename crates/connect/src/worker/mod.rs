@@ -1,16 +1,20 @@
 //! The worker: its connectors and their life cycles. Connectors live in memory, as in Kafka's standalone mode.
 
+mod accepted;
 mod alter_offsets;
 mod clients;
 mod config;
 mod dead_letters;
 mod offset_file;
 pub(crate) mod pipeline;
+mod refusals;
 mod sink_task;
+mod source_options;
 mod source_output;
 mod source_task;
 pub(crate) mod status;
 mod supervisor;
+mod topic_creation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +28,7 @@ use crate::plugins::Plugin;
 use crate::{Config, ConfigError, Plugins, Properties};
 use clients::Clients;
 use offset_file::OffsetFile;
-use pipeline::Definition;
+use pipeline::{Definition, Pipeline};
 use status::{Report, Status};
 use supervisor::Supervisor;
 
@@ -281,11 +285,12 @@ impl Worker {
         if self.connector(definition.name()).is_err() && self.connectors.lock().len() >= MAX_CONNECTORS {
             return Err(WorkerError::Invalid(format!("a worker runs at most {MAX_CONNECTORS} connectors")));
         }
-        for name in definition.build(&self.shared)?.clients.unused {
-            tracing::warn!("{name} is not a setting of this client, and has no effect");
+        let Pipeline { clients, warnings, .. } = definition.build(&self.shared)?;
+        let unused =
+            clients.unused.iter().map(|name| format!("{name} is not a setting of this client, and has no effect"));
+        for warning in unused.chain(warnings) {
+            tracing::warn!(connector = definition.name(), "{warning}");
         }
-        Config::new(definition.properties.clone())
-            .log_superseded(&pipeline::settings(definition.plugin(&self.shared)?));
         self.replace(supervisors, connector).await;
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! Builds the parts of a task from a connector's settings. Validation builds them too, and runs nothing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Shared;
 use super::clients::{Clients, OVERRIDE_PREFIXES};
 use super::sink_task::SinkOptions;
-use super::source_task::SourceOptions;
-use crate::converter::Converter;
+use super::source_options::SourceOptions;
+use super::topic_creation::TopicCreation;
+use crate::converter::{self, Converter};
 use crate::plugins::{AnySink, AnySource, Factory, Plugin};
 use crate::secrets::{self, Secrets};
 use crate::transform::Transforms;
@@ -22,6 +24,11 @@ const COMMON_SETTINGS: &[Setting] = &[
     Setting::with_default("tasks.max", Kind::Long, "1", "The most tasks to run. The standalone worker runs one."),
     Setting::optional("key.converter", Kind::String, "Replaces the worker's converter of keys."),
     Setting::optional("value.converter", Kind::String, "Replaces the worker's converter of values."),
+    Setting::optional(
+        "header.converter",
+        Kind::String,
+        "Replaces the worker's converter of the headers that transforms add.",
+    ),
     Setting::optional("transforms", Kind::List, "The aliases of the transforms, in order."),
     Setting::optional("predicates", Kind::List, "The aliases of the predicates."),
     Setting::with_default(
@@ -34,7 +41,9 @@ const COMMON_SETTINGS: &[Setting] = &[
     Setting::superseded("errors.log.include.messages", "errors name the record's position, not its contents"),
     Setting::superseded("errors.retry.timeout", RESTARTS),
     Setting::superseded("errors.retry.delay.max.ms", RESTARTS),
-    Setting::superseded("header.converter", "headers are passed on as bytes"),
+    Setting::superseded("config.action.reload", "references are read again at each restart of the task"),
+    Setting::superseded("tasks.max.enforce", "each connector has one task"),
+    Setting::superseded("connector.plugin.version", "the plugins are built in"),
 ];
 
 /// A connector's settings as given, with references unresolved.
@@ -49,6 +58,8 @@ pub(super) struct Pipeline {
     pub(super) stages: Stages,
     pub(super) clients: Clients,
     pub(super) secrets: Arc<Secrets>,
+    /// About the settings that have no effect.
+    pub(super) warnings: BTreeSet<String>,
 }
 
 pub(super) enum End {
@@ -96,12 +107,22 @@ impl Definition {
         config: Config,
         secrets: Arc<Secrets>,
     ) -> Result<Pipeline, ConfigError> {
-        let mut prefixes: Vec<_> =
-            ["key.converter.", "value.converter."].into_iter().chain(OVERRIDE_PREFIXES).map(str::to_owned).collect();
+        let mut prefixes: Vec<_> = ["key.converter.", "value.converter.", "header.converter."]
+            .into_iter()
+            .chain(OVERRIDE_PREFIXES)
+            .map(str::to_owned)
+            .collect();
         for list in ["transforms", "predicates"] {
-            prefixes.extend(config.list(list).iter().map(|alias| format!("{list}.{alias}.")));
+            let (aliases, parts) = (config.list(list), config.section(&format!("{list}.")));
+            let listed: Vec<_> = aliases.iter().map(|alias| format!("{alias}.")).collect();
+            for name in parts.undeclared(&[], &listed) {
+                parts.warn(name, format!("its alias is not listed in {list}"));
+            }
+            prefixes.push(format!("{list}."));
         }
-        prefixes.extend(plugin.is_source().then(|| SourceOptions::TOPIC_CREATION.to_owned()));
+        if plugin.is_source() {
+            prefixes.extend(TopicCreation::prefixes(&config));
+        }
         let config = config.declared(&settings(plugin), &prefixes)?;
         let name = self.name();
         if name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
@@ -115,12 +136,12 @@ impl Definition {
             Factory::Sink(new) => End::Sink(new(&config)?, SinkOptions::new(&config)?),
         };
         let stages = Stages {
-            key_converter: Converter::new("key.converter", &config, &worker.config.values)?,
-            value_converter: Converter::new("value.converter", &config, &worker.config.values)?,
-            transforms: Transforms::new(&config, plugin.is_source())?,
+            key_converter: Converter::new(converter::KEY, &config, &worker.config.values)?,
+            value_converter: Converter::new(converter::VALUE, &config, &worker.config.values)?,
+            transforms: Transforms::new(&config, &worker.config.values, plugin.is_source())?,
             tolerates_errors: config.choice("errors.tolerance", &[("none", false), ("all", true)])?,
         };
-        Ok(Pipeline { end, stages, clients, secrets })
+        Ok(Pipeline { end, stages, clients, secrets, warnings: config.take_warnings() })
     }
 
     /// The settings as they may be shown.

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use regex::Regex;
 use tokio::time::Instant;
+use vltava_client::consumer::PositionReset;
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, TopicPartition};
 use vltava_types::Offset;
 
-use super::dead_letters::{DeadLetterOptions, DeadLetters, Stage};
+use super::dead_letters::{self, DeadLetterOptions, DeadLetters, Stage};
 use super::pipeline::Stages;
 use super::source_task::IDLE_COMMIT_INTERVAL;
 use super::supervisor::Context;
 use crate::plugins::AnySink;
-use crate::{Config, ConfigError, Kind, Record, Setting, SinkError};
+use crate::{Config, ConfigError, Kind, Record, Setting, SinkError, SourceBatch};
 
 pub(super) struct SinkOptions {
     subscription: Subscription,
@@ -104,6 +105,9 @@ impl SinkTask<'_> {
                 () = self.context.stopped() => return self.commit(&[]).await,
                 event = self.consumer.poll_event(IDLE_COMMIT_INTERVAL) => event?,
             };
+            for reset in self.consumer.take_position_resets() {
+                self.context.on_gap(describe(&reset));
+            }
             let is_due = match event {
                 ConsumerEvent::Records(records) if !records.is_empty() => {
                     if let Err(Stopped { index, error }) = self.deliver(&records).await {
@@ -130,7 +134,16 @@ impl SinkTask<'_> {
     /// Puts each run of valid records before it handles the invalid record that ends the run.
     async fn deliver(&mut self, polled: &[ConsumerRecord]) -> Result<(), Stopped> {
         let (mut records, mut indexes) = (Vec::with_capacity(polled.len()), Vec::with_capacity(polled.len()));
+        let mut bytes = 0;
         for (index, consumed) in polled.iter().enumerate() {
+            // Decoded records take several times their size.
+            if bytes >= SourceBatch::MAX_BYTES {
+                self.put(polled, &records, &indexes).await?;
+                records.clear();
+                indexes.clear();
+                bytes = 0;
+            }
+            bytes += [&consumed.key, &consumed.value].into_iter().flatten().map(bytes::Bytes::len).sum::<usize>();
             if index == 0 || !Arc::ptr_eq(&polled[index - 1].topic, &consumed.topic) {
                 self.context.status.on_topic(&consumed.topic);
             }
@@ -193,11 +206,10 @@ impl SinkTask<'_> {
 
     async fn reject(&mut self, record: &ConsumerRecord, stage: Stage, cause: anyhow::Error) -> anyhow::Result<()> {
         let cause = format!("{cause:#}");
-        if let Some(dead_letters) = &self.dead_letters {
+        if let Some(dead_letters) = &mut self.dead_letters {
             dead_letters.send(self.context, record, stage, &cause).await?;
         }
-        let place =
-            format!("the record at topic {}, partition {}, offset {}", record.topic, record.partition, record.offset.0);
+        let place = dead_letters::place(record);
         Ok(self.context.skip(self.stages.tolerates_errors, format!("{place}: {cause}"))?)
     }
 
@@ -210,7 +222,9 @@ impl SinkTask<'_> {
         if offsets == self.committed {
             return Ok(());
         }
-        self.sink.flush().await?;
+        let flushed = self.sink.flush().await;
+        self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
+        flushed?;
         if let Some(dead_letters) = &self.dead_letters {
             dead_letters.flush().await?;
         }
@@ -220,5 +234,17 @@ impl SinkTask<'_> {
             Err(error) => self.context.on_error(format!("cannot commit offsets: {error}")),
         }
         Ok(())
+    }
+}
+
+fn describe(PositionReset { partition, from, to, .. }: &PositionReset) -> String {
+    let (place, from, to) = (format!("topic {}, partition {}", partition.topic, partition.partition), from.0, to.0);
+    if from < to {
+        format!(
+            "offsets {from} to {} of {place} were skipped, because offset {from} was deleted before it was read",
+            to - 1
+        )
+    } else {
+        format!("{place} was truncated or created again, so the sink goes back from offset {from} to {to}")
     }
 }

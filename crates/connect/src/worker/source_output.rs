@@ -11,11 +11,12 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use vltava_client::consumer::IsolationLevel;
-use vltava_client::{Consumer, ProducerRecord, Start, TopicPartition, TransactionalProducer, admin};
+use vltava_client::producer::{TransactionError, TransactionFailure};
+use vltava_client::{Consumer, ProduceError, ProducerRecord, Start, TopicPartition, TransactionalProducer, admin};
 use vltava_types::Offset;
 
 use super::Shared;
-use super::clients::{CheckedProducer, Clients};
+use super::clients::{CheckedProducer, Clients, FirstFailure, LateRefusal, is_refusal};
 use super::status::Status;
 use crate::Offsets;
 
@@ -36,7 +37,13 @@ pub(super) struct Output<'a> {
 
 enum Mode<'a> {
     AtLeastOnce(CheckedProducer),
-    ExactlyOnce { producer: Box<TransactionalProducer>, topic: &'a str, uncommitted_records: usize, saved_at: Instant },
+    ExactlyOnce {
+        producer: Box<TransactionalProducer>,
+        failure: FirstFailure,
+        topic: &'a str,
+        uncommitted_records: usize,
+        saved_at: Instant,
+    },
 }
 
 impl<'a> Output<'a> {
@@ -52,7 +59,13 @@ impl<'a> Output<'a> {
             Some(topic) => {
                 let id = format!("{}-{connector}-0", worker.config.values.text("group.id")?);
                 let producer = Box::new(clients.transactional_producer(id).await?);
-                Mode::ExactlyOnce { producer, topic: &topic.name, uncommitted_records: 0, saved_at: Instant::now() }
+                Mode::ExactlyOnce {
+                    producer,
+                    failure: FirstFailure::default(),
+                    topic: &topic.name,
+                    uncommitted_records: 0,
+                    saved_at: Instant::now(),
+                }
             }
         };
         let offsets = committed_offsets(worker, connector, clients).await?;
@@ -65,23 +78,60 @@ impl<'a> Output<'a> {
         matches!(self.mode, Mode::ExactlyOnce { .. })
     }
 
-    pub(super) async fn send(&mut self, mut records: Vec<ProducerRecord>) -> anyhow::Result<()> {
+    /// Whether an abort would discard records.
+    pub(super) fn is_in_transaction(&self) -> bool {
+        matches!(&self.mode, Mode::ExactlyOnce { producer, .. } if producer.is_in_transaction())
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        mut records: impl ExactSizeIterator<Item = ProducerRecord> + DoubleEndedIterator,
+    ) -> anyhow::Result<()> {
         let count = records.len();
         match &mut self.mode {
             Mode::AtLeastOnce(producer) => {
-                let Some(last) = records.pop() else { return Ok(()) };
+                let Some(last) = records.next_back() else { return Ok(()) };
                 for record in records {
                     producer.send(record, || ()).await?;
                 }
                 let status = Arc::clone(self.status);
                 producer.send(last, move || status.on_progress(count)).await
             }
-            Mode::ExactlyOnce { producer, uncommitted_records, .. } => {
+            Mode::ExactlyOnce { producer, failure, uncommitted_records, .. } => {
                 for record in records {
-                    producer.send(record).await?;
+                    let report = failure.report(&record, || ());
+                    explain(producer.produce(record, report).await, failure)?;
                 }
                 *uncommitted_records += count;
                 Ok(())
+            }
+        }
+    }
+
+    /// Waits for the earlier records, and then for this one. The inner error is a refusal of this very record, after
+    /// which the open transaction is aborted.
+    pub(super) async fn send_alone(&mut self, record: ProducerRecord) -> anyhow::Result<Result<(), ProduceError>> {
+        match &mut self.mode {
+            Mode::AtLeastOnce(producer) => {
+                Ok(producer.send_alone(record).await?.inspect(|()| self.status.on_progress(1)))
+            }
+            Mode::ExactlyOnce { producer, failure, uncommitted_records, .. } => {
+                explain(producer.flush().await, failure)?;
+                let sent = async {
+                    producer.send(record).await?;
+                    producer.flush().await
+                };
+                match sent.await {
+                    Err(TransactionError::Abortable(TransactionFailure::Record(error))) if is_refusal(&error) => {
+                        *uncommitted_records = 0;
+                        producer.abort().await?;
+                        Ok(Err(error))
+                    }
+                    outcome => {
+                        *uncommitted_records += 1;
+                        Ok(Ok(outcome?))
+                    }
+                }
             }
         }
     }
@@ -95,15 +145,14 @@ impl<'a> Output<'a> {
                 file.apply(self.connector, offsets);
                 file.save().await
             }
-            Mode::ExactlyOnce { producer, topic, uncommitted_records, saved_at } => {
+            Mode::ExactlyOnce { producer, failure, topic, uncommitted_records, saved_at } => {
                 for (partition, offset) in offsets.iter() {
                     let key = Some(json!([self.connector, partition]).to_string().into());
                     let value = (!offset.is_null()).then(|| offset.to_string().into());
-                    producer
-                        .send(ProducerRecord { topic: (*topic).to_owned(), key, value, ..ProducerRecord::default() })
-                        .await?;
+                    let record = ProducerRecord { topic: (*topic).to_owned(), key, value, ..ProducerRecord::default() };
+                    explain(producer.send(record).await, failure)?;
                 }
-                producer.commit().await?;
+                explain(producer.commit().await, failure)?;
                 self.status.on_progress(std::mem::take(uncommitted_records));
                 file.apply(self.connector, offsets);
                 if saved_at.elapsed() >= self.worker.config.flush_interval {
@@ -123,6 +172,14 @@ impl<'a> Output<'a> {
         }
         Ok(())
     }
+}
+
+/// Prefers the failure of a record to that of its transaction.
+fn explain(outcome: Result<(), TransactionError>, failure: &FirstFailure) -> anyhow::Result<()> {
+    outcome.map_err(|error| match failure.check() {
+        Err(late) if late.is::<LateRefusal>() => late,
+        _ => error.into(),
+    })
 }
 
 /// The offset topic takes precedence over the file.

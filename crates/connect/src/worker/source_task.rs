@@ -1,4 +1,7 @@
 //! Polls a source, produces its records and commits its offsets.
+//!
+//! When one record stops the task, the records before it are delivered and committed, and none after it is sent. So a
+//! restart begins at that record.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,14 +10,18 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::time::Instant;
 use vltava_client::ProducerRecord;
+use vltava_host::clock;
 
-use super::WorkerConfig;
-use super::clients::Clients;
+use super::accepted::{self, Accepted};
+use super::clients::LateRefusal;
 use super::pipeline::Stages;
+use super::refusals::{Refusals, Replay};
+use super::source_options::SourceOptions;
 use super::source_output::Output;
 use super::supervisor::Context;
+use crate::connector::{Positions, Rejection};
 use crate::plugins::AnySource;
-use crate::{Config, ConfigError, Kind, Offsets, Properties, Record, Setting, SourceBatch};
+use crate::{InvalidRecord, Offsets, Position, Record, SourceBatch};
 
 /// An idle task commits after this time, however long the commit interval is.
 pub(super) const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,73 +29,35 @@ pub(super) const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The most that a batch adds to the key, value and headers of its only record.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-pub(super) struct SourceOptions {
-    commit_interval: Duration,
-    topic_creation: Option<(i32, i16, Properties)>,
-}
+const MAX_TOPIC_BYTES: usize = 249;
+
+/// With more topics, all are looked up again.
+const MAX_CREATED_TOPICS: usize = 10_000;
 
 struct SourceTask<'a> {
     context: &'a Context<'a>,
     stages: Stages,
     options: SourceOptions,
     output: Output<'a>,
+    accepted: Accepted,
+    refusals: &'a mut Refusals,
     uncommitted: Offsets,
+    uncommitted_records: usize,
     /// Whether `uncommitted` covers every record sent. Only then may a transaction commit.
     is_covered: bool,
     created_topics: BTreeSet<Arc<str>>,
 }
 
-impl SourceOptions {
-    pub(super) const TOPIC_CREATION: &str = "topic.creation.default.";
-
-    pub(super) const SETTINGS: &[Setting] = &[
-        Setting::with_default(
-            "exactly.once.support",
-            Kind::String,
-            "requested",
-            "With required, the worker must use transactions.",
-        ),
-        Setting::with_default(
-            "transaction.boundary",
-            Kind::String,
-            "poll",
-            "When a transaction commits: poll or interval.",
-        ),
-        Setting::optional(
-            "transaction.boundary.interval.ms",
-            Kind::Long,
-            "By default, the worker's offset.flush.interval.ms.",
-        ),
-        Setting::superseded("errors.deadletterqueue.topic.name", "only sinks have a dead-letter topic"),
-    ];
-
-    pub(super) fn new(config: &Config, worker: &WorkerConfig, clients: &Clients) -> Result<Self, ConfigError> {
-        const INTERVAL: &str = "transaction.boundary.interval.ms";
-        let is_transactional = worker.offset_topic.is_some();
-        if config.choice("exactly.once.support", &[("requested", false), ("required", true)])? && !is_transactional {
-            return Err(
-                config.invalid("exactly.once.support", "the worker must set exactly.once.source.support=enabled")
-            );
-        }
-        let is_per_poll = config.choice("transaction.boundary", &[("poll", true), ("interval", false)])?;
-        let commit_interval = match config.get(INTERVAL) {
-            _ if is_transactional && is_per_poll => Duration::ZERO,
-            Some(_) if is_transactional => config.millis(INTERVAL, 0)?,
-            _ => worker.flush_interval,
-        };
-        if is_transactional && commit_interval >= clients.transaction_timeout {
-            let problem = format!("{INTERVAL} must be less than the producer's transaction.timeout.ms");
-            return Err(config.invalid("transaction.boundary", problem));
-        }
-        let creation = config.section(Self::TOPIC_CREATION);
-        let mut configs = creation.values().clone();
-        configs.retain(|name, _| name != "partitions" && name != "replication.factor");
-        let topic_creation = match creation.values().is_empty() {
-            true => None,
-            false => Some((creation.number("partitions", -1)?, creation.number("replication.factor", -1)?, configs)),
-        };
-        Ok(Self { commit_interval, topic_creation })
-    }
+/// A batch on its way to the producer.
+struct Delivery {
+    positions: Positions,
+    offsets: Offsets,
+    count: usize,
+    /// Converted and not yet sent, each with its index in the batch.
+    pending: Vec<(usize, ProducerRecord)>,
+    pending_bytes: usize,
+    /// No record from this index on was sent.
+    sent_end: usize,
 }
 
 pub(super) async fn run(
@@ -96,42 +65,48 @@ pub(super) async fn run(
     mut source: Box<dyn AnySource>,
     stages: Stages,
     options: SourceOptions,
+    refusals: &mut Refusals,
 ) -> anyhow::Result<()> {
     let (output, offsets) = tokio::select! {
         opened = Output::open(context.worker, context.name, &context.clients, context.status) => opened?,
         () = context.stopped() => return Ok(()),
     };
     source.resume(&offsets)?;
-    let uncommitted = Offsets::default();
-    let mut task =
-        SourceTask { context, stages, options, output, uncommitted, is_covered: true, created_topics: BTreeSet::new() };
-    let outcome = task.copy(&mut *source).await;
-    let committed = task.commit().await;
-    let closed = task.output.close().await;
-    outcome.and(committed).and(closed)
+    let mut task = SourceTask {
+        context,
+        stages,
+        options,
+        output,
+        accepted: Accepted::new(&context.clients.producer),
+        refusals,
+        uncommitted: Offsets::default(),
+        uncommitted_records: 0,
+        is_covered: true,
+        created_topics: BTreeSet::new(),
+    };
+    let copied = task.copy(&mut *source).await;
+    let outcome = copied.and(task.commit().await);
+    if let Some(late) = outcome.as_ref().err().and_then(anyhow::Error::downcast_ref::<LateRefusal>) {
+        task.refusals.suspect(task.uncommitted_records, late.min_bytes);
+    }
+    outcome.and(task.output.close().await)
 }
 
 impl SourceTask<'_> {
     async fn copy(&mut self, source: &mut dyn AnySource) -> anyhow::Result<()> {
         let mut committed_at = Instant::now();
         loop {
-            let SourceBatch { records, offsets } = tokio::select! {
+            let batch = tokio::select! {
                 biased;
                 () = self.context.stopped() => return Ok(()),
                 batch = source.poll() => batch?,
             };
             let mut interval = self.options.commit_interval;
-            if records.is_empty() {
+            if batch.records.is_empty() {
                 interval = interval.min(IDLE_COMMIT_INTERVAL);
                 tokio::task::yield_now().await;
-            } else {
-                // All are converted before any is sent, so that an invalid record causes no duplicates.
-                let records = self.convert(records, &offsets).await?;
-                self.is_covered = false;
-                self.output.send(records).await?;
             }
-            self.is_covered |= !offsets.is_empty();
-            self.uncommitted.extend(offsets);
+            self.deliver(batch).await?;
             if committed_at.elapsed() >= interval {
                 self.commit().await?;
                 committed_at = Instant::now();
@@ -139,63 +114,184 @@ impl SourceTask<'_> {
         }
     }
 
-    async fn convert(&mut self, records: Vec<Record>, offsets: &Offsets) -> anyhow::Result<Vec<ProducerRecord>> {
-        let (count, mut last_topic) = (records.len(), None);
-        let mut converted = Vec::with_capacity(count);
+    async fn deliver(&mut self, batch: SourceBatch) -> anyhow::Result<()> {
+        let SourceBatch { records, offsets, rejections, gaps, positions } = batch;
+        gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
+        let (count, now, mut last_topic) = (records.len(), clock::now(), None);
+        let pending = Vec::with_capacity(count);
+        let mut delivery = Delivery { positions, offsets, count, pending, pending_bytes: 0, sent_end: 0 };
+        let mut rejections = rejections.into_iter().peekable();
         for (index, mut record) in records.into_iter().enumerate() {
-            match self.encode(&mut record) {
-                Ok(Some(encoded)) => converted.push(encoded),
+            while let Some(rejection) = rejections.next_if(|rejection| rejection.index <= index) {
+                self.reject(&mut delivery, rejection).await?;
+            }
+            let encoded = match self.encode(&mut record) {
+                Ok(Some(encoded)) => encoded,
                 Ok(None) => continue,
                 Err(error) => {
-                    let (number, offsets) = (index + 1, serde_json::to_string(offsets)?);
-                    let place = format!(
-                        "record {number} of {count} for topic {} before source offsets {offsets}",
-                        record.topic
-                    );
-                    self.context.skip(self.stages.tolerates_errors, format!("{place}: {error:#}"))?;
+                    let rejection = delivery.rejection(index, &record.topic, format!("{error:#}"));
+                    self.reject(&mut delivery, rejection).await?;
                     continue;
                 }
-            }
+            };
             if last_topic.as_ref() != Some(&record.topic) {
                 self.use_topic(&record.topic).await?;
                 last_topic = Some(record.topic);
             }
+            if self.refusals.is_suspect(&encoded) || !self.accepted.covers(&encoded, now) {
+                self.send_alone(&mut delivery, index, encoded).await?;
+                continue;
+            }
+            // A converter can make a batch much larger than its source thought.
+            if delivery.pending_bytes >= SourceBatch::MAX_BYTES
+                && let Some(offsets) = delivery.resume_at(index)
+            {
+                self.send_pending(&mut delivery).await?;
+                self.cover(offsets);
+            }
+            delivery.pending_bytes += accepted::size(&encoded);
+            delivery.pending.push((index, encoded));
         }
-        Ok(converted)
+        for rejection in rejections {
+            self.reject(&mut delivery, rejection).await?;
+        }
+        self.send_pending(&mut delivery).await?;
+        self.cover(delivery.offsets);
+        Ok(())
     }
 
     fn encode(&mut self, record: &mut Record) -> anyhow::Result<Option<ProducerRecord>> {
         if !self.stages.transforms.apply(record)? {
             return Ok(None);
         }
-        let key = self.stages.key_converter.encode(std::mem::take(&mut record.key))?;
-        let value = self.stages.value_converter.encode(std::mem::take(&mut record.value))?;
-        let headers = std::mem::take(&mut record.headers);
-        let header_parts = headers.iter().flat_map(|header| [Some(&header.key), header.value.as_ref()]);
-        let size: usize = header_parts.chain([key.as_ref(), value.as_ref()]).flatten().map(bytes::Bytes::len).sum();
-        let limit = self.context.clients.producer.max_request_size;
+        let encoded = ProducerRecord {
+            topic: String::from(&*record.topic),
+            partition: record.partition,
+            timestamp: record.timestamp,
+            key: self.stages.key_converter.encode(std::mem::take(&mut record.key))?,
+            value: self.stages.value_converter.encode(std::mem::take(&mut record.value))?,
+            headers: std::mem::take(&mut record.headers),
+        };
+        let (size, limit) = (accepted::size(&encoded), self.context.clients.producer.max_request_size);
         ensure!(
             size + RECORD_OVERHEAD_BYTES <= limit,
             "its {size} bytes do not fit the producer's max.request.size of {limit}"
         );
-        let Record { partition, timestamp, .. } = *record;
-        Ok(Some(ProducerRecord { topic: String::from(&*record.topic), partition, timestamp, key, value, headers }))
+        Ok(Some(encoded))
     }
 
+    /// An invalid name fails the task even with `errors.tolerance=all`, which would otherwise skip all its records.
     async fn use_topic(&mut self, topic: &Arc<str>) -> anyhow::Result<()> {
         self.context.status.on_topic(topic);
-        if let Some((partitions, replication_factor, configs)) = &self.options.topic_creation
-            && self.created_topics.insert(Arc::clone(topic))
-        {
-            self.context.clients.ensure_topic(topic, *partitions, *replication_factor, configs).await?;
+        if self.created_topics.contains(topic) {
+            return Ok(());
         }
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        ensure!(
+            (1..=MAX_TOPIC_BYTES).contains(&topic.len()) && topic.bytes().all(is_legal),
+            "{topic:?} is not a topic name, which has 1 to {MAX_TOPIC_BYTES} letters, digits, dots, underscores and hyphens"
+        );
+        self.options.topic_creation.ensure(topic, &self.context.clients).await?;
+        if self.created_topics.len() >= MAX_CREATED_TOPICS {
+            self.created_topics.clear();
+        }
+        self.created_topics.insert(Arc::clone(topic));
         Ok(())
+    }
+
+    async fn send_pending(&mut self, delivery: &mut Delivery) -> anyhow::Result<()> {
+        let Some((last, _)) = delivery.pending.last() else { return Ok(()) };
+        (delivery.sent_end, delivery.pending_bytes) = (last + 1, 0);
+        self.uncommitted_records += delivery.pending.len();
+        self.is_covered = false;
+        self.output.send(delivery.pending.drain(..).map(|(_, record)| record)).await
+    }
+
+    /// Waits for the broker's answer to a record that it might refuse.
+    async fn send_alone(
+        &mut self,
+        delivery: &mut Delivery,
+        index: usize,
+        record: ProducerRecord,
+    ) -> anyhow::Result<()> {
+        if let Some(cause) = self.refusals.recall(&record) {
+            let rejection = delivery.rejection(index, &record.topic, cause);
+            return self.reject(delivery, rejection).await;
+        }
+        self.send_pending(delivery).await?;
+        self.cover(delivery.resume_at(index).unwrap_or_default());
+        if self.output.is_in_transaction() {
+            // A refusal aborts the transaction, so the earlier records must not be in it.
+            self.commit().await?;
+        }
+        let (was_covered, has_company) = (self.is_covered, self.output.is_in_transaction());
+        self.is_covered = false;
+        let Err(refusal) = self.output.send_alone(record.clone()).await? else {
+            self.accepted.insert(&record);
+            self.uncommitted_records += 1;
+            delivery.sent_end = index + 1;
+            return Ok(());
+        };
+        let cause = format!("topic {} refused its {} bytes: {refusal}", record.topic, accepted::size(&record));
+        let rejection = delivery.rejection(index, &record.topic, cause);
+        if !has_company {
+            self.is_covered = was_covered;
+            return self.reject(delivery, rejection).await;
+        }
+        let Rejection { position, cause, .. } = rejection;
+        if self.stages.tolerates_errors && self.refusals.insert(&record, cause.clone()) {
+            return Err(Replay.into());
+        }
+        Err(InvalidRecord(format!("{}: {cause}", position.description)).into())
+    }
+
+    /// Skips a record, or fails after it has delivered the records before it.
+    async fn reject(&mut self, delivery: &mut Delivery, rejection: Rejection) -> anyhow::Result<()> {
+        let Rejection { index, position: Position { description, resume }, cause } = rejection;
+        let Err(error) = self.context.skip(self.stages.tolerates_errors, format!("{description}: {cause}")) else {
+            return Ok(());
+        };
+        let resume = resume.filter(|offsets| !offsets.is_empty());
+        let earlier = (delivery.sent_end..index).rev().filter_map(|index| Some((index, delivery.resume_at(index)?)));
+        let last_resumable = resume.map(|offsets| (index, offsets)).into_iter().chain(earlier).next();
+        if let Some((end, offsets)) = last_resumable {
+            delivery.pending.retain(|(index, _)| *index < end);
+            self.send_pending(delivery).await?;
+            self.cover(offsets);
+            // A failure here must restart the task, which then reaches this record again.
+            self.commit().await?;
+        }
+        Err(error.into())
+    }
+
+    /// Notes offsets that cover every record sent, unless there are none.
+    fn cover(&mut self, offsets: Offsets) {
+        self.is_covered |= !offsets.is_empty();
+        self.uncommitted.extend(offsets);
     }
 
     async fn commit(&mut self) -> anyhow::Result<()> {
         if self.uncommitted.is_empty() || (self.output.is_transactional() && !self.is_covered) {
             return Ok(());
         }
-        self.output.commit(std::mem::take(&mut self.uncommitted)).await
+        self.output.commit(std::mem::take(&mut self.uncommitted)).await?;
+        self.uncommitted_records = 0;
+        self.refusals.on_commit();
+        Ok(())
+    }
+}
+
+impl Delivery {
+    /// The offsets from which the source would read the record at `index` first.
+    fn resume_at(&self, index: usize) -> Option<Offsets> {
+        self.positions.get(index)?.resume.filter(|offsets| !offsets.is_empty())
+    }
+
+    fn rejection(&self, index: usize, topic: &str, cause: String) -> Rejection {
+        let position = self.positions.get(index).unwrap_or_else(|| {
+            let (number, count, offsets) = (index + 1, self.count, serde_json::json!(self.offsets));
+            Position::new(format!("record {number} of {count} for topic {topic} before source offsets {offsets}"), None)
+        });
+        Rejection { index, position, cause }
     }
 }

@@ -27,6 +27,9 @@ pub(crate) struct Report {
     pub(crate) skipped_records: u64,
     pub(crate) dead_letters: u64,
     pub(crate) failures: u64,
+    /// Losses that the task could not prevent.
+    pub(crate) gaps: u64,
+    pub(crate) last_gap: Option<(i64, String)>,
     pub(crate) topics: BTreeSet<Arc<str>>,
 }
 
@@ -62,6 +65,14 @@ impl Status {
     pub(super) fn on_error(&self, message: String) {
         tracing::warn!("{message}");
         self.update(|report| report.last_error = Some((clock::now().0, message)));
+    }
+
+    pub(super) fn on_gap(&self, message: String) {
+        tracing::warn!("gap in the data: {message}");
+        self.update(|report| {
+            report.gaps += 1;
+            report.last_gap = Some((clock::now().0, message));
+        });
     }
 
     pub(super) fn on_failure(&self, message: String, restart_after: Option<Duration>) {

@@ -12,6 +12,7 @@ use vltava_host::task::{self, JoinHandle};
 
 use super::clients::Clients;
 use super::pipeline::{Definition, End, Pipeline};
+use super::refusals::{Refusals, Replay};
 use super::status::Status;
 use super::{Shared, sink_task, source_task};
 use crate::InvalidRecord;
@@ -63,6 +64,14 @@ impl Context<'_> {
         self.status.on_error(self.secrets.scrub(message));
     }
 
+    pub(super) fn on_gap(&self, message: String) {
+        self.status.on_gap(self.secrets.scrub(message));
+    }
+
+    pub(super) fn scrub(&self, message: String) -> String {
+        self.secrets.scrub(message)
+    }
+
     /// Applies `errors.tolerance` to an invalid record.
     pub(super) fn skip(&self, is_tolerated: bool, message: String) -> Result<(), InvalidRecord> {
         if !is_tolerated {
@@ -81,14 +90,18 @@ async fn stopped(stop: &watch::Receiver<()>) {
 async fn supervise(worker: &Shared, definition: &Definition, status: &Arc<Status>, stop: &watch::Receiver<()>) {
     let (first_backoff, max_backoff) = (worker.config.restart_backoff, worker.config.restart_backoff_max);
     let mut backoff = first_backoff;
+    let mut refusals = Refusals::default();
     loop {
         tracing::info!("the task starts");
         status.clear_failure();
         let started = Instant::now();
-        let outcome = AssertUnwindSafe(run(worker, definition, status, stop)).catch_unwind().await;
+        let outcome = AssertUnwindSafe(run(worker, definition, status, stop, &mut refusals)).catch_unwind().await;
         let Err(error) = outcome.unwrap_or_else(|_| Err(anyhow::anyhow!("the task panicked"))) else { return };
         if stop.has_changed().is_err() {
             return status.on_error(format!("the task failed while it stopped: {error}"));
+        }
+        if error.is::<Replay>() {
+            continue;
         }
         if error.is::<InvalidRecord>() {
             return status.on_failure(error.to_string(), None);
@@ -110,11 +123,12 @@ async fn run(
     definition: &Definition,
     status: &Arc<Status>,
     stop: &watch::Receiver<()>,
+    refusals: &mut Refusals,
 ) -> anyhow::Result<()> {
-    let Pipeline { end, stages, clients, secrets } = definition.build(worker)?;
+    let Pipeline { end, stages, clients, secrets, .. } = definition.build(worker)?;
     let context = Context { worker, name: definition.name(), status, clients, secrets, stop };
     let outcome = match end {
-        End::Source(source, options) => source_task::run(&context, source, stages, options).await,
+        End::Source(source, options) => source_task::run(&context, source, stages, options, refusals).await,
         End::Sink(sink, options) => sink_task::run(&context, sink, stages, options).await,
     };
     outcome.map_err(|error| {

@@ -135,12 +135,17 @@ fn status(status: &Value) -> Outcome {
     let row = |task: &Value| {
         let error = task["last_error"]["message"].as_str().or_else(|| task["trace"].as_str()?.lines().next());
         let (progress, error_age) = (age(&task["last_progress_ms"]), age(&task["last_error"]["time_ms"]));
-        vec![task["id"].clone(), task["state"].clone(), task["records"].clone(), progress, error_age, json!(error)]
+        let counts = ["id", "state", "records", "skipped_records", "gaps"].map(|field| task[field].clone());
+        let message = error.or_else(|| task["last_gap"]["message"].as_str());
+        counts.into_iter().chain([progress, error_age, json!(message)]).collect()
     };
     let tasks = Some(items(&status["tasks"]))
         .filter(|tasks| !tasks.is_empty())
         .unwrap_or(std::slice::from_ref(&status["connector"]));
-    found(&["task", "state", "records", "last_progress", "last_error", "message"], tasks.iter().map(row))
+    found(
+        &["task", "state", "records", "skipped", "gaps", "last_progress", "last_error", "message"],
+        tasks.iter().map(row),
+    )
 }
 
 /// These fields of each object in a list.

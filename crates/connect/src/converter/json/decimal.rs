@@ -8,6 +8,9 @@ use crate::Schema;
 /// Bounds the work for one number.
 const MAX_DIGITS: usize = 20_000;
 
+/// Covers the range of a double.
+const MAX_PLAIN_EXPONENT: u16 = 330;
+
 pub(super) struct Decimal {
     unscaled: BigInt,
     scale: i16,
@@ -50,6 +53,15 @@ impl Decimal {
         let (whole, fraction) = digits.split_at(digits.len() - places);
         format!("{sign}{whole}.{fraction}")
     }
+}
+
+/// A number without its exponent.
+pub(super) fn plain(text: &str) -> Option<String> {
+    let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return Some(text.to_owned()) };
+    let places = i16::try_from(mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len())).ok()?;
+    // A few bytes must not become many.
+    let exponent = exponent.parse::<i16>().ok().filter(|exponent| exponent.unsigned_abs() <= MAX_PLAIN_EXPONENT)?;
+    Some(Decimal::parse(text, &Schema::decimal(places.checked_sub(exponent)?)).ok()?.to_text())
 }
 
 fn scale(schema: &Schema) -> anyhow::Result<i16> {

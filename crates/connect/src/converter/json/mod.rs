@@ -12,7 +12,22 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::data::SchemaCache;
-use crate::{Config, ConfigError, Data, Schema, Value};
+use crate::{Config, ConfigError, Data, Kind, Schema, Setting, Value};
+
+pub(crate) use write::{holds, type_name};
+
+pub(super) const SETTINGS: &[Setting] = &[
+    Setting::with_default("schemas.enable", Kind::Boolean, "true", "Whether JSON has a schema and payload envelope."),
+    Setting::optional("schema.content", Kind::String, "The schema of all records, which then have no envelope."),
+    Setting::with_default("decimal.format", Kind::String, "BASE64", "How JSON holds decimals: BASE64 or NUMERIC."),
+    Setting::with_default(
+        "replace.null.with.default",
+        Kind::Boolean,
+        "true",
+        "Whether a schema's default replaces null.",
+    ),
+    Setting::superseded("schemas.cache.size", "the cache has a fixed size"),
+];
 
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -21,6 +36,8 @@ const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
 
 pub(super) struct JsonConverter {
     has_envelope: bool,
+    /// The schema of decoded records, in place of their envelope.
+    fixed_schema: Option<Arc<Schema>>,
     options: Options,
     buffer: BytesMut,
     /// The envelope up to the payload, for the schema last encoded.
@@ -46,12 +63,20 @@ struct Envelope<'a> {
 
 impl JsonConverter {
     pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+        let has_envelope = config.flag("schemas.enable")?;
+        let options = Options {
+            numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
+            replace_null_with_default: config.flag("replace.null.with.default")?,
+        };
+        let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
+        let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
+        if fixed_schema.is_some() && !has_envelope {
+            config.warn("schema.content", "schemas.enable is false");
+        }
         Ok(Self {
-            has_envelope: config.flag("schemas.enable")?,
-            options: Options {
-                numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
-                replace_null_with_default: config.flag("replace.null.with.default")?,
-            },
+            has_envelope,
+            fixed_schema: fixed_schema.filter(|_| has_envelope),
+            options,
             buffer: BytesMut::new(),
             encoded: SchemaCache::default(),
             decoded: None,
@@ -91,12 +116,13 @@ impl JsonConverter {
             return Ok(Data { schema: schema.clone(), value });
         }
         let text = serde_json::from_str::<&RawValue>(text).with_context(not_json)?.get();
-        if !self.has_envelope {
-            return Ok(Data { schema: None, value: read::value(text, None, self.options, 0)? });
+        if !self.has_envelope || self.fixed_schema.is_some() {
+            let schema = self.fixed_schema.clone();
+            return Ok(Data { value: read::value(text, schema.as_deref(), self.options, 0)?, schema });
         }
         let Some(envelope) = serde_json::from_str::<Envelope<'_>>(text).ok().filter(|_| text.starts_with('{')) else {
             bail!(
-                "expected only the fields \"schema\" and \"payload\"; for plain JSON, set {setting}.schemas.enable=false"
+                "expected only the fields \"schema\" and \"payload\"; for plain JSON, set {setting}.schemas.enable=false next to {setting}=JsonConverter"
             );
         };
         let prefix = format!(r#"{{"schema":{},"payload":"#, envelope.schema.get());
@@ -113,7 +139,7 @@ impl JsonConverter {
 /// A value as JSON without a schema.
 pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::new();
-    write::value(&mut out, value, schema, Options { numeric_decimals: true, replace_null_with_default: true })?;
+    write::value(&mut out, value, schema, Options { numeric_decimals: true, replace_null_with_default: false })?;
     Ok(out)
 }
 
@@ -125,7 +151,7 @@ mod tests {
     use crate::Type;
 
     fn converter(settings: &str) -> JsonConverter {
-        JsonConverter::new(&Config::parse(settings).with_defaults(crate::converter::SETTINGS).unwrap()).unwrap()
+        JsonConverter::new(&Config::parse(settings).with_defaults(SETTINGS).unwrap()).unwrap()
     }
 
     /// Decodes twice, to cover the cached path, and encodes again.
@@ -164,6 +190,21 @@ mod tests {
         assert_eq!(copy("", &envelope(fields, r#"{ "z": 1 }"#)), Ok(envelope(fields, r#"{"z":1,"a":0.1}"#)));
         assert_eq!(copy("decimal.format=numeric", &envelope(DECIMAL, r#""z8c=""#)), Ok(envelope(DECIMAL, "-123.45")));
         assert_eq!(copy("", &envelope(DECIMAL, "-1.2345e2")), Ok(envelope(DECIMAL, r#""z8c=""#)));
+    }
+
+    #[test]
+    fn numbers_without_a_schema_keep_their_digits() {
+        for (text, expected) in [
+            ("0.1", "0.1"),
+            ("0.10000000000000001", "0.10000000000000001"),
+            ("1e10", "1.0E10"),
+            ("-0.0", "-0.0"),
+            ("1234567890123456.7", "1234567890123456.7"),
+            ("1.2345678901234567890123e2", "123.45678901234567890123"),
+        ] {
+            assert_eq!(copy("schemas.enable=false", text).unwrap(), expected);
+        }
+        assert!(copy("schemas.enable=false", "1e-400").is_err());
     }
 
     #[test]

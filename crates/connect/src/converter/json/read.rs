@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Options;
-use super::decimal::Decimal;
+use super::decimal::{self, Decimal};
 use super::write::{holds, type_name};
 use crate::{Field, Fields, Schema, Type, Value};
 
@@ -112,10 +112,26 @@ fn number(text: &str, kind: Option<&Type>) -> Option<Value> {
         None if !text.contains(['.', 'e', 'E']) => {
             Some(text.parse().map_or_else(|_| Value::Decimal(text.to_owned()), Value::Int))
         }
-        None | Some(Type::Float64) => finite(text.parse().ok()?),
+        None => match text.parse().ok().and_then(finite) {
+            Some(Value::Float(number)) if has_digits_of(text, number) => Some(Value::Float(number)),
+            _ => decimal::plain(text).map(Value::Decimal),
+        },
+        Some(Type::Float64) => finite(text.parse().ok()?),
         Some(Type::Float32) => finite(text.parse::<f32>().ok()?.into()),
         Some(kind) => text.parse().ok().filter(|number| holds(kind, *number)).map(Value::Int),
     }
+}
+
+/// Whether `text` has the digits with which this double would be written again.
+fn has_digits_of(text: &str, number: f64) -> bool {
+    if text.len() <= f64::DIGITS as usize && number.is_normal() {
+        return true;
+    }
+    let digits = |text: &str| {
+        let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
+        mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
+    };
+    digits(text) == digits(&format!("{number:e}"))
 }
 
 /// A schema, and its name as a field of a struct.

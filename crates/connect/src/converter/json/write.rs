@@ -1,6 +1,6 @@
 //! Writes values and schemas with the field order and escapes of Kafka's converter.
 
-use std::fmt::{Debug, Write as _};
+use std::fmt::{Debug, UpperExp, Write as _};
 
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
@@ -9,6 +9,7 @@ use bytes::{BufMut as _, BytesMut};
 
 use super::Options;
 use super::decimal::Decimal;
+use crate::data::JavaFloat;
 use crate::{Schema, Type, Value};
 
 pub(super) fn envelope_prefix(of: &Schema, options: Options) -> anyhow::Result<BytesMut> {
@@ -71,7 +72,7 @@ pub(super) fn value(out: &mut BytesMut, of: &Value, schema: Option<&Schema>, opt
     Ok(())
 }
 
-pub(super) const fn type_name(kind: &Type) -> &'static str {
+pub(crate) const fn type_name(kind: &Type) -> &'static str {
     match kind {
         Type::Boolean => "boolean",
         Type::Int8 => "int8",
@@ -89,7 +90,7 @@ pub(super) const fn type_name(kind: &Type) -> &'static str {
 }
 
 /// Whether this is an integer type that is wide enough.
-pub(super) fn holds(kind: &Type, number: i64) -> bool {
+pub(crate) fn holds(kind: &Type, number: i64) -> bool {
     match kind {
         Type::Int8 => i8::try_from(number).is_ok(),
         Type::Int16 => i16::try_from(number).is_ok(),
@@ -168,13 +169,9 @@ fn next_key<'a>(out: &'a mut BytesMut, name: &str) -> &'a mut BytesMut {
     out
 }
 
-fn float(out: &mut BytesMut, number: impl Into<f64> + Debug + Copy) -> std::fmt::Result {
-    match number.into() {
-        f64::INFINITY => out.write_str(r#""Infinity""#),
-        f64::NEG_INFINITY => out.write_str(r#""-Infinity""#),
-        wide if wide.is_nan() => out.write_str(r#""NaN""#),
-        _ => write!(out, "{number:?}"),
-    }
+fn float(out: &mut BytesMut, number: impl Into<f64> + Debug + UpperExp + Copy) -> std::fmt::Result {
+    let quote = if number.into().is_finite() { "" } else { "\"" };
+    write!(out, "{quote}{}{quote}", JavaFloat(number))
 }
 
 /// Jackson differs from `serde_json` in its upper-case hex digits, and in escaping characters beyond U+FFFF.

@@ -1,0 +1,48 @@
+//! The text that Kafka's `SimpleHeaderConverter` writes.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
+use crate::data::Text;
+use crate::time::Temporal;
+use crate::{Schema, Type, Value};
+
+/// Bytes are in base64, dates in ISO 8601, and collections resemble JSON.
+pub(crate) fn text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<String> {
+    let (keys, values) = match schema.map(|schema| &schema.kind) {
+        Some(Type::Array(items)) => (None, Some(&**items)),
+        Some(Type::Map { keys, values }) => (Some(&**keys), Some(&**values)),
+        _ => (None, None),
+    };
+    Ok(match (value, Temporal::of(schema)) {
+        (Value::Int(number), Some(temporal)) => temporal.short_text(*number)?,
+        (Value::Bytes(bytes), _) => BASE64_STANDARD.encode(bytes),
+        (Value::Array(items), _) => format!("[{}]", join(items.iter().map(|item| embedded(item, values)))?),
+        (Value::Object(fields), _) => {
+            let members = fields.iter().map(|(name, value)| {
+                let schema = schema.and_then(|schema| schema.member(name)).map(|schema| &**schema);
+                Ok(format!("{}:{}", quoted(name), embedded(value.or_default_of(schema), schema)?))
+            });
+            format!("{{{}}}", join(members)?)
+        }
+        (Value::Map(entries), _) => {
+            let entries =
+                entries.iter().map(|(key, value)| Ok(format!("{}:{}", embedded(key, keys)?, embedded(value, values)?)));
+            format!("{{{}}}", join(entries)?)
+        }
+        _ => Text(value, schema).to_string(),
+    })
+}
+
+fn embedded(value: &Value, schema: Option<&Schema>) -> anyhow::Result<String> {
+    let text = text(value, schema)?;
+    Ok(if matches!(value, Value::String(_) | Value::Bytes(_)) { quoted(&text) } else { text })
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+fn join(items: impl Iterator<Item = anyhow::Result<String>>) -> anyhow::Result<String> {
+    Ok(items.collect::<anyhow::Result<Vec<_>>>()?.join(","))
+}

@@ -1,0 +1,94 @@
+//! Connect's dates and times, and their text. All are in UTC and in the Gregorian calendar.
+
+mod format;
+mod parse;
+
+use anyhow::Context as _;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+use crate::{Schema, Type};
+
+pub(crate) use format::DateFormat;
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The logical types that are integers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Temporal {
+    Date,
+    Time,
+    Timestamp,
+}
+
+impl Temporal {
+    pub(crate) fn of(schema: Option<&Schema>) -> Option<Self> {
+        match schema?.name.as_deref()? {
+            Schema::DATE => Some(Self::Date),
+            Schema::TIME => Some(Self::Time),
+            Schema::TIMESTAMP => Some(Self::Timestamp),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn schema(self) -> Schema {
+        match self {
+            Self::Date => Schema::logical(Type::Int32, Schema::DATE),
+            Self::Time => Schema::logical(Type::Int32, Schema::TIME),
+            Self::Timestamp => Schema::logical(Type::Int64, Schema::TIMESTAMP),
+        }
+    }
+
+    /// The milliseconds since 1970 of a value of this type.
+    pub(crate) const fn millis(self, value: i64) -> i64 {
+        match self {
+            Self::Date => value.saturating_mul(DAY_MS),
+            Self::Time | Self::Timestamp => value,
+        }
+    }
+
+    /// The part of an instant that this type holds.
+    pub(crate) const fn value(self, millis: i64) -> i64 {
+        match self {
+            Self::Date => millis.div_euclid(DAY_MS),
+            Self::Time => millis.rem_euclid(DAY_MS),
+            Self::Timestamp => millis,
+        }
+    }
+
+    /// The part of an instant that this type holds, in ISO 8601.
+    pub(crate) fn iso_text(self, millis: i64) -> anyhow::Result<String> {
+        let civil = civil(millis)?;
+        Ok(match self {
+            Self::Date => civil.date().to_string(),
+            Self::Time => format!("{:.3}Z", civil.time()),
+            Self::Timestamp => format!("{civil:.3}Z"),
+        })
+    }
+
+    /// A value as Kafka writes it to headers and strings, where a timestamp at midnight is only a date. Kafka also
+    /// drops the date before 2 January 1970, and this does not.
+    pub(crate) fn short_text(self, value: i64) -> anyhow::Result<String> {
+        let is_midnight = self == Self::Timestamp && value > 0 && value % DAY_MS == 0;
+        if is_midnight { Self::Date } else { self }.iso_text(self.millis(value))
+    }
+}
+
+/// Reads exactly what [`Temporal::iso_text`] writes.
+pub(crate) fn parse_iso(text: &str) -> Option<i64> {
+    let candidates = [
+        (Temporal::Timestamp, text.to_owned()),
+        (Temporal::Date, format!("{text}T00:00Z")),
+        (Temporal::Time, format!("1970-01-01T{text}")),
+    ];
+    candidates.into_iter().find_map(|(kind, complete)| {
+        let millis = complete.parse::<jiff::Timestamp>().ok()?.as_millisecond();
+        (kind.iso_text(millis).ok()? == text).then_some(millis)
+    })
+}
+
+fn civil(millis: i64) -> anyhow::Result<DateTime> {
+    let instant =
+        jiff::Timestamp::from_millisecond(millis).ok().context("the time is outside the years -9999 to 9999")?;
+    Ok(Offset::UTC.to_datetime(instant))
+}

@@ -1,0 +1,68 @@
+//! Kafka's bundled transforms by name.
+
+use super::cast::Cast;
+use super::fields::{ExtractField, HoistField, ReplaceField, ValueToKey};
+use super::flatten::Flatten;
+use super::headers::{DropHeaders, HeaderFrom, InsertHeader};
+use super::insert_field::InsertField;
+use super::mask_field::MaskField;
+use super::regex_router::RegexRouter;
+use super::schema_metadata::SetSchemaMetadata;
+use super::timestamp_converter::TimestampConverter;
+use super::timestamp_router::TimestampRouter;
+use super::{Arguments, Built, Filter, PACKAGE, Part};
+use crate::Setting;
+
+/// A name, the settings, and the constructor.
+type Entry = (&'static str, &'static [Setting], fn(&Arguments<'_>) -> Built);
+
+/// Each of these is two classes, with `$Key` and with `$Value`.
+const FOR_A_PART: [Entry; 10] = [
+    ("Cast", Cast::SETTINGS, Cast::build),
+    ("ExtractField", ExtractField::SETTINGS, ExtractField::build),
+    ("Flatten", Flatten::SETTINGS, Flatten::build),
+    ("HeaderFrom", HeaderFrom::SETTINGS, HeaderFrom::build),
+    ("HoistField", HoistField::SETTINGS, HoistField::build),
+    ("InsertField", InsertField::SETTINGS, InsertField::build),
+    ("MaskField", MaskField::SETTINGS, MaskField::build),
+    ("ReplaceField", ReplaceField::SETTINGS, ReplaceField::build),
+    ("SetSchemaMetadata", SetSchemaMetadata::SETTINGS, SetSchemaMetadata::build),
+    ("TimestampConverter", TimestampConverter::SETTINGS, TimestampConverter::build),
+];
+
+const FOR_THE_RECORD: [Entry; 6] = [
+    ("DropHeaders", DropHeaders::SETTINGS, DropHeaders::build),
+    ("Filter", &[], |_| Ok(Box::new(Filter))),
+    ("InsertHeader", InsertHeader::SETTINGS, InsertHeader::build),
+    ("RegexRouter", RegexRouter::SETTINGS, RegexRouter::build),
+    ("TimestampRouter", TimestampRouter::SETTINGS, TimestampRouter::build),
+    ("ValueToKey", ValueToKey::SETTINGS, ValueToKey::build),
+];
+
+pub(crate) struct Class {
+    pub(crate) name: String,
+    pub(crate) settings: &'static [Setting],
+    pub(super) part: Part,
+    pub(super) build: fn(&Arguments<'_>) -> Built,
+}
+
+pub(crate) fn all() -> impl Iterator<Item = Class> {
+    let class = |(name, settings, build): Entry, suffix: &str, part| Class {
+        name: format!("{PACKAGE}{name}{suffix}"),
+        settings,
+        part,
+        build,
+    };
+    let both = move |entry| [class(entry, "$Key", Part::Key), class(entry, "$Value", Part::Value)];
+    FOR_A_PART.into_iter().flat_map(both).chain(FOR_THE_RECORD.map(|entry| class(entry, "", Part::Value)))
+}
+
+/// The package may be left out.
+pub(super) fn find(name: &str) -> Option<Class> {
+    all().find(|class| class.name == name || class.name[PACKAGE.len()..] == *name)
+}
+
+pub(super) fn describe() -> String {
+    let (parts, records) = (FOR_A_PART.map(|entry| entry.0), FOR_THE_RECORD.map(|entry| entry.0));
+    format!("{} (each with $Key or $Value), {}", parts.join(", "), records.join(", "))
+}

@@ -1,0 +1,70 @@
+//! The settings that every source has.
+
+use std::time::Duration;
+
+use super::WorkerConfig;
+use super::clients::Clients;
+use super::topic_creation::TopicCreation;
+use crate::{Config, ConfigError, Kind, Setting};
+
+pub(super) struct SourceOptions {
+    pub(super) commit_interval: Duration,
+    pub(super) topic_creation: TopicCreation,
+}
+
+impl SourceOptions {
+    pub(super) const SETTINGS: &[Setting] = &[
+        Setting::with_default(
+            "exactly.once.support",
+            Kind::String,
+            "requested",
+            "With required, the worker must use transactions.",
+        ),
+        Setting::with_default(
+            "transaction.boundary",
+            Kind::String,
+            "poll",
+            "When a transaction commits: poll or interval.",
+        ),
+        Setting::optional(
+            "transaction.boundary.interval.ms",
+            Kind::Long,
+            "By default, the worker's offset.flush.interval.ms.",
+        ),
+        Setting::optional(
+            TopicCreation::GROUPS,
+            Kind::List,
+            "The groups of topics with their own topic.creation settings.",
+        ),
+        Setting::superseded("offsets.storage.topic", "the offsets are stored where the worker's settings say"),
+        Setting::superseded("errors.deadletterqueue.topic.name", "only sinks have a dead-letter topic"),
+    ];
+
+    pub(super) fn new(config: &Config, worker: &WorkerConfig, clients: &Clients) -> Result<Self, ConfigError> {
+        const INTERVAL: &str = "transaction.boundary.interval.ms";
+        let is_transactional = worker.offset_topic.is_some();
+        if config.choice("exactly.once.support", &[("requested", false), ("required", true)])? && !is_transactional {
+            return Err(
+                config.invalid("exactly.once.support", "the worker must set exactly.once.source.support=enabled")
+            );
+        }
+        let is_per_poll = config.choice("transaction.boundary", &[("poll", true), ("interval", false)])?;
+        let commit_interval = match config.get(INTERVAL) {
+            _ if is_transactional && is_per_poll => Duration::ZERO,
+            Some(_) if is_transactional => config.millis(INTERVAL, 0)?,
+            _ => worker.flush_interval,
+        };
+        if is_transactional && commit_interval >= clients.transaction_timeout {
+            let problem = format!("{INTERVAL} must be less than the producer's transaction.timeout.ms");
+            return Err(config.invalid("transaction.boundary", problem));
+        }
+        let topic_creation = if worker.creates_topics {
+            TopicCreation::new(config)?
+        } else {
+            let ignored = config.section("topic.creation.");
+            ignored.values().keys().for_each(|name| ignored.warn(name, "the worker sets topic.creation.enable=false"));
+            TopicCreation::default()
+        };
+        Ok(Self { commit_interval, topic_creation })
+    }
+}

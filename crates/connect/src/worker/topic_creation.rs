@@ -1,0 +1,78 @@
+//! The topics that a source creates (KIP-158).
+
+use regex::Regex;
+
+use super::clients::Clients;
+use crate::{Config, ConfigError, Properties, pattern};
+
+const PREFIX: &str = "topic.creation.";
+const DEFAULT: &str = "default";
+
+/// Without groups, the broker creates topics or refuses their records.
+#[derive(Default)]
+pub(super) struct TopicCreation {
+    /// The default group is the last.
+    groups: Vec<Group>,
+}
+
+struct Group {
+    include: Vec<Regex>,
+    exclude: Vec<Regex>,
+    partitions: i32,
+    replication_factor: i16,
+    configs: Properties,
+}
+
+impl TopicCreation {
+    pub(super) const GROUPS: &str = "topic.creation.groups";
+
+    pub(super) fn prefixes(config: &Config) -> Vec<String> {
+        names(config).iter().map(|name| format!("{PREFIX}{name}.")).collect()
+    }
+
+    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+        let section = |name: &str| config.section(&format!("{PREFIX}{name}."));
+        let (names, default) = (names(config), section(DEFAULT));
+        if names.len() == 1 && default.values().is_empty() {
+            return Ok(Self::default());
+        }
+        let group = |name: &String| {
+            let own = section(name);
+            let patterns = |list: &str, of_default: &[&str]| {
+                let texts =
+                    if name == DEFAULT { of_default.iter().map(|&text| text.into()).collect() } else { own.list(list) };
+                let compiled =
+                    texts.iter().map(|text| pattern::compile(text).map_err(|error| own.invalid(list, error)));
+                compiled.collect::<Result<_, _>>()
+            };
+            let with = |setting| if own.get(setting).is_some() { &own } else { &default };
+            let mut configs = own.values().clone();
+            configs
+                .retain(|name, _| !["include", "exclude", "partitions", "replication.factor"].contains(&name.as_str()));
+            Ok(Group {
+                include: patterns("include", &[".*"])?,
+                exclude: patterns("exclude", &[])?,
+                partitions: with("partitions").number("partitions", -1)?,
+                replication_factor: with("replication.factor").number("replication.factor", -1)?,
+                configs,
+            })
+        };
+        Ok(Self { groups: names.iter().map(group).collect::<Result<_, ConfigError>>()? })
+    }
+
+    /// Creates the topic by the first group that matches it, unless it exists.
+    pub(super) async fn ensure(&self, topic: &str, clients: &Clients) -> anyhow::Result<()> {
+        let matches = |patterns: &[Regex]| patterns.iter().any(|pattern| pattern.is_match(topic));
+        match self.groups.iter().find(|group| matches(&group.include) && !matches(&group.exclude)) {
+            Some(group) => {
+                clients.ensure_topic(topic, group.partitions, group.replication_factor, &group.configs).await
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+fn names(config: &Config) -> Vec<String> {
+    let listed = config.list(TopicCreation::GROUPS).into_iter().filter(|name| name != DEFAULT);
+    listed.chain([DEFAULT.to_owned()]).collect()
+}
