@@ -94,7 +94,8 @@ class Database:
         self.crash()
         shutil.rmtree(self.directory)
 
-    def psql(self, text: str) -> subprocess.CompletedProcess[str]:
+    def session(self) -> subprocess.Popen[str]:
+        """A `psql` that runs what is written to it."""
         command = [
             str(self.bin / "psql"),
             "-XAtq",
@@ -109,7 +110,13 @@ class Database:
             "postgres",
         ]
         environment = {"PGPASSWORD": PASSWORD, "PGTZ": "UTC", "PGDATESTYLE": "ISO", "PGCLIENTENCODING": "UTF8"}
-        return subprocess.run(command, input=text, env=environment, capture_output=True, encoding="utf-8", check=False)
+        pipe = subprocess.PIPE
+        return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, encoding="utf-8")
+
+    def psql(self, text: str) -> subprocess.CompletedProcess[str]:
+        with self.session() as session:
+            output, errors = session.communicate(text)
+        return subprocess.CompletedProcess(session.args, session.returncode, output, errors)
 
     def sql(self, text: str) -> str:
         done = self.psql(text)

@@ -1,113 +1,225 @@
 //! From a column's type and text to a schema and a value.
 
-use anyhow::Context as _;
-use jiff::civil::{DateTime, Time};
-use tokio_postgres::Column;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
 use tokio_postgres::types::Type as Sql;
 
-use super::EPOCH;
-use crate::{Config, ConfigError, Kind, Schema, Setting, Type, Value};
+use super::calendar::{Moment, NANOS_PER_MILLI, TimeOfDay};
+use super::driver::TimeZone;
+use super::names::quote;
+use super::number::{Number, precision_and_scale};
+use crate::{Config, ConfigError, Field, Kind, Schema, Setting, Type, Value};
 
-pub(super) const NUMERIC_MAPPING: Setting = Setting::with_default(
+pub(super) const NUMERIC_MAPPING: Setting = Setting::optional(
     "numeric.mapping",
     Kind::String,
-    "none",
-    "With best_fit, up to 18 digits become int64 or double.",
+    "none, precision_only, best_fit or best_fit_eager_double: which numeric columns become int64 or double.",
+);
+pub(super) const PRECISION_MAPPING: Setting = Setting::with_default(
+    "numeric.precision.mapping",
+    Kind::Boolean,
+    "false",
+    "The older name of numeric.mapping=precision_only.",
 );
 pub(super) const GRANULARITY: Setting = Setting::with_default(
     "timestamp.granularity",
     Kind::String,
     "connect_logical",
-    "connect_logical keeps milliseconds; micros_iso_datetime_string and nanos_iso_datetime_string keep all digits.",
+    "connect_logical keeps milliseconds. micros_ or nanos_ with long, string or iso_datetime_string keep all digits.",
 );
 
 const MAX_BEST_FIT_PRECISION: i32 = 18;
-const SECONDS_PER_DAY: i64 = 86_400;
 
+const NO_LOGICAL_TYPE: &str = "Connect has no value for infinity; select the column as text in a query";
+
+#[derive(Clone, Copy)]
 pub(super) struct Mapping {
-    is_best_fit: bool,
-    /// The format of timestamps as strings, if they are not logical types.
-    timestamp_format: Option<&'static str>,
-    has_warned_of_truncation: bool,
+    numerics: Numerics,
+    granularity: Granularity,
+    is_utc: bool,
+}
+
+/// Each includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
+enum Numerics {
+    Decimal,
+    Integer,
+    BestFit,
+    EagerDouble,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Granularity {
+    Logical,
+    Long { nanos_per_unit: i128 },
+    Digits { nanos_per_unit: i128 },
+    Iso { digits: usize },
+}
+
+pub(super) struct Column {
+    pub(super) field: Field,
+    /// Whether the query must place the column's local times in the session's zone.
+    needs_zone: bool,
+    decoder: Decoder,
+    has_rounded: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Decoder {
+    Boolean,
+    Integer,
+    Real,
+    Double,
+    NumericAsDouble { may_round: bool },
+    Decimal,
+    Bytes,
+    Date,
+    Time,
+    Timestamp { granularity: Granularity, is_utc: bool },
+    Text,
 }
 
 impl Mapping {
     pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
-        let formats = [
-            ("connect_logical", None),
-            ("micros_iso_datetime_string", Some("%Y-%m-%dT%H:%M:%S.%6f")),
-            ("nanos_iso_datetime_string", Some("%Y-%m-%dT%H:%M:%S.%9f")),
+        let numerics = [
+            ("none", Numerics::Decimal),
+            ("precision_only", Numerics::Integer),
+            ("best_fit", Numerics::BestFit),
+            ("best_fit_eager_double", Numerics::EagerDouble),
+        ];
+        let granularities = [
+            ("connect_logical", Granularity::Logical),
+            ("micros_long", Granularity::Long { nanos_per_unit: 1000 }),
+            ("micros_string", Granularity::Digits { nanos_per_unit: 1000 }),
+            ("micros_iso_datetime_string", Granularity::Iso { digits: 6 }),
+            ("nanos_long", Granularity::Long { nanos_per_unit: 1 }),
+            ("nanos_string", Granularity::Digits { nanos_per_unit: 1 }),
+            ("nanos_iso_datetime_string", Granularity::Iso { digits: 9 }),
         ];
         Ok(Self {
-            is_best_fit: config.choice(NUMERIC_MAPPING.name, &[("none", false), ("best_fit", true)])?,
-            timestamp_format: config.choice(GRANULARITY.name, &formats)?,
-            has_warned_of_truncation: false,
+            numerics: match config.get(NUMERIC_MAPPING.name) {
+                Some(_) => config.choice(NUMERIC_MAPPING.name, &numerics)?,
+                None if config.flag(PRECISION_MAPPING.name)? => Numerics::Integer,
+                None => Numerics::Decimal,
+            },
+            granularity: config.choice(GRANULARITY.name, &granularities)?,
+            is_utc: TimeZone::new(config)?.is_utc(),
         })
     }
 
     /// A type without a counterpart in Connect becomes a string, which PostgreSQL reads back as the same value.
-    pub(super) fn schema(&self, column: &Column) -> Schema {
-        let is_logical = self.timestamp_format.is_none();
-        Schema::new(match *column.type_() {
-            Sql::BOOL => Type::Boolean,
-            Sql::INT2 => Type::Int16,
-            Sql::INT4 => Type::Int32,
-            Sql::INT8 => Type::Int64,
-            Sql::FLOAT4 => Type::Float32,
-            Sql::FLOAT8 => Type::Float64,
-            Sql::BYTEA => Type::Bytes,
-            Sql::NUMERIC if column.type_modifier() >= 0 => match precision_and_scale(column.type_modifier()) {
-                (..=MAX_BEST_FIT_PRECISION, 0) if self.is_best_fit => Type::Int64,
-                (..=MAX_BEST_FIT_PRECISION, 1..) if self.is_best_fit => Type::Float64,
-                (_, scale) => return Schema::decimal(scale),
-            },
-            Sql::DATE => return Schema::logical(Type::Int32, Schema::DATE),
-            Sql::TIME if is_logical => return Schema::logical(Type::Int32, Schema::TIME),
-            Sql::TIMESTAMP | Sql::TIMESTAMPTZ if is_logical => return Schema::logical(Type::Int64, Schema::TIMESTAMP),
-            _ => Type::String,
-        })
+    pub(super) fn column(self, column: &tokio_postgres::Column, is_optional: bool) -> Column {
+        let Self { granularity, is_utc, .. } = self;
+        let (decoder, schema) = match *column.type_() {
+            Sql::BOOL => (Decoder::Boolean, Schema::new(Type::Boolean)),
+            Sql::INT2 => (Decoder::Integer, Schema::new(Type::Int16)),
+            Sql::INT4 => (Decoder::Integer, Schema::new(Type::Int32)),
+            Sql::INT8 => (Decoder::Integer, Schema::new(Type::Int64)),
+            Sql::FLOAT4 => (Decoder::Real, Schema::new(Type::Float32)),
+            Sql::FLOAT8 => (Decoder::Double, Schema::new(Type::Float64)),
+            Sql::BYTEA => (Decoder::Bytes, Schema::new(Type::Bytes)),
+            Sql::NUMERIC => self.numeric(column.type_modifier()),
+            Sql::DATE => (Decoder::Date, Schema::logical(Type::Int32, Schema::DATE)),
+            Sql::TIME if granularity == Granularity::Logical => {
+                (Decoder::Time, Schema::logical(Type::Int32, Schema::TIME))
+            }
+            Sql::TIMESTAMP | Sql::TIMESTAMPTZ => {
+                let schema = match granularity {
+                    Granularity::Logical => Schema::logical(Type::Int64, Schema::TIMESTAMP),
+                    Granularity::Long { .. } => Schema::new(Type::Int64),
+                    Granularity::Digits { .. } | Granularity::Iso { .. } => Schema::new(Type::String),
+                };
+                (Decoder::Timestamp { granularity, is_utc }, schema)
+            }
+            _ => (Decoder::Text, Schema::new(Type::String)),
+        };
+        Column {
+            field: Field { name: column.name().into(), schema: Arc::new(schema.with_optional(is_optional)) },
+            needs_zone: !is_utc && *column.type_() == Sql::TIMESTAMP && !matches!(granularity, Granularity::Iso { .. }),
+            decoder,
+            has_rounded: false,
+        }
     }
 
-    pub(super) fn value(&mut self, text: &str, column: &Column, schema: &Schema) -> anyhow::Result<Value> {
-        let date_time = || text.trim_end_matches("+00").parse::<DateTime>();
-        let unsupported = "the value has no logical type in Connect; select it as text in a query";
-        let elapsed = match (schema.name.as_deref(), &schema.kind) {
-            (Some(Schema::DECIMAL), _) => return Ok(Value::Decimal(text.to_owned())),
-            (Some(Schema::DATE), _) => {
-                return Ok(Value::Int(
-                    date_time().context(unsupported)?.duration_since(EPOCH).as_secs() / SECONDS_PER_DAY,
-                ));
-            }
-            (Some(Schema::TIME), _) => text.parse::<Time>().context(unsupported)?.duration_since(Time::midnight()),
-            (Some(_), _) => date_time().context(unsupported)?.duration_since(EPOCH),
-            (None, Type::Boolean) => return Ok(Value::Boolean(text == "t")),
-            (None, Type::Int16 | Type::Int32 | Type::Int64) => return Ok(Value::Int(text.parse()?)),
-            (None, Type::Float32) => return Ok(Value::Float(text.parse::<f32>()?.into())),
-            (None, Type::Float64) => return Ok(Value::Float(text.parse()?)),
-            (None, Type::Bytes) => {
-                return Ok(Value::Bytes(from_hex(text).context("the bytes are not in hex format")?.into()));
-            }
-            (None, _) => {
-                let format =
-                    self.timestamp_format.filter(|_| matches!(*column.type_(), Sql::TIMESTAMP | Sql::TIMESTAMPTZ));
-                let formatted = format.and_then(|format| Some(date_time().ok()?.strftime(format).to_string()));
-                return Ok(Value::String(formatted.unwrap_or_else(|| text.to_owned())));
-            }
+    fn numeric(self, type_modifier: i32) -> (Decoder, Schema) {
+        let Some((precision, scale)) = precision_and_scale(type_modifier) else {
+            return (Decoder::Text, Schema::new(Type::String));
         };
-        if elapsed.as_micros() % 1000 != 0 && !std::mem::replace(&mut self.has_warned_of_truncation, true) {
-            let (column, setting) = (column.name(), GRANULARITY.name);
-            tracing::warn!(
-                "column {column:?} loses its microseconds; to keep them, set {setting}=micros_iso_datetime_string"
-            );
+        let (is_short, may_round) = (precision <= MAX_BEST_FIT_PRECISION, self.numerics == Numerics::EagerDouble);
+        match scale {
+            0 if is_short && self.numerics >= Numerics::Integer => (Decoder::Integer, Schema::new(Type::Int64)),
+            1.. if may_round || (is_short && self.numerics == Numerics::BestFit) => {
+                (Decoder::NumericAsDouble { may_round }, Schema::new(Type::Float64))
+            }
+            _ => (Decoder::Decimal, Schema::decimal(scale)),
         }
-        Ok(Value::Int(elapsed.as_micros().div_euclid(1000).try_into()?))
     }
 }
 
-/// After a header of 4, the precision is in the upper half, and the scale is a signed number of 11 bits.
-const fn precision_and_scale(type_modifier: i32) -> (i32, i16) {
-    let packed = type_modifier - 4;
-    (packed >> 16, ((packed as i16) << 5) >> 5)
+impl Column {
+    /// As an item of a select list.
+    pub(super) fn expression(&self) -> anyhow::Result<String> {
+        Ok(format!("s.{}{}", quote(&self.field.name)?, if self.needs_zone { "::timestamptz" } else { "" }))
+    }
+
+    pub(super) fn value(&mut self, text: &str) -> anyhow::Result<Value> {
+        Ok(match self.decoder {
+            Decoder::Boolean => Value::Boolean(text == "t"),
+            Decoder::Integer => Value::Int(text.parse().context("not an integer")?),
+            Decoder::Real => Value::Float(text.parse::<f32>()?.into()),
+            Decoder::Double => Value::Float(text.parse()?),
+            Decoder::NumericAsDouble { may_round } => {
+                if Number::parse(text).is_some_and(|number| !number.fits_double()) {
+                    ensure!(may_round, "a double would round the number; set {}=none", NUMERIC_MAPPING.name);
+                    self.has_rounded = true;
+                }
+                Value::Float(text.parse()?)
+            }
+            Decoder::Decimal => Value::Decimal(text.to_owned()),
+            Decoder::Bytes => Value::Bytes(from_hex(text).context("the bytes are not in hex format")?.into()),
+            Decoder::Date => Value::Int(Moment::parse(text).context(NO_LOGICAL_TYPE)?.days),
+            Decoder::Time => self.millis(TimeOfDay::parse(text).context("not a time")?.nanos.into())?,
+            Decoder::Timestamp { granularity, is_utc } => {
+                let nanos = || Moment::parse(text).map(Moment::epoch_nanos).context(NO_LOGICAL_TYPE);
+                match granularity {
+                    Granularity::Logical => self.millis(nanos()?)?,
+                    Granularity::Long { nanos_per_unit } => Value::Int(
+                        (nanos()? / nanos_per_unit).try_into().ok().context("the time does not fit an int64")?,
+                    ),
+                    Granularity::Digits { nanos_per_unit } => Value::String((nanos()? / nanos_per_unit).to_string()),
+                    Granularity::Iso { digits } => {
+                        Value::String(iso(text, digits, is_utc).unwrap_or_else(|| text.to_owned()))
+                    }
+                }
+            }
+            Decoder::Text => Value::String(text.to_owned()),
+        })
+    }
+
+    /// Says what the values since the last call have lost, if anything.
+    pub(super) fn take_loss(&mut self) -> Option<String> {
+        std::mem::take(&mut self.has_rounded).then(|| match self.decoder {
+            Decoder::NumericAsDouble { .. } => format!("loses digits; to keep them, set {}=none", NUMERIC_MAPPING.name),
+            _ => format!("loses its microseconds; to keep them, set {}=micros_iso_datetime_string", GRANULARITY.name),
+        })
+    }
+
+    fn millis(&mut self, nanos: i128) -> anyhow::Result<Value> {
+        let millis = nanos.div_euclid(NANOS_PER_MILLI.into());
+        self.has_rounded |= millis * i128::from(NANOS_PER_MILLI) != nanos;
+        Ok(Value::Int(millis.try_into()?))
+    }
+}
+
+/// A timestamp of the years 1 to 9999 with a fraction of fixed width. Outside UTC it keeps its offset.
+fn iso(text: &str, digits: usize, is_utc: bool) -> Option<String> {
+    let (date, time) = text.split_once(' ').filter(|(date, time)| date.len() == 10 && !time.ends_with("BC"))?;
+    let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
+    let (time, fraction) = time.split_once('.').unwrap_or((time, ""));
+    let offset = if is_utc { "" } else { offset };
+    let minutes = if offset.len() == "+01".len() { ":00" } else { "" };
+    Some(format!("{date}T{time}.{fraction:0<digits$}{offset}{minutes}"))
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {

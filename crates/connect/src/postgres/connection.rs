@@ -7,6 +7,7 @@ use tokio_postgres::Client;
 use tokio_postgres::config::{Host, SslMode};
 use vltava_host::task;
 
+use super::driver::{self, TimeZone};
 use super::tls::Trust;
 use crate::{Config, ConfigError, Kind, Setting};
 
@@ -21,9 +22,13 @@ pub(super) const BACKOFF: Setting = Setting::superseded("connection.backoff.ms",
 pub(super) const DIALECT: Setting =
     Setting::with_default("dialect.name", Kind::String, "PostgreSqlDatabaseDialect", "The only dialect.");
 pub(super) const TIME_ZONE: Setting =
-    Setting::with_default("db.timezone", Kind::String, "UTC", "Only UTC is supported.");
-pub(super) const QUOTING: Setting =
-    Setting::with_default("quote.sql.identifiers", Kind::String, "always", "Only always is supported.");
+    Setting::with_default("db.timezone", Kind::String, "UTC", "The zone of timestamp columns that have none.");
+pub(super) const QUOTING: Setting = Setting::with_default(
+    "quote.sql.identifiers",
+    Kind::String,
+    "always",
+    "With never, names are folded to lower case.",
+);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -38,13 +43,12 @@ pub(super) struct Database {
     config: tokio_postgres::Config,
     trust: Trust,
     search_path: Option<String>,
+    time_zone: TimeZone,
 }
 
 impl Database {
     pub(super) fn new(settings: &Config) -> Result<Self, ConfigError> {
         settings.choice(DIALECT.name, &[("PostgreSqlDatabaseDialect", ())])?;
-        settings.choice(TIME_ZONE.name, &[("UTC", ())])?;
-        settings.choice(QUOTING.name, &[("always", ())])?;
         let invalid = |problem: &str| settings.invalid(URL_NAME, problem);
         let url = settings.text(URL_NAME)?.trim_start_matches("jdbc:");
         let (address, parameters) = url.split_once('?').unwrap_or((url, ""));
@@ -55,7 +59,7 @@ impl Database {
             .ok_or_else(|| invalid("write jdbc:postgresql://host:port/database; other databases need a Java worker"))?;
         config.application_name("vltava-connect").keepalives_idle(TCP_TIMEOUT / 2).tcp_user_timeout(TCP_TIMEOUT);
         let (mut mode, mut default_mode, mut roots, mut search_path) = (None, "prefer", None, None);
-        for (name, value) in form_urlencoded::parse(parameters.as_bytes()) {
+        for (name, value) in driver::properties(settings, parameters) {
             match &*name {
                 "user" => _ = config.user(value),
                 "password" => _ = config.password(&*value),
@@ -69,7 +73,7 @@ impl Database {
                 }
                 // Parameters always take the type of their column.
                 "ssl" | "stringtype" => {}
-                _ => return Err(invalid(&format!("the parameter {name} is not supported"))),
+                _ => driver::apply(settings, &mut config, &name, &value).map_err(|problem| invalid(&problem))?,
             }
         }
         let (ssl_mode, trust) = match mode.as_deref().unwrap_or(default_mode) {
@@ -86,7 +90,7 @@ impl Database {
         if let Some(password) = settings.get(PASSWORD.name) {
             config.password(password);
         }
-        Ok(Self { config, trust, search_path })
+        Ok(Self { config, trust, search_path, time_zone: TimeZone::new(settings)? })
     }
 
     /// The connection closes when the client is dropped.
@@ -100,6 +104,13 @@ impl Database {
             }
         });
         client.batch_execute(SESSION).await?;
+        if !self.time_zone.is_utc() {
+            let zone = self.time_zone.name();
+            client
+                .execute("SELECT set_config('TimeZone', $1, false)", &[&zone])
+                .await
+                .context("invalid db.timezone")?;
+        }
         if let Some(search_path) = &self.search_path {
             client.execute("SELECT set_config('search_path', $1, false)", &[search_path]).await?;
         }

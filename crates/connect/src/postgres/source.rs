@@ -1,32 +1,37 @@
-//! Polls tables or a query for new rows, through a cursor.
+//! Polls tables or a query for new rows.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use serde_json::json;
 use tokio::time::{Instant, sleep_until};
-use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow, Statement};
+use tokio_postgres::Client;
+use tokio_postgres::types::Type as Sql;
 
 use super::columns::{self, Mapping};
 use super::connection::{self, Database};
-use super::quote;
-use super::select::{Mode, Place, cut};
-use crate::{
-    Config, ConfigError, Data, Field, Fields, InvalidRecord, Kind, Offsets, Record, Schema, Setting, Source,
-    SourceBatch, Type, Value,
-};
+use super::cursor::{Cursor, Limits};
+use super::driver;
+use super::horizon::{self, Horizon, Stall, Waits};
+use super::select::{Attribute, Mode, Order, Place};
+use super::tables::{Selection, Table};
+use crate::{Config, ConfigError, Kind, Offsets, Setting, Source, SourceBatch};
 
 const MAX_IDLE_WAIT: Duration = Duration::from_millis(500);
 
-/// The partitions of a partitioned table are read through their parent.
-const LIST_TABLES: &str = "SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-    WHERE strpos($1, c.relkind::text) > 0 AND NOT c.relispartition AND n.nspname LIKE $2 \
-    AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 1, 2";
+/// Rows that wait for a transaction or for the delay need not wait for the next poll too.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-const NOT_NULL_COLUMNS: &str =
-    "SELECT attname::text FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnotnull";
+/// The day on which daylight saving time ends has 25 hours.
+const LONGEST_DAY_MICROS: i64 = 25 * 3_600_000_000;
+
+const ATTRIBUTES: &str = "SELECT attname::text, attnotnull, \
+    attidentity <> '' OR coalesce(pg_get_expr(adbin, adrelid) LIKE 'nextval(%', false) \
+    FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) \
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+const NOW_MICROS: &str = "SELECT (extract(epoch FROM now()) * 1000000)::int8";
 
 pub(crate) struct PostgresSource {
     database: Database,
@@ -35,35 +40,42 @@ pub(crate) struct PostgresSource {
 }
 
 struct Reader {
-    config: Config,
+    selection: Selection,
     mode: Mode,
     mapping: Mapping,
-    /// Letters of `pg_class.relkind`.
-    table_kinds: String,
-    batch_rows: u32,
+    waits: Waits,
+    batch_rows: usize,
     poll_interval: Duration,
+    initial: Initial,
     offsets: Offsets,
+    /// By the table's relation.
+    states: HashMap<String, TableState>,
     /// The tables still to be read in this round.
-    round: VecDeque<Table>,
+    round: VecDeque<Arc<Table>>,
     next_round: Instant,
+    /// The tables with rows that were held back. Between polls, a round looks only at those rows again.
+    waiting: Vec<Arc<Table>>,
+    next_recheck: Instant,
+    is_recheck: bool,
     cursor: Option<Cursor>,
 }
 
-/// A table, or the query.
-struct Table {
-    /// As SQL.
-    relation: String,
-    name: Option<String>,
-    topic: Arc<str>,
-    partition: serde_json::Value,
+/// Where a table without an offset starts, in the timestamp modes.
+#[derive(Clone, Copy)]
+enum Initial {
+    FirstRow,
+    /// With the time, once the database has been asked for it.
+    Now(Option<i64>),
+    AfterMicros(i64),
 }
 
-struct Cursor {
-    table: Table,
-    statement: Statement,
-    schema: Arc<Schema>,
-    /// Rows that were fetched and held back.
-    rows: Vec<SimpleQueryRow>,
+#[derive(Default)]
+struct TableState {
+    horizon: Horizon,
+    /// The greatest id at the previous poll.
+    greatest_id: Option<i64>,
+    /// Messages that are not repeated.
+    reported: HashSet<String>,
 }
 
 impl Source for PostgresSource {
@@ -72,18 +84,25 @@ impl Source for PostgresSource {
         connection::USER,
         connection::PASSWORD,
         Setting::required("mode", Kind::String, "incrementing, timestamp, timestamp+incrementing or bulk."),
-        Setting::optional("incrementing.column.name", Kind::String, "An integer column that grows with each new row."),
+        Setting::optional(
+            "incrementing.column.name",
+            Kind::String,
+            "An integer column that grows with each new row. By default, the serial or identity column.",
+        ),
+        Setting::optional("incrementing.column.mapping", Kind::List, "The same by table, as pattern:column."),
         Setting::optional(
             "timestamp.column.name",
             Kind::List,
             "Columns with the time of change; the first that is not null counts.",
         ),
-        Setting::with_default(
-            "timestamp.delay.interval.ms",
+        Setting::optional("timestamp.columns.mapping", Kind::List, "The same by table, as pattern:[column|column]."),
+        Setting::optional(
+            "timestamp.initial",
             Kind::Long,
-            "0",
-            "How long to wait for slow transactions.",
+            "A table without an offset starts after this time, in milliseconds since 1970. -1 is now.",
         ),
+        horizon::DELAY,
+        horizon::TRANSACTION_WAIT,
         Setting::with_default("validate.non.null", Kind::Boolean, "true", "Whether these columns must be NOT NULL."),
         Setting::optional(
             "table.whitelist",
@@ -91,9 +110,14 @@ impl Source for PostgresSource {
             "The tables to read, as name or schema.name. By default, all.",
         ),
         Setting::optional("table.blacklist", Kind::List, "The tables to leave out."),
-        Setting::with_default("table.types", Kind::List, "TABLE", "TABLE, VIEW or MATERIALIZED VIEW."),
+        Setting::optional("table.include.list", Kind::List, "Patterns for the tables to read, as schema.name."),
+        Setting::optional("table.exclude.list", Kind::List, "Patterns for the tables to leave out."),
+        Setting::with_default("table.types", Kind::List, "TABLE", "TABLE, VIEW, MATERIALIZED VIEW or FOREIGN TABLE."),
         Setting::with_default("schema.pattern", Kind::String, "%", "A LIKE pattern for schemas."),
+        Setting::with_default("catalog.pattern", Kind::String, "%", "A LIKE pattern for the database."),
         Setting::optional("query", Kind::String, "A SELECT to read instead of tables."),
+        Setting::optional("query.masked", Kind::Password, "The same, hidden in responses."),
+        Setting::optional("query.suffix", Kind::String, "Ends each generated query."),
         Setting::optional(
             "topic.prefix",
             Kind::String,
@@ -102,41 +126,42 @@ impl Source for PostgresSource {
         Setting::with_default("poll.interval.ms", Kind::Long, "5000", "How often to look for new rows."),
         Setting::with_default("batch.max.rows", Kind::Long, "1000", "The rows to fetch at a time."),
         columns::NUMERIC_MAPPING,
+        columns::PRECISION_MAPPING,
         columns::GRANULARITY,
         connection::DIALECT,
         connection::TIME_ZONE,
         connection::QUOTING,
         connection::ATTEMPTS,
         connection::BACKOFF,
+        driver::PROPERTIES,
+        driver::CREDENTIALS_PROVIDER,
+        driver::CALENDAR,
         Setting::superseded("table.poll.interval.ms", "each poll looks for new tables"),
+        Setting::superseded("query.retry.attempts", connection::BACKOFF.documentation),
+        Setting::superseded("transaction.isolation.mode", "each query reads one snapshot of committed rows"),
     ];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
-        if config.get("query").is_some() {
-            config.text("topic.prefix")?;
-        }
-        let mut selections =
-            ["query", "table.whitelist", "table.blacklist"].into_iter().filter(|name| config.get(name).is_some());
-        if let (Some(first), Some(second)) = (selections.next(), selections.next()) {
-            return Err(config.invalid(second, format!("it cannot be combined with {first}")));
-        }
-        let kind = |name: String| match name.to_uppercase().as_str() {
-            "TABLE" | "PARTITIONED TABLE" => Ok("rp"),
-            "VIEW" => Ok("v"),
-            "MATERIALIZED VIEW" => Ok("m"),
-            _ => Err(config.invalid("table.types", "the types are TABLE, VIEW and MATERIALIZED VIEW")),
-        };
-        config.flag("validate.non.null")?;
+        let initial = config.get("timestamp.initial").map(|_| config.number("timestamp.initial", i64::MIN));
         let reader = Reader {
-            config: config.clone(),
+            selection: Selection::new(config)?,
             mode: Mode::new(config)?,
             mapping: Mapping::new(config)?,
-            table_kinds: config.list("table.types").into_iter().map(kind).collect::<Result<_, _>>()?,
-            batch_rows: config.number("batch.max.rows", 1)?,
+            waits: Waits::new(config)?,
+            batch_rows: config.number("batch.max.rows", 1_i32)? as usize,
             poll_interval: config.millis("poll.interval.ms", 1)?,
+            initial: match initial.transpose()? {
+                None => Initial::FirstRow,
+                Some(-1) => Initial::Now(None),
+                Some(millis) => Initial::AfterMicros(millis.saturating_mul(1000)),
+            },
             offsets: Offsets::default(),
+            states: HashMap::new(),
             round: VecDeque::new(),
             next_round: Instant::now(),
+            waiting: Vec::new(),
+            next_recheck: Instant::now(),
+            is_recheck: false,
             cursor: None,
         };
         Ok(Self { database: Database::new(config)?, reader, client: None })
@@ -159,133 +184,206 @@ impl Source for PostgresSource {
             Some(client) => client,
             absent => absent.insert(self.database.connect().await?),
         };
-        self.reader.poll(client).await
+        let batch = self.reader.poll(client).await?;
+        self.reader.offsets.apply(batch.offsets.clone());
+        Ok(batch)
     }
 }
 
 impl Reader {
     async fn poll(&mut self, client: &Client) -> anyhow::Result<SourceBatch> {
         if let Some(cursor) = self.cursor.take() {
-            let relation = cursor.table.description();
-            return self.fetch(client, cursor).await.with_context(|| format!("cannot read {relation}"));
+            let table = Arc::clone(&cursor.table);
+            return self.fetch(client, cursor).await.with_context(|| format!("cannot read {}", table.description()));
         }
+        let mut batch = SourceBatch::default();
         if let Some(table) = self.round.pop_front() {
-            let relation = table.description();
-            self.cursor = Some(self.open(client, table).await.with_context(|| format!("cannot read {relation}"))?);
-        } else if Instant::now() < self.next_round {
-            sleep_until(self.next_round.min(Instant::now() + MAX_IDLE_WAIT)).await;
-        } else {
+            let description = table.description();
+            // The transaction keeps the columns from changing. The cursor needs a snapshot from after the horizon.
+            client.batch_execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY").await?;
+            let opened = self.open(client, table, &mut batch).await;
+            self.cursor = opened.with_context(|| format!("cannot read {description}"))?;
+            if self.cursor.is_none() {
+                client.batch_execute("COMMIT").await?;
+            }
+        } else if self.next_round <= Instant::now() {
             self.next_round = Instant::now() + self.poll_interval;
-            self.round = self.tables(client).await?;
+            self.round = self.selection.tables(client).await?.into_iter().map(Arc::new).collect();
+            (self.waiting, self.is_recheck) = (Vec::new(), false);
+            let relations: HashSet<_> = self.round.iter().map(|table| &table.relation).collect();
+            self.states.retain(|relation, _| relations.contains(relation));
+        } else if !self.waiting.is_empty() && self.next_recheck <= Instant::now() {
+            (self.round, self.is_recheck) = (std::mem::take(&mut self.waiting).into(), true);
+        } else {
+            sleep_until(self.next_round.min(Instant::now() + MAX_IDLE_WAIT)).await;
         }
-        Ok(SourceBatch::default())
+        Ok(batch)
     }
 
-    async fn tables(&self, client: &Client) -> anyhow::Result<VecDeque<Table>> {
-        let prefix = self.config.get("topic.prefix").unwrap_or_default();
-        if let Some(query) = self.config.get("query") {
-            let relation = format!("({}\n)", query.trim_end_matches(';'));
-            return Ok(
-                [Table { relation, name: None, topic: prefix.into(), partition: json!({"query": "query"}) }].into()
-            );
-        }
-        let (included, excluded) = (self.config.list("table.whitelist"), self.config.list("table.blacklist"));
-        let (mut tables, mut missing) = (BTreeMap::new(), included.clone());
-        for row in client.query(LIST_TABLES, &[&self.table_kinds, &self.config.text("schema.pattern")?]).await? {
-            let (schema, name): (String, String) = (row.try_get(0)?, row.try_get(1)?);
-            let (qualified, relation) = (format!("{schema}.{name}"), format!("{}.{}", quote(&schema)?, quote(&name)?));
-            let is_this = |listed: &String| [&name, &qualified, &relation].contains(&listed);
-            missing.retain(|listed| !is_this(listed));
-            if (included.is_empty() || included.iter().any(is_this)) && !excluded.iter().any(is_this) {
-                let (topic, partition) =
-                    (format!("{prefix}{name}").into(), json!({"protocol": "1", "table": qualified}));
-                let other = tables.insert(name.clone(), Table { relation, name: Some(name.clone()), topic, partition });
-                ensure!(other.is_none(), "several schemas have a table {name}; name its schema in table.whitelist");
+    /// `None` if no row is ready.
+    async fn open(
+        &mut self,
+        client: &Client,
+        table: Arc<Table>,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Option<Cursor>> {
+        let statement = client.prepare(&format!("SELECT * FROM {} s", table.relation)).await?;
+        let attributes = attributes(client, &table).await?;
+        let order = self.mode.order(&table, &attributes)?;
+        let after = self.start(client, &table, &order, batch).await?;
+        let Some(horizon) = self.horizon(client, &table, &order, after, batch).await? else { return Ok(None) };
+        let mut limits = Limits { batch_rows: self.batch_rows, horizon, min_unit_micros: 1 };
+        let not_null: HashSet<_> = attributes.iter().filter(|each| each.is_not_null).map(|each| &*each.name).collect();
+        let mut columns = Vec::new();
+        for column in statement.columns() {
+            if *column.type_() == Sql::DATE && order.timestamp_columns.iter().any(|name| name == column.name()) {
+                limits.min_unit_micros = LONGEST_DAY_MICROS;
+                let (name, description) = (column.name(), table.description());
+                let warning = format!("column {name:?} of {description} is a date, so rows are read on the next day");
+                self.state(&table).once(warning, |warning| tracing::warn!("{warning}"));
             }
+            columns.push(self.mapping.column(column, !not_null.contains(column.name())));
         }
-        ensure!(missing.is_empty(), "table.whitelist names tables that do not exist: {}", missing.join(", "));
-        Ok(tables.into_values().collect())
+        Cursor::declare(client, table, columns, &order, after, limits).await.map(Some)
     }
 
-    /// The transaction keeps the table's columns from changing under the cursor.
-    async fn open(&self, client: &Client, table: Table) -> anyhow::Result<Cursor> {
-        let after = self.offsets.get(&table.partition).map(Place::from_offset).transpose()?.unwrap_or_default();
-        let select = self.mode.select(&table.relation, after);
-        client.batch_execute("BEGIN READ ONLY").await?;
-        let statement = client.prepare(&select).await?;
-        let mut not_null: Vec<String> = Vec::new();
-        if table.name.is_some() {
-            not_null = client.query_scalar(NOT_NULL_COLUMNS, &[&table.relation]).await?;
-            let Mode { timestamp_columns, incrementing_column, .. } = &self.mode;
-            for columns in [timestamp_columns.as_slice(), incrementing_column.as_slice()] {
-                let is_valid = columns.is_empty() || columns.iter().any(|name| not_null.contains(name));
-                ensure!(
-                    is_valid || !self.config.flag("validate.non.null")?,
-                    "{} may be null; add NOT NULL, or set validate.non.null=false to skip such rows",
-                    columns.join(", ")
-                );
-            }
+    /// The place after which rows are new.
+    async fn start(
+        &mut self,
+        client: &Client,
+        table: &Table,
+        order: &Order,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Place> {
+        if let Some(offset) = self.offsets.get(&table.partition) {
+            return Place::from_offset(offset);
         }
-        let field = |column: &tokio_postgres::Column| {
-            let optional = !not_null.iter().any(|name| name == column.name());
-            Field { name: column.name().into(), schema: Arc::new(self.mapping.schema(column).with_optional(optional)) }
+        let micros = match self.initial {
+            _ if order.timestamp_columns.is_empty() => return Ok(Place::default()),
+            Initial::FirstRow => return Ok(Place::default()),
+            Initial::AfterMicros(micros) => return Ok(Place { timestamp_micros: Some(micros), incrementing: None }),
+            Initial::Now(Some(micros)) => micros,
+            Initial::Now(None) => client.query_typed_one(NOW_MICROS, &[]).await?.try_get(0)?,
         };
-        let columns = statement.columns();
-        let mut schema = Schema::new(Type::Struct(columns[..columns.len() - 2].iter().map(field).collect()));
-        schema.name.clone_from(&table.name);
-        client.execute(&format!("DECLARE rows NO SCROLL CURSOR FOR {select}"), &[]).await?;
-        Ok(Cursor { table, statement, schema: Arc::new(schema), rows: Vec::new() })
+        // Without an offset, a restart would take a later time and skip the rows in between.
+        let place = Place { timestamp_micros: Some(micros), incrementing: None };
+        self.initial = Initial::Now(Some(micros));
+        batch.offsets.insert(table.partition.clone(), place.to_offset());
+        Ok(place)
+    }
+
+    /// How far the table is complete; `None` if that is known to add no row.
+    async fn horizon(
+        &mut self,
+        client: &Client,
+        table: &Arc<Table>,
+        order: &Order,
+        after: Place,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Option<i64>> {
+        if order.is_bulk() {
+            return Ok(Some(i64::MAX));
+        }
+        let (mut waits, is_recheck) = (self.waits, self.is_recheck);
+        let select_id = order.select_greatest_id(&table.relation, after.incrementing.filter(|_| table.is_computed));
+        // Timestamps are delayed in their bound, and ids by waiting.
+        let delay = if select_id.is_none() { std::mem::take(&mut waits.delay) } else { Duration::ZERO };
+        let state = self.state(table);
+        let bound = match &select_id {
+            Some(select) if !is_recheck => match state.new_id(client, select, table, after, batch).await? {
+                None => return Ok(None),
+                id => id,
+            },
+            _ => {
+                // Planning the subquery locks the table's partitions too.
+                let select = format!("{NOW_MICROS}, (SELECT 1 FROM {} s LIMIT 0)", table.relation);
+                let now: i64 = client.query_typed_one(&select, &[]).await?.try_get(0)?;
+                (!is_recheck).then(|| now - delay.as_micros() as i64)
+            }
+        };
+        let (transactions, previous) = (waits.open_transactions(client).await?, state.horizon.settled());
+        for (transaction, stall) in state.horizon.observe(Instant::now(), bound, &transactions, waits) {
+            let (transaction, table, setting) =
+                (transaction.description(), table.description(), horizon::TRANSACTION_WAIT.name);
+            match stall {
+                Stall::Waiting => tracing::warn!("new rows of {table} wait for {transaction}, which writes to it"),
+                Stall::Abandoned => batch.report_gap(format!(
+                    "{transaction} has been writing to {table} for longer than {setting}, \
+                     and the rows that it commits may be missed"
+                )),
+            }
+        }
+        let settled = state.horizon.settled();
+        if state.horizon.is_waiting() {
+            self.waiting.push(Arc::clone(table));
+            self.next_recheck = Instant::now() + RECHECK_INTERVAL;
+        }
+        let has_rows = if select_id.is_some() { after.incrementing < settled } else { settled != previous };
+        Ok(settled.filter(|_| has_rows))
     }
 
     async fn fetch(&mut self, client: &Client, mut cursor: Cursor) -> anyhow::Result<SourceBatch> {
-        let held_back = cursor.rows.len();
-        for message in client.simple_query(&format!("FETCH {} FROM rows", self.batch_rows)).await? {
-            if let SimpleQueryMessage::Row(row) = message {
-                cursor.rows.push(row);
+        let mut batch = cursor.next_batch(client).await?;
+        for column in &mut cursor.columns {
+            if let Some(loss) = column.take_loss() {
+                let gap = format!("column {:?} of {} {loss}", column.field.name, cursor.table.description());
+                self.state(&cursor.table).once(gap, |gap| batch.report_gap(gap));
             }
         }
-        let is_end = cursor.rows.len() - held_back < self.batch_rows as usize;
-        let places = cursor.rows.iter().map(place).collect::<anyhow::Result<Vec<_>>>()?;
-        let (count, covered) = cut(&places, is_end);
-        let mut batch = SourceBatch::default();
-        for (row, place) in cursor.rows.drain(..count).zip(places) {
-            let mut fields = Fields::with_capacity(row.len());
-            for (index, (field, column)) in cursor.schema.fields().iter().zip(cursor.statement.columns()).enumerate() {
-                let value =
-                    row.try_get(index)?.map_or(Ok(Value::Null), |text| self.mapping.value(text, column, &field.schema));
-                let invalid = |error| {
-                    InvalidRecord(format!("column {:?} of the row at {}: {error:#}", field.name, place.to_offset()))
-                };
-                let is_unique = fields.insert(Arc::clone(&field.name), value.map_err(invalid)?).is_none();
-                ensure!(is_unique, "two columns are named {:?}", field.name);
-            }
-            batch.records.push(Record::new(
-                Arc::clone(&cursor.table.topic),
-                Data::new(&cursor.schema, Value::Object(Box::new(fields))),
-            ));
-        }
-        if let Some(place) = covered {
-            batch.offsets.insert(cursor.table.partition.clone(), place.to_offset());
-            self.offsets.apply(batch.offsets.clone());
-        }
-        if is_end {
+        if cursor.is_end {
             client.batch_execute("COMMIT").await?;
         } else {
             self.cursor = Some(cursor);
         }
         Ok(batch)
     }
-}
 
-impl Table {
-    fn description(&self) -> String {
-        if self.name.is_some() { format!("table {}", self.relation) } else { "the query".to_owned() }
+    fn state(&mut self, table: &Table) -> &mut TableState {
+        self.states.entry(table.relation.clone()).or_default()
     }
 }
 
-fn place(row: &SimpleQueryRow) -> anyhow::Result<Place> {
-    let number = |index: usize| {
-        row.try_get(index)?.map(str::parse).transpose().context("incrementing.column.name is not an integer column")
-    };
-    Ok(Place { timestamp_micros: number(row.len() - 2)?, incrementing: number(row.len() - 1)? })
+impl TableState {
+    /// The table's greatest id, if it is above the offset.
+    async fn new_id(
+        &mut self,
+        client: &Client,
+        select: &str,
+        table: &Table,
+        after: Place,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Option<i64>> {
+        let text: Option<String> = client.query_typed_one(select, &[]).await?.try_get(0)?;
+        let id =
+            text.map(|text| text.parse()).transpose().context("incrementing.column.name is not an integer column")?;
+        let previous = self.greatest_id.replace(id.unwrap_or(i64::MIN));
+        if let (Some(previous), Some(id), Some(offset)) = (previous, id, after.incrementing)
+            && previous < id
+            && id <= offset
+        {
+            let gap = format!(
+                "{} has new rows with ids up to the offset {offset}, which are not read; \
+                 if its ids started again, reset the connector's offsets",
+                table.description()
+            );
+            self.once(gap, |gap| batch.report_gap(gap));
+        }
+        Ok(id.filter(|_| id > after.incrementing))
+    }
+
+    fn once(&mut self, message: String, report: impl FnOnce(String)) {
+        if self.reported.insert(message.clone()) {
+            report(message);
+        }
+    }
+}
+
+async fn attributes(client: &Client, table: &Table) -> anyhow::Result<Vec<Attribute>> {
+    if table.name.is_none() {
+        return Ok(Vec::new());
+    }
+    let rows = client.query_typed(ATTRIBUTES, &[(&table.relation, Sql::TEXT)]).await?;
+    rows.iter()
+        .map(|row| Ok(Attribute { name: row.try_get(0)?, is_not_null: row.try_get(1)?, is_serial: row.try_get(2)? }))
+        .collect()
 }

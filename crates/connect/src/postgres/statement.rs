@@ -2,20 +2,26 @@
 
 use std::borrow::Cow;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 
-use super::quote;
+use super::names::Case;
 use crate::{Config, ConfigError, Data, Record, Schema, Type, Value};
 
 const KAFKA_KEY_COLUMNS: [&str; 3] = ["__connect_topic", "__connect_partition", "__connect_offset"];
 
+/// Ends an error's message.
+pub(super) const DOTTED_TOPIC_ADVICE: &str =
+    r#"; if a topic's dots belong to the table's name, write "${topic}" with the quotes in table.name.format"#;
+
 pub(super) struct Planner {
-    /// The schema, if any, and the table. They are split before the topic is inserted, which may contain dots.
-    table_format: Vec<String>,
+    table_format: String,
+    case: Case,
     insert_mode: InsertMode,
     key_mode: KeyMode,
     key_fields: Vec<String>,
     included_fields: Vec<String>,
+    epoch_fields: Vec<String>,
+    string_column: Option<String>,
     deletes: bool,
 }
 
@@ -35,19 +41,21 @@ enum KeyMode {
 }
 
 pub(super) struct Plan<'a> {
-    pub(super) sql: String,
+    mode: InsertMode,
     pub(super) is_delete: bool,
     /// One for each parameter; those of the primary key come first.
     pub(super) cells: Vec<Cell<'a>>,
     key_count: usize,
-    table: String,
+    table: &'a str,
 }
 
 pub(super) struct Cell<'a> {
     /// Quoted.
-    column: String,
+    pub(super) column: String,
     pub(super) value: Cow<'a, Value>,
     pub(super) schema: Option<&'a Schema>,
+    /// Whether `timestamp.fields.list` names it.
+    pub(super) is_epoch_time: bool,
 }
 
 impl Planner {
@@ -61,13 +69,18 @@ impl Planner {
             ("record_value", KeyMode::RecordValue),
         ];
         let mut planner = Self {
-            table_format: config.text("table.name.format")?.splitn(2, '.').map(str::to_owned).collect(),
+            table_format: config.text("table.name.format")?.to_owned(),
+            case: Case::new(config)?,
             insert_mode: config.choice("insert.mode", &insert_modes)?,
             key_mode: config.choice("pk.mode", &key_modes)?,
             key_fields: config.list("pk.fields"),
             included_fields: config.list("fields.whitelist"),
+            epoch_fields: config.list("timestamp.fields.list"),
+            string_column: config.get("string.output.value.column.name").map(str::to_owned),
             deletes: config.flag("delete.enabled")?,
         };
+        let example = planner.table_format.replace("${topic}", "t");
+        planner.case.quote_table(&example).map_err(|error| config.invalid("table.name.format", error))?;
         if planner.key_mode == KeyMode::Kafka && planner.key_fields.is_empty() {
             planner.key_fields = KAFKA_KEY_COLUMNS.map(str::to_owned).into();
         }
@@ -85,9 +98,16 @@ impl Planner {
         }
     }
 
-    pub(super) fn plan<'a>(&self, record: &'a Record) -> anyhow::Result<Plan<'a>> {
-        let parts = self.table_format.iter().map(|part| quote(&part.replace("${topic}", &record.topic)));
-        let table = parts.collect::<Result<Vec<_>, _>>()?.join(".");
+    /// The quoted table of a topic. As in the JDBC connector, the topic's dots separate names too.
+    pub(super) fn table(&self, topic: &str) -> anyhow::Result<String> {
+        let name = self.table_format.replace("${topic}", topic);
+        self.case.quote_table(&name).map_err(|error| {
+            let advice = if topic.contains('.') { DOTTED_TOPIC_ADVICE } else { "" };
+            anyhow!("{name} is not the name of a table: {error}{advice}")
+        })
+    }
+
+    pub(super) fn plan<'a>(&self, record: &'a Record, table: &'a str) -> anyhow::Result<Plan<'a>> {
         let is_delete = record.value.value == Value::Null;
         ensure!(self.deletes || !is_delete, "the value is null; set delete.enabled=true, or filter tombstones out");
         let mut cells = self.key_cells(record)?;
@@ -97,7 +117,11 @@ impl Planner {
             bail!("the primary key field {} is null or absent", cell.column);
         }
         if !is_delete {
-            for cell in fields(&record.value, &self.included_fields)? {
+            let values = match (&record.value.value, &self.string_column) {
+                (Value::String(_), Some(name)) => vec![self.whole(name, &record.value)?],
+                _ => self.fields(&record.value, &self.included_fields)?,
+            };
+            for cell in values {
                 if cells[..key_count].iter().all(|key| key.column != cell.column) {
                     cells.push(cell);
                 }
@@ -105,9 +129,7 @@ impl Planner {
         }
         let needed = if self.insert_mode == InsertMode::Update && !is_delete { key_count + 1 } else { 1 };
         ensure!(cells.len() >= needed, "the value has no fields to write");
-        let mut plan = Plan { sql: String::new(), is_delete, cells, key_count, table };
-        plan.sql = plan.write_sql(self.insert_mode);
-        Ok(plan)
+        Ok(Plan { mode: self.insert_mode, is_delete, cells, key_count, table })
     }
 
     fn key_cells<'a>(&self, record: &'a Record) -> anyhow::Result<Vec<Cell<'a>>> {
@@ -117,43 +139,47 @@ impl Planner {
                 let (partition, offset) = record.partition.zip(record.offset).context("the record has no offset")?;
                 let values =
                     [Value::String(record.topic.to_string()), Value::Int(partition.into()), Value::Int(offset.0)];
-                let cell = |(name, value): (&String, _)| {
-                    Ok(Cell { column: quote(name)?, value: Cow::Owned(value), schema: None })
-                };
+                let cell = |(name, value): (&String, _)| self.cell(name, Cow::Owned(value), None);
                 return self.key_fields.iter().zip(values).map(cell).collect();
             }
             KeyMode::RecordKey if !matches!(record.key.value, Value::Object(_)) => {
                 let [name] = &self.key_fields[..] else {
                     bail!("the key is {}, so pk.fields must name one column", record.key.value.type_name());
                 };
-                return Ok(vec![Cell {
-                    column: quote(name)?,
-                    value: Cow::Borrowed(&record.key.value),
-                    schema: record.key.schema.as_deref(),
-                }]);
+                return Ok(vec![self.whole(name, &record.key)?]);
             }
             KeyMode::RecordKey => &record.key,
             KeyMode::RecordValue => &record.value,
         };
-        let cells = fields(data, &self.key_fields)?;
+        let cells = self.fields(data, &self.key_fields)?;
         ensure!(cells.len() >= self.key_fields.len(), "the record lacks a field of pk.fields");
         Ok(cells)
     }
-}
 
-/// The fields with these names, or all if there are no names.
-fn fields<'a>(data: &'a Data, names: &[String]) -> anyhow::Result<Vec<Cell<'a>>> {
-    let Value::Object(fields) = &data.value else {
-        bail!("the value must be a struct or a JSON object, not {}", data.value.type_name());
-    };
-    let mut cells = Vec::with_capacity(fields.len());
-    for (name, value) in
-        fields.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|listed| **listed == ***name))
-    {
-        let schema = data.schema.as_ref().and_then(|schema| schema.member(name)).map(|schema| &**schema);
-        cells.push(Cell { column: quote(name)?, value: Cow::Borrowed(value), schema });
+    /// The fields with these names, or all if there are no names.
+    fn fields<'a>(&self, data: &'a Data, names: &[String]) -> anyhow::Result<Vec<Cell<'a>>> {
+        let Value::Object(fields) = &data.value else {
+            bail!("the value must be a struct or a JSON object, not {}", data.value.type_name());
+        };
+        let mut cells = Vec::with_capacity(fields.len());
+        for (name, value) in
+            fields.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|listed| **listed == ***name))
+        {
+            let schema = data.schema.as_ref().and_then(|schema| schema.member(name)).map(|schema| &**schema);
+            cells.push(self.cell(name, Cow::Borrowed(value), schema)?);
+        }
+        Ok(cells)
     }
-    Ok(cells)
+
+    /// A key or a value that fills one column.
+    fn whole<'a>(&self, name: &str, data: &'a Data) -> anyhow::Result<Cell<'a>> {
+        self.cell(name, Cow::Borrowed(&data.value), data.schema.as_deref())
+    }
+
+    fn cell<'a>(&self, name: &str, value: Cow<'a, Value>, schema: Option<&'a Schema>) -> anyhow::Result<Cell<'a>> {
+        let is_epoch_time = self.epoch_fields.iter().any(|listed| listed == name);
+        Ok(Cell { column: self.case.quote(name)?, value, schema, is_epoch_time })
+    }
 }
 
 impl Plan<'_> {
@@ -172,22 +198,32 @@ impl Plan<'_> {
     }
 
     /// New columns allow null, which the existing rows get.
-    pub(super) fn add_columns(&self) -> String {
+    pub(super) fn add_columns(&self, is_missing: impl Fn(&str) -> bool) -> String {
         let additions: Vec<_> = self
             .cells
             .iter()
+            .filter(|cell| is_missing(&cell.column))
             .map(|cell| format!("ADD COLUMN IF NOT EXISTS {} {}", cell.column, cell.sql_type()))
             .collect();
         format!("ALTER TABLE {} {}", self.table, additions.join(", "))
     }
 
-    fn write_sql(&self, mode: InsertMode) -> String {
-        let (table, (keys, others)) = (&self.table, self.cells.split_at(self.key_count));
+    pub(super) fn is_update(&self) -> bool {
+        self.mode == InsertMode::Update && !self.is_delete
+    }
+
+    /// `needs_zone` tells by its index whether a parameter is an instant that the server converts to local time.
+    pub(super) fn sql(&self, needs_zone: impl Fn(usize) -> bool) -> String {
+        let (mode, table, (keys, others)) = (self.mode, self.table, self.cells.split_at(self.key_count));
+        let parameter = |number: usize| match needs_zone(number - 1) {
+            true => format!("${number}::timestamptz::timestamp"),
+            false => format!("${number}"),
+        };
         let equations = |cells: &[Cell<'_>], first: usize, separator: &str| {
             cells
                 .iter()
                 .zip(first..)
-                .map(|(cell, number)| format!("{} = ${number}", cell.column))
+                .map(|(cell, number)| format!("{} = {}", cell.column, parameter(number)))
                 .collect::<Vec<_>>()
                 .join(separator)
         };
@@ -201,7 +237,7 @@ impl Plan<'_> {
                 equations(keys, 1, " AND ")
             );
         }
-        let parameters: Vec<_> = (1..=self.cells.len()).map(|number| format!("${number}")).collect();
+        let parameters: Vec<_> = (1..=self.cells.len()).map(parameter).collect();
         let insert = format!("INSERT INTO {table} ({}) VALUES ({})", columns(&self.cells), parameters.join(", "));
         match mode {
             InsertMode::Upsert if others.is_empty() => format!("{insert} ON CONFLICT ({}) DO NOTHING", columns(keys)),
@@ -221,6 +257,9 @@ fn columns(cells: &[Cell<'_>]) -> String {
 
 impl Cell<'_> {
     fn sql_type(&self) -> &'static str {
+        if self.is_epoch_time {
+            return "timestamp";
+        }
         let Some(schema) = self.schema else {
             return match *self.value {
                 Value::Boolean(_) => "boolean",
@@ -262,15 +301,17 @@ mod tests {
             .map_or(Value::Null, |field| Value::object([("id".into(), Value::Int(1)), (field.into(), Value::Int(2))]));
         let mut record = Record::new("a.b".into(), Data { schema: None, value });
         record.key.value = Value::Int(1);
-        let plan =
-            Planner::new(&config.unwrap()).map_err(anyhow::Error::from).and_then(|planner| planner.plan(&record));
-        plan.map_or_else(|error| error.to_string(), |plan| plan.sql)
+        let sql = |planner: Planner| Ok(planner.plan(&record, &planner.table(&record.topic)?)?.sql(|_| false));
+        Planner::new(&config.unwrap())
+            .map_err(anyhow::Error::from)
+            .and_then(sql)
+            .unwrap_or_else(|error| error.to_string())
     }
 
     #[test]
     fn names_from_records_stay_names() {
         assert_eq!(
-            check("table.name.format=s.${topic}", Some("x\"); --")),
+            check(r#"table.name.format=s."${topic}""#, Some("x\"); --")),
             r#"INSERT INTO "s"."a.b" ("id", "x""); --") VALUES ($1, $2)"#
         );
         assert!(check("", Some(&"x".repeat(64))).contains("not a valid name"));
@@ -283,8 +324,8 @@ mod tests {
             keyed("insert.mode=upsert", Some("x")).ends_with(r#"ON CONFLICT ("id") DO UPDATE SET "x" = EXCLUDED."x""#)
         );
         assert!(keyed("insert.mode=upsert fields.whitelist=id", Some("x")).ends_with("DO NOTHING"));
-        assert_eq!(keyed("insert.mode=update", Some("x")), r#"UPDATE "a.b" SET "x" = $2 WHERE "id" = $1"#);
-        assert_eq!(keyed("delete.enabled=true", None), r#"DELETE FROM "a.b" WHERE "id" = $1"#);
+        assert_eq!(keyed("insert.mode=update", Some("x")), r#"UPDATE "a"."b" SET "x" = $2 WHERE "id" = $1"#);
+        assert_eq!(keyed("delete.enabled=true", None), r#"DELETE FROM "a"."b" WHERE "id" = $1"#);
         assert!(keyed("", None).contains("set delete.enabled=true"));
         assert!(check("pk.mode=record_value pk.fields=id,other", Some("x")).contains("lacks a field"));
         assert!(check("insert.mode=upsert", Some("x")).contains("needs a pk.mode"));
