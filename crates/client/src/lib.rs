@@ -22,13 +22,14 @@ mod settings;
 mod tests;
 mod transport;
 mod view;
+mod warning;
 
 pub use admin::{Admin, AdminError, ApiError};
 pub use client::{Client, Fetched, ProducedBatch};
 pub use connection::{Connection, CorrelationId, Options};
 pub use consumer::{
     ConsumeError, Consumer, ConsumerConfig, ConsumerEvent, ConsumerRecord, GroupMetadata, GroupProtocol,
-    OffsetAndMetadata, RebalanceListener, Start, TopicPartition,
+    OffsetAndMetadata, PositionReset, RebalanceListener, ResetCause, Start, TopicPartition,
 };
 pub use error::ClientError;
 pub use producer::{
@@ -38,6 +39,11 @@ pub use producer::{
 pub use security::Security;
 pub use settings::{SettingError, Settings};
 pub use view::{ClusterView, PartitionView, TopicView};
+// The types of the records' fields, so that an application needs no other crate.
+pub use vltava_protocol::batch::RecordHeader;
+pub use vltava_types::{Offset, TimestampMs};
+#[doc(hidden)]
+pub use warning::warn as log_warning;
 
 /// No batch may unfold to more than this.
 const MAX_UNCOMPRESSED_BYTES: usize = 256 * 1024 * 1024;

@@ -183,6 +183,8 @@ fn main() -> ExitCode {
 
 /// Runs what talks to brokers, on one thread.
 fn talk(command: impl AsyncFnOnce(&mut Console<'static>) -> u8) -> ExitCode {
+    // The commands report failures themselves. Without a subscriber, the client would also write its warnings.
+    let _quiet = tracing::subscriber::set_default(tracing_subscriber::registry());
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => ExitCode::from(runtime.block_on(command(&mut Console::of_process()))),
         Err(error) => {

@@ -34,12 +34,21 @@ pub(super) struct Aborted {
     pub(super) first_offset: i64,
 }
 
+/// Bounds what a step decompresses, unless one batch is larger.
+const BYTES_PER_STEP: usize = 1 << 20;
+
+pub(super) fn payload_size(key: Option<&Bytes>, value: Option<&Bytes>) -> usize {
+    key.map_or(0, Bytes::len) + value.map_or(0, Bytes::len)
+}
+
 /// What a fetch of one partition gave.
 #[derive(Debug, Default)]
 pub(super) struct Decoded {
     pub(super) records: Vec<ConsumerRecord>,
     /// Behind the last whole batch.
     pub(super) next_offset: Option<Offset>,
+    /// The leader epoch and base offset of each batch whose epoch differs from the one before.
+    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 /// Reads the records of a fetch from `from` on, a few batches at a time: decoded records take several times the memory
@@ -74,10 +83,10 @@ impl Decoder {
     pub(super) fn decode(&mut self) -> Result<Decoded, RecordError> {
         let bytes = std::mem::take(&mut self.bytes);
         let mut decoded = Decoded::default();
-        let mut position = 0;
+        let (mut position, mut payload_bytes) = (0, 0);
         for view in batch::batches(&bytes) {
             let Ok(view) = view else { break };
-            if decoded.records.len() >= RECORDS_PER_STEP {
+            if decoded.records.len() >= RECORDS_PER_STEP || payload_bytes >= BYTES_PER_STEP {
                 self.bytes = bytes.slice(position..);
                 break;
             }
@@ -87,6 +96,9 @@ impl Decoder {
             let batch = bytes.slice(position..position + size);
             position += size;
             decoded.next_offset = decoded.next_offset.max(Some(header.next_offset()));
+            if decoded.epochs.last().is_none_or(|(epoch, _)| *epoch != header.partition_leader_epoch) {
+                decoded.epochs.push((header.partition_leader_epoch, header.base_offset));
+            }
             while let Some(next) = self.aborted.pop_if(|next| next.first_offset <= header.last_offset().0) {
                 self.aborting.insert(next.producer_id);
             }
@@ -107,6 +119,7 @@ impl Decoder {
             for record in batch::records(&batch, MAX_UNCOMPRESSED_BYTES)? {
                 let record = record?;
                 if record.offset >= self.from {
+                    payload_bytes += payload_size(record.key.as_ref(), record.value.as_ref());
                     decoded.records.push(ConsumerRecord {
                         topic: Arc::clone(&self.topic),
                         partition: self.partition,

@@ -23,9 +23,10 @@ use vltava_protocol::messages::{
     decode_consumer_protocol_assignment, decode_consumer_protocol_subscription, encode_consumer_protocol_assignment,
     encode_consumer_protocol_subscription,
 };
-use vltava_types::{ErrorCode, Offset, Uuid};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
 use super::assignor::{Assignor, Subscriber};
+use super::offsets::CommittedOffset;
 use super::positions::TopicPartition;
 use super::{ConsumeError, ConsumerConfig, GroupProtocol, OffsetAndMetadata};
 use crate::error::{check, is_retriable};
@@ -337,12 +338,12 @@ impl Group {
 
     /// Commits, trying again while that can help, at most `patience` long. Of several commits the one that was made last
     /// counts, in whatever order they are awaited: the others end without an error, and may not have been sent.
-    pub(super) fn commit<O: Into<OffsetAndMetadata> + Send>(
+    pub(super) fn commit(
         &self,
         membership: Option<Membership>,
-        offsets: BTreeMap<TopicPartition, O>,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
         patience: Duration,
-    ) -> impl Future<Output = Result<(), ConsumeError>> + Send + use<O> {
+    ) -> impl Future<Output = Result<(), ConsumeError>> + Send + use<> {
         let group = self.clone();
         let number = self.newest_commit.fetch_add(1, Ordering::Relaxed) + 1;
         async move { group.commit_as(number, membership, offsets, patience).await }
@@ -357,15 +358,15 @@ impl Group {
         &self,
         number: u64,
         membership: Option<Membership>,
-        offsets: BTreeMap<TopicPartition, impl Into<OffsetAndMetadata>>,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
         patience: Duration,
     ) -> Result<(), ConsumeError> {
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-        for (partition, offset) in offsets {
-            let OffsetAndMetadata { offset, metadata } = offset.into();
+        for (partition, CommittedOffset { value: OffsetAndMetadata { offset, metadata }, leader_epoch }) in offsets {
             let committed = make!(OffsetCommitRequestPartition {
                 partition_index: partition.partition,
                 committed_offset: offset.0,
+                committed_leader_epoch: leader_epoch.0,
                 committed_metadata: Some(metadata.as_str().into()),
             });
             match topics.last_mut().filter(|topic| topic.name.as_str() == partition.topic) {
@@ -413,7 +414,7 @@ impl Group {
     pub(super) async fn committed(
         &self,
         partitions: &[TopicPartition],
-    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ConsumeError> {
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ConsumeError> {
         let mut topics: Vec<OffsetFetchRequestTopic> = Vec::new();
         for partition in partitions {
             match topics.iter_mut().find(|topic| topic.name.as_str() == partition.topic) {
@@ -441,7 +442,7 @@ impl Group {
     async fn committed_once(
         &self,
         request: &OffsetFetchRequest,
-    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
         let timeout = self.config.connection.timeout;
         let response = self.call(Purpose::Heartbeat, OFFSET_FETCH_VERSION, request, timeout).await?;
         check(response.error_code)?;
@@ -452,7 +453,9 @@ impl Group {
                 if told.committed_offset >= 0 {
                     let partition = TopicPartition::new(topic.name.as_str(), told.partition_index);
                     let metadata = told.metadata.as_deref().unwrap_or_default().to_owned();
-                    committed.insert(partition, OffsetAndMetadata { offset: Offset(told.committed_offset), metadata });
+                    let value = OffsetAndMetadata { offset: Offset(told.committed_offset), metadata };
+                    let leader_epoch = LeaderEpoch(told.committed_leader_epoch);
+                    committed.insert(partition, CommittedOffset { value, leader_epoch });
                 }
             }
         }
@@ -528,7 +531,8 @@ mod tests {
         let group = Group::new(network, config, "g");
         // Its address is not known, so that whatever is sent fails.
         *group.coordinator.lock() = Some(1);
-        let offsets = |offset| BTreeMap::from([(TopicPartition::new("t", 0), Offset(offset))]);
+        let committed = |offset| CommittedOffset { value: Offset(offset).into(), leader_epoch: LeaderEpoch::NONE };
+        let offsets = |offset| BTreeMap::from([(TopicPartition::new("t", 0), committed(offset))]);
         let old = group.commit(None, offsets(500), Duration::ZERO);
         let new = group.commit(None, offsets(1_000), Duration::ZERO);
         old.await.expect("nothing to do any more");

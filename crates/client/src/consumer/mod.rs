@@ -6,15 +6,20 @@
 pub mod assignor;
 mod config;
 mod decode;
+mod epochs;
 mod group;
 mod news;
 mod offsets;
 mod positions;
 mod rebalance;
 mod reconciliation;
+mod resets;
 mod session;
+mod stream;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod truncation_tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,6 +37,7 @@ use crate::network::Network;
 use crate::{ClientError, ClusterView, Security, SettingError, Settings};
 use group::{Group, Joined, Membership, Signal};
 use news::{Event, News};
+use offsets::CommittedOffset;
 use positions::{Asked, Positions};
 use session::Session;
 
@@ -40,6 +46,7 @@ pub use decode::ConsumerRecord;
 pub use offsets::{GroupMetadata, OffsetAndMetadata};
 pub use positions::{Start, TopicPartition};
 pub use rebalance::{ConsumerEvent, RebalanceListener};
+pub use resets::{PositionReset, ResetCause};
 
 /// A consumer that cannot go on as it is.
 #[derive(Debug, thiserror::Error)]
@@ -135,7 +142,7 @@ enum MemberState {
     Joining {
         since: Instant,
         /// How far it had come in the generation that it leaves, if it commits by itself.
-        last_commit: Option<(Membership, BTreeMap<TopicPartition, Offset>)>,
+        last_commit: Option<(Membership, BTreeMap<TopicPartition, CommittedOffset>)>,
     },
     Stable(Membership),
     /// Under KIP-848, where heartbeats do the joining.
@@ -274,6 +281,13 @@ impl Consumer {
         Some(self.positions.log_ends(partition)?.high_watermark)
     }
 
+    /// When the last fetch of a partition returned, and so how recent [`Consumer::current_lag`] is. Partitions of one
+    /// response have the same time.
+    #[must_use]
+    pub fn last_fetched_at(&self, partition: &TopicPartition) -> Option<Instant> {
+        Some(self.positions.log_ends(partition)?.fetched_at)
+    }
+
     /// The generation of the group that it is a member of, if it is. Under KIP-848, the member epoch.
     #[must_use]
     pub fn generation_id(&self) -> Option<i32> {
@@ -294,10 +308,13 @@ impl Consumer {
 
     /// As [`Consumer::poll`], but also returns for each assignment change. Nothing is lost if the future is dropped.
     pub async fn poll_event(&mut self, timeout: Duration) -> Result<ConsumerEvent, ConsumeError> {
+        self.poll_up_to(self.config.max_poll_records, timeout).await
+    }
+
+    async fn poll_up_to(&mut self, max_records: usize, timeout: Duration) -> Result<ConsumerEvent, ConsumeError> {
         let deadline = Instant::now() + timeout;
         loop {
-            let since_start = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-            self.last_poll.store(since_start, Ordering::Relaxed);
+            self.last_poll.store(self.millis_since_start(), Ordering::Relaxed);
             if self.event.is_none() {
                 self.complete_revocation().await;
             }
@@ -321,7 +338,7 @@ impl Consumer {
                 return Ok(event);
             }
             self.step();
-            let records = self.take_records();
+            let records = self.take_up_to(max_records);
             if !records.is_empty() {
                 // The next fetch is under way while the application works.
                 self.start_fetches();
@@ -413,6 +430,10 @@ impl Consumer {
         outcome
     }
 
+    fn millis_since_start(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
     fn generation(&self) -> Option<Membership> {
         match &self.membership.state {
             MemberState::Stable(membership) => Some(membership.clone()),
@@ -435,16 +456,18 @@ impl Consumer {
             return;
         }
         self.committed = offsets.clone();
-        let commit = group.commit(self.generation(), offsets, self.config.auto_commit_interval);
+        let commit = group.commit(self.generation(), self.with_epochs(offsets), self.config.auto_commit_interval);
         // If it fails the next one includes it; if the group rebalances, that finds out by itself.
         self.under_way.push(Box::pin(async move { News::Committed(commit.await) }));
     }
 
-    /// Up to `max.poll.records` of what is buffered. What was revoked or sought away from is dropped.
-    fn take_records(&mut self) -> Vec<ConsumerRecord> {
+    /// Takes buffered records. What was revoked or sought away from is dropped.
+    fn take_up_to(&mut self, max_records: usize) -> Vec<ConsumerRecord> {
         let mut taken = Vec::new();
         let mut paused = 0;
-        while taken.len() < self.config.max_poll_records {
+        // Compressed records can be far larger than their fetch.
+        let (mut bytes, max_bytes) = (0, self.config.fetch_max_bytes.max(1) as usize);
+        while taken.len() < max_records && bytes < max_bytes {
             let Some(front) = self.buffered.get_mut(paused) else { break };
             if !self.positions.is_current(&front.asked) {
                 self.buffered.remove(paused);
@@ -454,12 +477,15 @@ impl Consumer {
                 paused += 1;
                 continue;
             }
-            let count = front.records.len().min(self.config.max_poll_records - taken.len());
-            taken.extend(front.records.drain(..count));
+            let count = front.records.len().min(max_records - taken.len());
+            taken.extend(front.records.drain(..count).inspect(|record| {
+                bytes += decode::payload_size(record.key.as_ref(), record.value.as_ref());
+            }));
             // A batch that cannot be decoded is fetched again, and its error is reported then.
             if front.records.is_empty()
                 && let Ok(decoded) = front.rest.decode()
             {
+                self.positions.on_epochs(&front.asked, &decoded.epochs);
                 front.records = decoded.records.into();
                 front.next_offset = front.next_offset.max(decoded.next_offset.unwrap_or(front.next_offset));
             }
@@ -515,11 +541,11 @@ impl Consumer {
         let last_commit = self
             .generation()
             .filter(|_| self.config.enable_auto_commit)
-            .map(|generation| (generation, self.positions.consumed()));
+            .map(|generation| (generation, self.with_epochs(self.positions.consumed())));
         self.start_join(last_commit.filter(|(_, offsets)| !offsets.is_empty()));
     }
 
-    fn start_join(&mut self, last_commit: Option<(Membership, BTreeMap<TopicPartition, Offset>)>) {
+    fn start_join(&mut self, last_commit: Option<(Membership, BTreeMap<TopicPartition, CommittedOffset>)>) {
         let group = self.group.clone().expect("checked when it subscribed");
         self.stop_heartbeat();
         self.positions.assign([]);

@@ -11,10 +11,11 @@ use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::messages::fetch_response::PartitionData;
 use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use vltava_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, MetadataResponse};
-use vltava_types::{ErrorCode, Offset};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::decode::{Aborted, Decoder};
 use super::group::Joined;
+use super::offsets::CommittedOffset;
 use super::positions::{Asked, LogEnds, Trouble};
 use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
 use crate::ClientError;
@@ -36,7 +37,7 @@ pub(super) enum News {
     Metadata(Option<Vec<String>>, Result<MetadataResponse, ClientError>),
     Joined(Result<Joined, ConsumeError>),
     Committed(Result<(), ConsumeError>),
-    CommittedOffsets(Vec<Asked>, Result<BTreeMap<TopicPartition, Offset>, ConsumeError>),
+    CommittedOffsets(Vec<Asked>, Result<BTreeMap<TopicPartition, CommittedOffset>, ConsumeError>),
     Listed(Vec<(Asked, i64)>, Result<Listed, ClientError>),
     Fetched(i32, Vec<Asked>, Result<FetchResponse, ClientError>),
 }
@@ -63,9 +64,7 @@ impl Consumer {
             if !asked.is_empty() {
                 self.under_way.push(Box::pin(async move {
                     let partitions: Vec<_> = asked.iter().map(|asked| asked.partition.clone()).collect();
-                    let committed = group.committed(&partitions).await.map(|committed| {
-                        committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect()
-                    });
+                    let committed = group.committed(&partitions).await;
                     News::CommittedOffsets(asked, committed)
                 }));
             }
@@ -125,7 +124,7 @@ impl Consumer {
     }
 
     pub(super) fn take(&mut self, news: News) -> Result<(), ConsumeError> {
-        match news {
+        let outcome = match news {
             News::Metadata(asked, answer) => self.on_metadata(asked.as_deref(), answer),
             News::Joined(Ok(joined)) => {
                 self.on_joined(joined);
@@ -142,7 +141,8 @@ impl Consumer {
                 Ok(())
             }
             News::CommittedOffsets(asked, Ok(committed)) => first_error(asked.iter().map(|asked| {
-                let outcome = self.positions.on_found(asked, committed.get(&asked.partition).copied());
+                let found = committed.get(&asked.partition).map(|found| (found.value.offset, found.leader_epoch));
+                let outcome = self.positions.on_committed(asked, found);
                 self.after(&asked.partition, outcome)
             })),
             News::CommittedOffsets(asked, Err(error)) => {
@@ -163,7 +163,9 @@ impl Consumer {
                 report_authentication_failure(error)
             }
             News::Fetched(broker, asked, answer) => self.on_fetched(broker, &asked, answer),
-        }
+        };
+        self.positions.unlogged_resets.drain(..).for_each(crate::warning::warn);
+        outcome
     }
 
     fn on_fetched(
@@ -182,7 +184,7 @@ impl Consumer {
                 return report_authentication_failure(error);
             }
         };
-        let mut outcome = Ok(());
+        let (mut outcome, now) = (Ok(()), Instant::now());
         for topic in response.responses {
             let name: Arc<str> = topic.topic.as_str().into();
             for data in topic.partitions {
@@ -190,7 +192,7 @@ impl Consumer {
                     asked.partition.partition == data.partition_index && *asked.partition.topic == *name
                 };
                 let Some(asked) = asked.iter().find(is_it) else { continue };
-                outcome = outcome.and(self.on_partition_fetched(&name, asked, data));
+                outcome = outcome.and(self.on_partition_fetched(&name, asked, data, now));
             }
         }
         // A partition that the answer leaves out, or whose records make no sense, is asked for again.
@@ -203,11 +205,16 @@ impl Consumer {
         topic: &Arc<str>,
         asked: &Asked,
         data: PartitionData,
+        fetched_at: Instant,
     ) -> Result<(), ConsumeError> {
         if data.error_code != ErrorCode::None.code() {
             let code = ErrorCode::from_code(data.error_code).unwrap_or(ErrorCode::UnknownServerError);
             let trouble = self.positions.on_refused(asked, code);
             return self.after(&asked.partition, Err(trouble));
+        }
+        if let (epoch @ 0.., end_offset @ 0..) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) {
+            let outcome = self.positions.on_diverged(asked, LeaderEpoch(epoch), Offset(end_offset));
+            return self.after(&asked.partition, outcome);
         }
         let aborted = data.aborted_transactions.unwrap_or_default().into_iter();
         let aborted = aborted.map(|a| Aborted { producer_id: a.producer_id, first_offset: a.first_offset }).collect();
@@ -215,12 +222,14 @@ impl Consumer {
         let level = self.config.isolation_level;
         let is_committed_only = level == IsolationLevel::ReadCommitted && data.last_stable_offset >= 0;
         let readable = Offset(if is_committed_only { data.last_stable_offset } else { data.high_watermark });
-        self.positions.on_log_ends(asked, LogEnds { high_watermark: Offset(data.high_watermark), readable });
+        self.positions
+            .on_log_ends(asked, LogEnds { high_watermark: Offset(data.high_watermark), readable, fetched_at });
         let mut rest = Decoder::new(topic, data.partition_index, bytes, asked.offset, level, aborted);
         let decoded = rest
             .decode()
             .map_err(|error| ConsumeError::BadData { partition: asked.partition.clone(), cause: error.into() })?;
         let next_offset = decoded.next_offset.map_or(asked.offset, |next| next.max(asked.offset));
+        self.positions.on_epochs(asked, &decoded.epochs);
         let has_records = !decoded.records.is_empty();
         if self.positions.on_fetched(asked, has_records, next_offset) && has_records {
             let records = decoded.records.into();
@@ -338,14 +347,15 @@ impl Consumer {
         Some(self.metadata.asked_at.map_or(oldest, |asked| oldest.max(asked + DOUBT_AFTER)))
     }
 
-    fn fetch_request(&self, asked: &[Asked]) -> FetchRequest {
+    pub(super) fn fetch_request(&self, asked: &[Asked]) -> FetchRequest {
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for Asked { partition: TopicPartition { topic, partition }, offset, .. } in asked {
+        for Asked { partition: name @ TopicPartition { topic, partition }, offset, .. } in asked {
             let epoch = self.view.partition(topic, *partition).map_or(-1, |view| view.leader_epoch.0);
             let wanted = make!(FetchPartition {
                 partition: *partition,
                 current_leader_epoch: epoch,
                 fetch_offset: offset.0,
+                last_fetched_epoch: self.positions.epoch_before(name, *offset).0,
                 partition_max_bytes: self.config.max_partition_fetch_bytes,
             });
             match topics.last_mut().filter(|of_topic| of_topic.topic.as_str() == topic) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
-use vltava_types::{ErrorCode, Offset};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::group::{Group, Membership};
 use super::{ConsumeError, Consumer, Start, TopicPartition};
@@ -21,6 +21,14 @@ impl From<Offset> for OffsetAndMetadata {
     fn from(offset: Offset) -> Self {
         Self { offset, metadata: String::new() }
     }
+}
+
+/// An offset as the group coordinator stores it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CommittedOffset {
+    pub(super) value: OffsetAndMetadata,
+    /// Of the record before the offset. The next owner of the partition detects a truncation with it.
+    pub(super) leader_epoch: LeaderEpoch,
 }
 
 /// Identifies a consumer in [`TransactionalProducer::send_offsets`](crate::TransactionalProducer::send_offsets).
@@ -54,8 +62,7 @@ impl Consumer {
         offsets: impl IntoIterator<Item = (TopicPartition, impl Into<OffsetAndMetadata>)>,
     ) -> Result<(), ConsumeError> {
         let group = self.group.clone().ok_or(ConsumeError::NoGroup)?;
-        let offsets: BTreeMap<_, OffsetAndMetadata> =
-            offsets.into_iter().map(|(partition, offset)| (partition, offset.into())).collect();
+        let offsets = self.with_epochs(offsets);
         if offsets.is_empty() {
             return Ok(());
         }
@@ -80,7 +87,8 @@ impl Consumer {
         &mut self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ConsumeError> {
-        self.group.as_ref().ok_or(ConsumeError::NoGroup)?.committed(partitions).await
+        let committed = self.group.as_ref().ok_or(ConsumeError::NoGroup)?.committed(partitions).await?;
+        Ok(committed.into_iter().map(|(partition, committed)| (partition, committed.value)).collect())
     }
 
     /// Rewinds every partition to its committed offset, to repeat the work of an aborted transaction.
@@ -100,6 +108,18 @@ impl Consumer {
             metadata.group_instance_id.clone_from(&self.config.group_instance_id);
         }
         Ok(metadata)
+    }
+
+    pub(super) fn with_epochs(
+        &self,
+        offsets: impl IntoIterator<Item = (TopicPartition, impl Into<OffsetAndMetadata>)>,
+    ) -> BTreeMap<TopicPartition, CommittedOffset> {
+        let offsets = offsets.into_iter().map(|(partition, offset)| {
+            let value: OffsetAndMetadata = offset.into();
+            let leader_epoch = self.positions.epoch_before(&partition, value.offset);
+            (partition, CommittedOffset { value, leader_epoch })
+        });
+        offsets.collect()
     }
 
     /// A subscribed consumer never commits without a membership, because the coordinator could not fence that commit.

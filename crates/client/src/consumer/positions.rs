@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_types::{ErrorCode, Offset};
+use tokio::time::Instant;
+use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
-use super::OffsetReset;
+use super::epochs::Epochs;
+use super::{OffsetReset, PositionReset, ResetCause};
 use crate::ClusterView;
 use crate::error::is_retriable;
 
@@ -78,6 +80,8 @@ pub struct LogEnds {
     pub high_watermark: Offset,
     /// The last stable offset under `read_committed`.
     pub readable: Offset,
+    /// The same for all partitions of a response.
+    pub fetched_at: Instant,
 }
 
 #[derive(Debug)]
@@ -90,6 +94,9 @@ struct Position {
     ends: Option<LogEnds>,
     /// The number of the last fetch result that had records for it.
     served: u64,
+    epochs: Epochs,
+    /// The offset that was out of range, until the next one is found.
+    out_of_range: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,11 +117,21 @@ pub struct Positions {
     reset: OffsetReset,
     next_serial: u64,
     results: u64,
+    resets: BTreeMap<TopicPartition, PositionReset>,
+    /// The consumer logs and removes these after each response.
+    pub unlogged_resets: Vec<PositionReset>,
 }
 
 impl Positions {
     pub fn new(reset: OffsetReset) -> Self {
-        Self { partitions: BTreeMap::new(), reset, next_serial: 0, results: 0 }
+        Self {
+            partitions: BTreeMap::new(),
+            reset,
+            next_serial: 0,
+            results: 0,
+            resets: BTreeMap::new(),
+            unlogged_resets: Vec::new(),
+        }
     }
 
     /// Replaces all partitions.
@@ -136,7 +153,16 @@ impl Positions {
         let consumed = if let Start::Offset(offset) = start { Some(offset) } else { None };
         self.next_serial += 1;
         let is_paused = self.is_paused(&partition);
-        let position = Position { serial: self.next_serial, state, consumed, is_paused, ends: None, served: 0 };
+        let position = Position {
+            serial: self.next_serial,
+            state,
+            consumed,
+            is_paused,
+            ends: None,
+            served: 0,
+            epochs: Epochs::default(),
+            out_of_range: None,
+        };
         self.partitions.insert(partition, position);
     }
 
@@ -177,6 +203,40 @@ impl Positions {
         if let Some(position) = self.asked(asked) {
             position.ends = Some(ends);
         }
+    }
+
+    /// The leader epoch of the record before `offset`, if that was delivered.
+    pub fn epoch_before(&self, partition: &TopicPartition, offset: Offset) -> LeaderEpoch {
+        let position = self.partitions.get(partition).filter(|position| Some(offset) <= position.consumed);
+        position.map_or(LeaderEpoch::NONE, |position| position.epochs.before(offset))
+    }
+
+    pub fn on_epochs(&mut self, asked: &Asked, epochs: &[(LeaderEpoch, Offset)]) {
+        if let Some(position) = self.asked(asked) {
+            epochs.iter().for_each(|(epoch, base_offset)| position.epochs.observe(*epoch, *base_offset));
+        }
+    }
+
+    /// The leader's log does not have the record before the position: its `epoch` ends at `end_offset`. As in Kafka,
+    /// the position moves to where the logs diverge, unless there is no reset policy.
+    pub fn on_diverged(&mut self, asked: &Asked, epoch: LeaderEpoch, end_offset: Offset) -> Result<(), Trouble> {
+        let may_move = self.reset != OffsetReset::None;
+        let Some(position) = self.asked(asked) else { return Ok(()) };
+        let mut epochs = position.epochs.clone();
+        let to = epochs.truncate(asked.offset, epoch, end_offset);
+        let is_truncated = to < asked.offset;
+        if may_move || !is_truncated {
+            (position.state, position.consumed, position.epochs) = (State::Ready(to), Some(to), epochs);
+            position.ends = None;
+        }
+        if is_truncated {
+            self.report_reset(asked, asked.offset, to, ResetCause::Truncation);
+        }
+        if may_move || !is_truncated { Ok(()) } else { Err(Trouble::NoOffset(asked.partition.clone())) }
+    }
+
+    pub fn take_resets(&mut self) -> Vec<PositionReset> {
+        std::mem::take(&mut self.resets).into_values().collect()
     }
 
     /// The positions to look up in the group's commits; marks them as asked for.
@@ -262,10 +322,23 @@ impl Positions {
             Some(offset) => {
                 position.state = State::Ready(offset);
                 position.consumed = Some(offset);
+                position.epochs = Epochs::default();
+                if let Some(from) = position.out_of_range.take() {
+                    self.report_reset(asked, from, offset, ResetCause::OutOfRange);
+                }
                 Ok(())
             }
             None => self.reset(asked),
         }
+    }
+
+    /// The group's offset was found, with the leader epoch of the record before it.
+    pub fn on_committed(&mut self, asked: &Asked, committed: Option<(Offset, LeaderEpoch)>) -> Result<(), Trouble> {
+        self.on_found(asked, committed.map(|(offset, _)| offset))?;
+        if let (Some(position), Some((offset, epoch))) = (self.asked(asked), committed) {
+            position.epochs = Epochs::committed(offset, epoch);
+        }
+        Ok(())
     }
 
     /// An answer did not come, or not from the right broker. The question is asked again.
@@ -342,6 +415,14 @@ impl Positions {
         self.partitions.get_mut(&asked.partition).filter(|position| position.serial == asked.serial)
     }
 
+    fn report_reset(&mut self, asked: &Asked, from: Offset, to: Offset, cause: ResetCause) {
+        let reset = PositionReset { partition: asked.partition.clone(), from, to, cause };
+        // Without a reset policy, every fetch finds the same truncation.
+        if self.resets.insert(asked.partition.clone(), reset.clone()).as_ref() != Some(&reset) {
+            self.unlogged_resets.push(reset);
+        }
+    }
+
     fn reset(&mut self, asked: &Asked) -> Result<(), Trouble> {
         let timestamp = match self.reset {
             OffsetReset::Earliest => EARLIEST,
@@ -353,6 +434,9 @@ impl Positions {
             }
         };
         if let Some(position) = self.asked(asked) {
+            if let State::Fetching(offset, _) = position.state {
+                (position.out_of_range, position.ends) = (Some(offset), None);
+            }
             position.state = State::Unknown(Lookup::ByTime(timestamp));
         }
         Ok(())
@@ -410,7 +494,10 @@ mod tests {
         positions.assign([0, 1].map(|index| (TopicPartition::new("t", index), Start::Offset(Offset(0)))));
         let asked = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
         for (asked, end, next) in [(&asked[0], 100, 10), (&asked[1], 0, 0)] {
-            positions.on_log_ends(asked, LogEnds { high_watermark: Offset(end), readable: Offset(end) });
+            positions.on_log_ends(
+                asked,
+                LogEnds { high_watermark: Offset(end), readable: Offset(end), fetched_at: Instant::now() },
+            );
             positions.on_fetched(asked, next > 0, Offset(next));
         }
         assert_eq!(fetch(&mut positions, &view), None, "the broker would hold this fetch");

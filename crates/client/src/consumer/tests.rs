@@ -149,7 +149,7 @@ fn an_error_about_one_partition_leaves_the_others_of_a_fetch_as_they_are_told() 
     let empty = make!(PartitionData { partition_index: 2 });
     let outcome = consumer.take(fetched(asked, vec![refused, records(1, 1), empty]));
     assert!(matches!(outcome, Err(ConsumeError::Partition { partition, .. }) if partition.partition == 0));
-    assert_eq!(consumer.take_records().len(), 1);
+    assert_eq!(consumer.take_up_to(1).len(), 1);
     let next: Vec<_> = fetches(&mut consumer).iter().map(|asked| (asked.partition.partition, asked.offset.0)).collect();
     assert_eq!(next, [(0, 0), (2, 0), (1, 1)], "the partition that was served goes last");
 }
@@ -159,7 +159,7 @@ fn a_partition_without_a_position_leaves_the_others_theirs() {
     let mut consumer = consumer();
     consumer.assign((0..3).map(|index| (partition(index), Start::Committed)));
     let asked = consumer.positions.take_committed_lookups();
-    let committed = BTreeMap::from([(partition(1), Offset(4)), (partition(2), Offset(5))]);
+    let committed = consumer.with_epochs([(partition(1), Offset(4)), (partition(2), Offset(5))]);
     let outcome = consumer.take(News::CommittedOffsets(asked, Ok(committed)));
     assert!(matches!(outcome, Err(ConsumeError::NoOffset(partition)) if partition.partition == 0));
     let next: Vec<_> = fetches(&mut consumer).iter().map(|asked| (asked.partition.partition, asked.offset.0)).collect();
@@ -190,11 +190,11 @@ fn a_paused_partition_keeps_its_records_and_does_not_block_others() {
     consumer.take(fetched(asked, vec![records(0, 1), records(1, 1)])).expect("no error");
     assert!(consumer.pause(&partition(0)));
     assert!(!consumer.pause(&partition(2)), "it is not assigned");
-    assert_eq!(consumer.take_records()[0].partition, 1);
-    assert_eq!(consumer.take_records(), []);
+    assert_eq!(consumer.take_up_to(1)[0].partition, 1);
+    assert_eq!(consumer.take_up_to(1), []);
     assert_eq!(consumer.positions()[&partition(0)], Offset(0));
     consumer.resume(&partition(0));
-    assert_eq!(consumer.take_records()[0].partition, 0);
+    assert_eq!(consumer.take_up_to(1)[0].partition, 0);
 
     consumer.pause(&partition(1));
     consumer.seek(partition(1), Start::Offset(Offset(0)));

@@ -149,6 +149,9 @@ struct Admitted {
 }
 
 /// Sends records. Clones share everything.
+///
+/// Call [`Producer::flush`] or [`Producer::close`] before the last clone is dropped. The drop cannot wait, so it
+/// discards the records that are not acknowledged yet, and logs a warning with their number.
 #[derive(Clone)]
 pub struct Producer {
     shared: Arc<Shared>,
@@ -461,7 +464,24 @@ impl Drop for Starving<'_> {
     }
 }
 
+/// A runtime that shuts down drops the sender before it can notice that the producer is gone.
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.warn_of_discarded_records();
+    }
+}
+
 impl Shared {
+    /// The records of a transaction are not lost: they were never committed.
+    fn warn_of_discarded_records(&self) {
+        let count: usize = self.pending.lock().generations.unfinished.values().sum();
+        if count > 0 && self.transactional.is_none() {
+            crate::warning::warn(format_args!(
+                "a producer was dropped without flush() or close(); unacknowledged records that may be lost: {count}"
+            ));
+        }
+    }
+
     fn now(&self) -> Millis {
         u64::try_from(self.started.elapsed().as_millis()).expect("a process ends before its milliseconds do")
     }

@@ -64,6 +64,7 @@ pub(super) async fn run(shared: Arc<Shared>, owners: watch::Sender<()>) {
             () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
         }
     }
+    sender.shared.warn_of_discarded_records();
     let completed = sender.shared.pending.lock().accumulator.abort(&ProduceError::Closed);
     sender.shared.report(completed);
 }

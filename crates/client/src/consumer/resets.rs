@@ -1,0 +1,52 @@
+//! Reports of positions that the log no longer has.
+
+use std::fmt;
+
+use vltava_types::Offset;
+
+use super::{Consumer, TopicPartition};
+
+/// A consumer could not continue at its position. See [`Consumer::take_position_resets`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PositionReset {
+    pub partition: TopicPartition,
+    /// The position that was lost.
+    pub from: Offset,
+    /// Where the consumer continues. With `auto.offset.reset=none` it stays, and this is the offset to seek to.
+    pub to: Offset,
+    pub cause: ResetCause,
+}
+
+/// Why a position was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ResetCause {
+    /// The offset is outside the log, usually because retention has deleted records that were not read yet.
+    OutOfRange,
+    /// The log has lost records that were read, as after an unclean leader election (KIP-320).
+    Truncation,
+}
+
+impl Consumer {
+    /// The positions that were lost since the last call: the newest of each partition. Each was also logged.
+    pub fn take_position_resets(&mut self) -> Vec<PositionReset> {
+        self.positions.take_resets()
+    }
+}
+
+impl fmt::Display for PositionReset {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (partition, from, to) = (&self.partition, self.from.0, self.to.0);
+        match self.cause {
+            ResetCause::OutOfRange => {
+                write!(formatter, "offset {from} of {partition} is out of range; the consumer continues at offset {to}")
+            }
+            ResetCause::Truncation => write!(
+                formatter,
+                "the log of {partition} was truncated at offset {to}, below the consumer's position {from}; the records \
+                 between them no longer exist"
+            ),
+        }
+    }
+}
