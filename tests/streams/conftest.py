@@ -18,7 +18,7 @@ SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partiti
 def pytest_addoption(parser):
     parser.addoption("--kafka", action="store_true", help="run on an Apache Kafka broker")
     parser.addoption("--seed", type=int, default=1, help="of the input that is compared with Kafka Streams")
-    parser.addoption("--long", action="store_true", help="also build a project outside the checkout")
+    parser.addoption("--long", action="store_true", help="more random topologies, and a project outside the checkout")
 
 
 class Topics:

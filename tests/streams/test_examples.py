@@ -17,7 +17,9 @@ DOCUMENTED = dict(re.findall(r"\$ cargo run -p vltava-streams --example (\w+)\n(
 
 def run_example(name, settings):
     ran = subprocess.run(example_command(name, settings), capture_output=True, text=True, timeout=300, check=False)
-    assert (ran.returncode, ran.stderr) == (0, "")
+    # One example shows a dead letter.
+    errors = re.sub(r"warning: records that went to the dead-letter topic: 1;.*\n", "", ran.stderr)
+    assert (ran.returncode, errors) == (0, "")
     return ran.stdout
 
 
@@ -38,12 +40,11 @@ def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory, requ
     if not request.config.getoption("long"):
         pytest.skip("compiles all dependencies again; needs --long")
     project = tmp_path_factory.mktemp("outside")
-    [dependencies] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/streams.md").read_text(), re.DOTALL)
+    [manifest] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/streams.md").read_text(), re.DOTALL)
     head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
-    dependencies, replaced = re.subn(r'git = "[^"]+"', f'git = "file://{ROOT}", rev = "{head}"', dependencies)
+    manifest, replaced = re.subn(r'git = "[^"]+"', f'git = "file://{ROOT}", rev = "{head}"', manifest)
     assert replaced == 1
-    package = '[workspace]\n[package]\nname = "outside"\nversion = "0.1.0"\nedition = "2024"\n'
-    (project / "Cargo.toml").write_text(package + dependencies)
+    (project / "Cargo.toml").write_text("[workspace]\n" + manifest)
     (project / "src").mkdir()
     shutil.copy(ROOT / "crates/streams/examples/word_count.rs", project / "src/main.rs")
     environment = {**os.environ, "CARGO_TARGET_DIR": str(project / "target")}

@@ -33,12 +33,13 @@ pub trait Codec: Clone + Send + 'static {
     }
 }
 
-/// Makes a serde type a [`Codec`] with JSON as its encoding: `impl Json for Order {}`.
+/// Makes a serde type a [`Codec`] with JSON as its encoding: `impl Json for Order {}`. NaN and the infinities
+/// cannot be encoded.
 pub trait Json: Serialize + DeserializeOwned + Clone + Send + 'static {}
 
 impl<T: Json> Codec for T {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        Ok(serde_json::to_writer(out, self)?)
+        Ok(crate::json::encode(self, out)?)
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {

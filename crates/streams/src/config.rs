@@ -41,7 +41,9 @@ pub fn settings_from_args(application_id: &str) -> Settings {
 pub(crate) struct Processing {
     pub(crate) application_id: String,
     pub(crate) dead_letter_topic: Option<String>,
+    pub(crate) dead_letters_late_records: bool,
     pub(crate) checks_partitioner: bool,
+    pub(crate) max_request_size: usize,
 }
 
 pub(crate) struct Config {
@@ -75,9 +77,17 @@ impl Processing {
             let problem = "Use letters, digits, '.', '_' and '-', and no '.' at the start".to_owned();
             return Err(SettingError::Invalid { name: "application.id".to_owned(), value: application_id, problem });
         }
+        let dead_letter_topic = settings.take("errors.dead.letter.queue.topic.name");
+        let dead_letters_late_records = settings.flag("errors.dead.letter.queue.late.records", false)?;
+        if dead_letters_late_records && dead_letter_topic.is_none() {
+            return Err(conflict("errors.dead.letter.queue.late.records needs errors.dead.letter.queue.topic.name"));
+        }
         Ok(Self {
             application_id,
-            dead_letter_topic: settings.take("errors.dead.letter.queue.topic.name"),
+            dead_letter_topic,
+            dead_letters_late_records,
+            // The producer takes this setting later.
+            max_request_size: settings.clone().number("max.request.size", MIB, 0)?,
             checks_partitioner: settings.flag("join.partitioner.check", true)?,
         })
     }

@@ -28,6 +28,24 @@ pub enum Error {
          records aside, set errors.dead.letter.queue.topic.name"
     )]
     Decode { topic: String, partition: i32, offset: i64, cause: CodecError },
+    /// A record was decoded, and failed later.
+    #[error(
+        "cannot process the record of topic {topic}, partition {partition}, offset {offset}: {cause}; to set such \
+         records aside, set errors.dead.letter.queue.topic.name"
+    )]
+    #[non_exhaustive]
+    Record { topic: String, partition: i32, offset: i64, cause: Box<Error> },
+    /// The result of a closed window, or a timer, failed.
+    #[error("cannot process {entry}: {cause}; to set such results aside, set errors.dead.letter.queue.topic.name")]
+    #[non_exhaustive]
+    Expiry { entry: String, cause: Box<Error> },
+    /// What a `try_` operator or a [`Processor`](crate::Processor) returned.
+    #[error("an operator failed: {0}")]
+    Operator(CodecError),
+    /// A result or a store entry breaks a limit of its topic.
+    #[error("cannot write to {topic}: {reason}")]
+    #[non_exhaustive]
+    Unwritable { topic: String, reason: String },
     #[error("cannot encode a key or value: {0}")]
     Encode(CodecError),
     #[error(
@@ -72,6 +90,24 @@ impl std::fmt::Debug for Error {
 impl Error {
     pub(crate) fn storage(cause: impl Into<redb::Error>) -> Self {
         Self::Storage(Box::new(cause.into()))
+    }
+
+    pub(crate) fn operator(cause: impl Into<CodecError>) -> Self {
+        Self::Operator(cause.into())
+    }
+
+    /// Whether one record is to blame, so that others can succeed.
+    pub(crate) const fn is_caused_by_record(&self) -> bool {
+        matches!(
+            self,
+            Self::Decode { .. }
+                | Self::Record { .. }
+                | Self::Operator(_)
+                | Self::Encode(_)
+                | Self::Unwritable { .. }
+                | Self::Partitioner { .. }
+                | Self::StoredState(_)
+        )
     }
 
     /// Whether repeating the work since the last commit can succeed.

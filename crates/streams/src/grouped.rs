@@ -2,7 +2,7 @@
 
 use crate::codec::{decode_timed, encode_timed};
 use crate::table::table_key;
-use crate::{Codec, Result, Stream, Table, WindowedStream};
+use crate::{Codec, CodecError, Error, Result, Stream, Table, WindowedStream};
 
 /// A stream that is grouped by key, to be aggregated.
 ///
@@ -42,20 +42,31 @@ impl<K: Codec, V: Codec> GroupedStream<K, V> {
     ) -> Table<K, A> {
         fold(&self.stream, name, aggregating(initial, add))
     }
+
+    /// As [`GroupedStream::aggregate`], but an error fails the input record and leaves the aggregate unchanged.
+    #[must_use]
+    pub fn try_aggregate<A: Codec, E: Into<CodecError>>(
+        &self,
+        name: &str,
+        initial: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(A, V) -> Result<A, E> + Send + Sync + 'static,
+    ) -> Table<K, A> {
+        fold(&self.stream, name, try_aggregating(initial, add))
+    }
 }
 
 /// Adds a value to an aggregate, which the first value does not find.
-pub(crate) trait Step<V, A>: Fn(Option<A>, V) -> A + Send + Sync + 'static {}
-impl<V, A, F: Fn(Option<A>, V) -> A + Send + Sync + 'static> Step<V, A> for F {}
+pub(crate) trait Step<V, A>: Fn(Option<A>, V) -> Result<A> + Send + Sync + 'static {}
+impl<V, A, F: Fn(Option<A>, V) -> Result<A> + Send + Sync + 'static> Step<V, A> for F {}
 
-pub(crate) fn count(count: Option<u64>, (): ()) -> u64 {
-    count.unwrap_or(0) + 1
+pub(crate) fn count(count: Option<u64>, (): ()) -> Result<u64> {
+    Ok(count.unwrap_or(0) + 1)
 }
 
 pub(crate) fn reducing<V>(reduce: impl Fn(V, V) -> V + Send + Sync + 'static) -> impl Step<V, V> {
     move |result, value| match result {
-        Some(result) => reduce(result, value),
-        None => value,
+        Some(result) => Ok(reduce(result, value)),
+        None => Ok(value),
     }
 }
 
@@ -63,7 +74,14 @@ pub(crate) fn aggregating<V, A>(
     initial: impl Fn() -> A + Send + Sync + 'static,
     add: impl Fn(A, V) -> A + Send + Sync + 'static,
 ) -> impl Step<V, A> {
-    move |aggregate: Option<A>, value| add(aggregate.unwrap_or_else(&initial), value)
+    move |aggregate: Option<A>, value| Ok(add(aggregate.unwrap_or_else(&initial), value))
+}
+
+pub(crate) fn try_aggregating<V, A, E: Into<CodecError>>(
+    initial: impl Fn() -> A + Send + Sync + 'static,
+    add: impl Fn(A, V) -> Result<A, E> + Send + Sync + 'static,
+) -> impl Step<V, A> {
+    move |aggregate: Option<A>, value| add(aggregate.unwrap_or_else(&initial), value).map_err(Error::operator)
 }
 
 /// Applies `step` to a stored aggregate and encodes the result, whose time is that of its newest record.
@@ -74,7 +92,7 @@ pub(crate) fn apply<V, A: Codec>(
     out: &mut Vec<u8>,
 ) -> Result<(A, i64)> {
     let (old_time, old) = stored.map(decode_timed).transpose()?.unzip();
-    let (aggregate, time) = (step(old, value), time.max(old_time.unwrap_or(time)));
+    let (aggregate, time) = (step(old, value)?, time.max(old_time.unwrap_or(time)));
     encode_timed(time, &aggregate, out)?;
     Ok((aggregate, time))
 }

@@ -67,7 +67,9 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         let JoinWindows { before, after, grace } = windows;
         let retention = (before + after + grace).max(1);
         let add_store = |name| {
-            let expiry = Expiry { idle_timeout: None, run: Box::new(move |task, id| expire(task, id, retention)) };
+            let horizon = Box::new(move |time| time + (before.min(after) + grace - 1).max(0));
+            let expiry =
+                Expiry { horizon: Some(horizon), ..Expiry::new(move |task, _, id| expire(task, id, retention)) };
             self.topology.edit(|graph| graph.add_store(name, left.source, Some(expiry)))
         };
         let (own, other) = (add_store(&left_name), add_store(&right_name));
@@ -126,8 +128,8 @@ impl Side {
 
     /// Keeps a record for the other side, unless it has expired already.
     fn remember<V: Codec>(&self, task: &mut Task, prefix: &[u8], value: &V, time: i64) -> Result<()> {
-        if time + self.retention <= task.store(self.own).observe(time) {
-            task.late_records += 1;
+        if time + self.retention <= task.observe(self.own, time)? {
+            task.count_late(self.own, time);
             return Ok(());
         }
         let (mut index, mut stored) = (task.buffer(), task.buffer());

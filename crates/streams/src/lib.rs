@@ -12,13 +12,24 @@
 mod codec;
 mod config;
 mod error;
+mod failure;
+#[cfg(test)]
+mod failure_tests;
+mod fallible;
 mod grouped;
+mod headers;
 mod join;
+mod json;
+mod limits;
 mod plan;
+mod processor;
+#[cfg(test)]
+mod processor_tests;
 mod runtime;
 mod state;
 mod stream;
 mod table;
+mod table_join;
 mod task;
 mod test_driver;
 #[cfg(test)]
@@ -30,7 +41,10 @@ pub use bytes::Bytes;
 pub use codec::{Codec, CodecError, Json};
 pub use config::settings_from_args;
 pub use error::{Error, Result};
+pub use failure::{ErrorAction, Failure};
 pub use grouped::GroupedStream;
+pub use headers::Headers;
+pub use processor::{Clock, Context, KeyValueStore, Processor, StoreRef};
 pub use runtime::{Application, Metrics, State};
 pub use stream::Stream;
 pub use table::Table;

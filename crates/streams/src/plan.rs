@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_protocol::compression::Compression;
+
 use crate::config::Processing;
+use crate::failure::ErrorHandler;
+use crate::limits::Limits;
 use crate::topology::{Graph, Source, SourceId, StoreId, StoreSpec, Topic, TopicIndex};
 use crate::{Error, Result};
 
@@ -17,7 +21,15 @@ pub(crate) struct Plan {
     pub(crate) changelogs: Vec<String>,
     pub(crate) subtopologies: Vec<Subtopology>,
     pub(crate) dead_letter_topic: Option<TopicIndex>,
+    pub(crate) dead_letters_late_records: bool,
+    pub(crate) error_handler: Option<ErrorHandler>,
     pub(crate) checks_partitioner: bool,
+    /// A source of the sub-topology that writes a topic, and that topic.
+    pub(crate) sinks: Vec<(SourceId, TopicIndex)>,
+    /// By [`TopicIndex`]. An instance replaces these with what the cluster reports.
+    pub(crate) topic_limits: Vec<Limits>,
+    /// Likewise, by [`StoreId`].
+    pub(crate) changelog_limits: Vec<Limits>,
 }
 
 /// Operators that are connected without a topic between them. Each partition number is one task.
@@ -29,7 +41,11 @@ pub(crate) struct Subtopology {
 
 impl Plan {
     pub(crate) fn new(mut graph: Graph, processing: &Processing) -> Result<Self> {
+        if let Some(store) = graph.unconnected_stores.first() {
+            return Err(Error::Topology(format!("no processor uses the store {}", graph.stores[*store].name)));
+        }
         let id = &processing.application_id;
+        let limits = Limits::of_producer(processing.max_request_size, Compression::None);
         let dead_letter_topic = processing.dead_letter_topic.clone().map(|name| graph.topic(Topic::External(name)));
         let topics = graph.topics.iter().map(|topic| match topic {
             Topic::External(name) => name.clone(),
@@ -39,6 +55,11 @@ impl Plan {
             topics: topics.collect(),
             changelogs: graph.stores.iter().map(|store| format!("{id}-{}-changelog", store.name)).collect(),
             subtopologies: subtopologies(&graph),
+            topic_limits: vec![limits; graph.topics.len()],
+            changelog_limits: vec![limits; graph.stores.len()],
+            sinks: graph.sinks,
+            error_handler: graph.error_handler,
+            dead_letters_late_records: processing.dead_letters_late_records,
             sources: graph.sources,
             stores: graph.stores,
             dead_letter_topic,
@@ -66,28 +87,45 @@ impl Plan {
         self.sources[source].upstream.is_some()
     }
 
-    /// Whether a sub-topology's output reaches windows or a join through repartition topics. Its tasks then share one
+    /// The sub-topologies that write to a source's topic.
+    pub(crate) fn writers(&self, source: SourceId) -> impl Iterator<Item = usize> {
+        let sinks = self.sinks.iter().filter(move |(_, topic)| *topic == self.sources[source].topic);
+        sinks.map(|(writer, _)| self.subtopology_of(*writer))
+    }
+
+    /// The sub-topologies that a sub-topology's output reaches through topics. In a loop, they include itself.
+    pub(crate) fn downstream(&self, subtopology: usize) -> BTreeSet<usize> {
+        let (mut reached, mut unvisited) = (BTreeSet::new(), vec![subtopology]);
+        while let Some(writer) = unvisited.pop() {
+            let written = (0..self.sources.len()).filter(|source| self.writers(*source).any(|one| one == writer));
+            unvisited
+                .extend(written.map(|source| self.subtopology_of(source)).filter(|reader| reached.insert(*reader)));
+        }
+        reached
+    }
+
+    /// Whether a sub-topology's output reaches windows, timers or a join through topics. Its tasks then share one
     /// event-time order, or the task that is ahead would make the records of the others late.
     pub(crate) fn feeds_event_time(&self, subtopology: usize) -> bool {
-        let mut reached = vec![subtopology];
-        let mut next = 0;
-        while let Some(&writer) = reached.get(next) {
-            next += 1;
-            for (source, spec) in self.sources.iter().enumerate() {
-                if spec.upstream.is_none_or(|upstream| self.subtopology_of(upstream) != writer) {
-                    continue;
-                }
-                let reader = self.subtopology_of(source);
-                let Subtopology { sources, stores } = &self.subtopologies[reader];
-                if sources.len() > 1 || stores.iter().any(|store| self.stores[*store].expiry.is_some()) {
-                    return true;
-                }
-                if !reached.contains(&reader) {
-                    reached.push(reader);
-                }
-            }
-        }
-        false
+        self.downstream(subtopology).into_iter().any(|reader| {
+            let Subtopology { sources, stores } = &self.subtopologies[reader];
+            sources.len() > 1 || stores.iter().any(|store| self.stores[*store].expiry.is_some())
+        })
+    }
+
+    /// The highest stream time at which a record with this event time is late for none of the stores.
+    pub(crate) fn horizon(&self, stores: &[StoreId], time: i64) -> i64 {
+        let horizons = stores.iter().filter_map(|store| self.stores[*store].expiry.as_ref()?.horizon.as_ref());
+        horizons.map(|horizon| horizon(time.max(0))).min().unwrap_or(i64::MAX)
+    }
+
+    /// Of the topics that a sub-topology's output reaches, the one that accepts the fewest future timestamps.
+    pub(crate) fn strictest_topic(&self, subtopology: usize) -> Option<(String, Limits)> {
+        let mut writers = self.downstream(subtopology);
+        writers.insert(subtopology);
+        let sinks = self.sinks.iter().filter(|(source, _)| writers.contains(&self.subtopology_of(*source)));
+        let (_, topic) = sinks.min_by_key(|(_, topic)| self.topic_limits[*topic].max_ahead_ms)?;
+        Some((self.topics[*topic].clone(), self.topic_limits[*topic]))
     }
 
     /// The number of tasks of each sub-topology, given the partition counts of the existing topics. Its repartition

@@ -165,7 +165,7 @@ impl<K: Codec, V: Clone + 'static> Stream<K, V> {
 impl<K: Codec, V: Codec> Stream<K, V> {
     /// Writes the records to a topic, partitioned by key, with their event times as timestamps.
     pub fn to(&self, topic: &str) {
-        let topic = self.topology.edit(|graph| graph.topic(Topic::External(topic.to_owned())));
+        let topic = self.topology.edit(|graph| graph.add_sink(self.source, Topic::External(topic.to_owned())));
         self.attach(move |task, key, value, time| task.emit(topic, false, (&key, &value, time)));
     }
 
@@ -173,7 +173,7 @@ impl<K: Codec, V: Codec> Stream<K, V> {
     /// gives the stream the partition count of whatever it is joined with.
     #[must_use]
     pub fn repartition(&self, name: &str) -> Self {
-        let topic = self.topology.edit(|graph| graph.topic(Topic::Repartition(name.to_owned())));
+        let topic = self.topology.edit(|graph| graph.add_sink(self.source, Topic::Repartition(name.to_owned())));
         self.attach(move |task, key, value, time| task.emit(topic, true, (&key, &value, time)));
         self.topology.add_source(Topic::Repartition(name.to_owned()), Some(self.source), None)
     }

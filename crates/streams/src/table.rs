@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::codec::{decode_stored, decode_timed, encode_stored, encode_timed};
+use crate::codec::{decode_stored, decode_timed, encode_stored, encode_timed, split_time};
 use crate::state::{BY_KEY, Store};
 use crate::task::{Task, find_local};
 use crate::topology::StoreId;
@@ -36,14 +36,7 @@ impl<K: Codec, V: Codec> Stream<K, Option<V>> {
         let input = self.partitioned(name);
         let store = input.topology.edit(|graph| graph.add_store(name, input.source, None));
         let changes = input.then(move |task, key, value: Option<V>, time, next| {
-            let (mut stored_key, mut stored_value) = (task.buffer(), task.buffer());
-            table_key(&key, &mut stored_key)?;
-            if let Some(value) = &value {
-                encode_timed(time, value, &mut stored_value)?;
-            }
-            task.store(store).put(&stored_key, value.is_some().then_some(&stored_value));
-            task.recycle(stored_key);
-            task.recycle(stored_value);
+            write_entry(task, store, &key, value.as_ref(), time)?;
             next.forward(task, key, value, time)
         });
         Table::new(changes, store)
@@ -57,7 +50,7 @@ impl<K: Codec, V: Codec> Table<K, V> {
     }
 
     pub(crate) fn new(changes: Stream<K, Option<V>>, store: StoreId) -> Self {
-        Self { changes, store, view: Arc::new(|_, stored| Ok(Some(decode_timed(stored)?.1))) }
+        Self { changes, store, view: Reader::plain().0 }
     }
 }
 
@@ -102,10 +95,23 @@ impl<K: Codec, V: Clone + 'static> Table<K, V> {
     }
 }
 
+impl<K: Codec, V: Codec> Reader<K, V> {
+    /// Reads the values as they are stored.
+    pub(crate) fn plain() -> Self {
+        Self(Arc::new(|_, stored| Ok(Some(decode_timed(stored)?.1))))
+    }
+}
+
 impl<K: Codec, V> Reader<K, V> {
     pub(crate) fn get(&self, store: &Store, key: &K, buffer: &mut Vec<u8>) -> Result<Option<V>> {
+        Ok(self.get_timed(store, key, buffer)?.map(|(_, value)| value))
+    }
+
+    /// The value with its event time. Leaves the entry's key in `buffer`.
+    pub(crate) fn get_timed(&self, store: &Store, key: &K, buffer: &mut Vec<u8>) -> Result<Option<(i64, V)>> {
         table_key(key, buffer)?;
-        store.get(buffer)?.map_or(Ok(None), |stored| self.0(key, &stored))
+        let Some(stored) = store.get(buffer)? else { return Ok(None) };
+        Ok(Some(split_time(&stored)?.0).zip(self.0(key, &stored)?))
     }
 
     pub(crate) fn find(&self, tasks: &[Task], store: (StoreId, i32), key: &K) -> Result<Option<V>> {
@@ -130,6 +136,25 @@ impl<K: Codec, V> Reader<K, V> {
         }
         Ok(entries.into_iter().map(|(_, key, value)| (key, value)).collect())
     }
+}
+
+/// Sets the value of a key, or deletes the key.
+pub(crate) fn write_entry<K: Codec, V: Codec>(
+    task: &mut Task,
+    store: StoreId,
+    key: &K,
+    value: Option<&V>,
+    time: i64,
+) -> Result<()> {
+    let (mut stored_key, mut stored_value) = (task.buffer(), task.buffer());
+    table_key(key, &mut stored_key)?;
+    if let Some(value) = value {
+        encode_timed(time, value, &mut stored_value)?;
+    }
+    task.store(store).put(&stored_key, value.is_some().then_some(&stored_value));
+    task.recycle(stored_key);
+    task.recycle(stored_value);
+    Ok(())
 }
 
 pub(crate) fn table_key<K: Codec>(key: &K, out: &mut Vec<u8>) -> Result<()> {

@@ -1,18 +1,23 @@
 //! A task: the state and the pending output of one partition of one sub-topology. It owns no socket and no clock.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use vltava_client::ConsumerRecord;
 use vltava_client::producer::partitioner::partition_of_key;
 use vltava_protocol::batch::RecordHeader;
 
+use crate::failure::{Origin, Tally};
+use crate::limits::Limits;
 use crate::plan::Plan;
 use crate::state::Store;
 use crate::topology::{SourceId, StoreId, TopicIndex};
-use crate::{Codec, Error, Result};
+use crate::{Codec, Error, Headers, Result};
 
 const ARENA_BYTES: usize = 16 * 1024;
 
 pub(crate) struct Task {
+    pub(crate) subtopology: usize,
     pub(crate) partition: i32,
     /// The number of tasks of the sub-topology.
     pub(crate) partitions: i32,
@@ -21,11 +26,22 @@ pub(crate) struct Task {
     /// The stores with entries that expire, upstream ones first.
     expiring: Vec<StoreId>,
     pub(crate) output: Vec<Output>,
-    pub(crate) late_records: u64,
-    pub(crate) dead_letters: u64,
+    pub(crate) late: Tally,
+    /// The store, the event time and the stream time of the last late record.
+    pub(crate) last_late: (StoreId, i64, i64),
+    pub(crate) dead_letters: Tally,
+    pub(crate) skipped: Tally,
+    /// The wall-clock time, which the owner sets.
+    pub(crate) now: i64,
+    /// See [`Plan::strictest_topic`].
+    pub(crate) strictest_topic: Option<(String, Limits)>,
     checks_partitioner: bool,
-    /// Those of the record that is being processed.
-    headers: Vec<RecordHeader>,
+    /// The headers, topic and offset of the record that is being processed.
+    pub(crate) headers: Headers,
+    topic: Arc<str>,
+    offset: i64,
+    /// The store whose windows or timers are being processed instead.
+    pub(crate) firing: Option<StoreId>,
     buffers: Vec<Vec<u8>>,
     /// Output keys and values are slices of this, which saves an allocation for each.
     arena: BytesMut,
@@ -46,43 +62,36 @@ impl Task {
     pub(crate) fn new(plan: &Plan, subtopology: usize, partition: i32, partitions: i32) -> Self {
         let owned = &plan.subtopologies[subtopology].stores;
         Self {
+            subtopology,
             partition,
             partitions,
             stores: (0..plan.stores.len()).map(|id| owned.contains(&id).then(Store::new)).collect(),
             expiring: owned.iter().copied().filter(|id| plan.stores[*id].expiry.is_some()).collect(),
             output: Vec::new(),
-            late_records: 0,
-            dead_letters: 0,
+            late: Tally::default(),
+            last_late: (0, 0, 0),
+            dead_letters: Tally::default(),
+            skipped: Tally::default(),
+            now: 0,
+            strictest_topic: plan.strictest_topic(subtopology),
             checks_partitioner: plan.checks_partitioner,
-            headers: Vec::new(),
+            headers: Headers::default(),
+            topic: Arc::default(),
+            offset: 0,
+            firing: None,
             buffers: Vec::new(),
             arena: BytesMut::new(),
         }
     }
 
-    /// Runs a record through the topology. After [`Error::Decode`] the task is unchanged.
+    /// Runs a record through the topology. After an error that the record has caused, the task is unchanged.
     pub(crate) fn process(&mut self, plan: &Plan, source: SourceId, record: &ConsumerRecord) -> Result<()> {
-        self.headers.clone_from(&record.headers);
-        match ((plan.sources[source].process)(self, record), plan.dead_letter_topic) {
-            (Err(Error::Decode { cause, .. }), Some(topic)) => {
-                let context = [
-                    ("message", cause.to_string()),
-                    ("topic", record.topic.to_string()),
-                    ("partition", record.partition.to_string()),
-                    ("offset", record.offset.0.to_string()),
-                ];
-                let mut headers = record.headers.clone();
-                headers.extend(context.map(|(name, value)| RecordHeader {
-                    key: format!("__streams.errors.{name}").into(),
-                    value: Some(value.into()),
-                }));
-                let (key, value) = (record.key.clone(), record.value.clone());
-                self.output.push(Output { topic, partition: None, time: None, key, value, headers });
-                self.dead_letters += 1;
-                Ok(())
-            }
-            (outcome, _) => outcome,
+        self.headers.0.clone_from(&record.headers);
+        if !Arc::ptr_eq(&self.topic, &record.topic) {
+            self.topic = Arc::clone(&record.topic);
         }
+        (self.offset, self.firing) = (record.offset.0, None);
+        self.attempt(plan, |task| (plan.sources[source].process)(task, record), || Origin::record(record))
     }
 
     /// The store that must run [`Task::expire`] before the next record.
@@ -92,8 +101,10 @@ impl Task {
 
     /// Closes a bounded number of windows. A commit may follow, even if more are due.
     pub(crate) fn expire(&mut self, plan: &Plan, store: StoreId) -> Result<()> {
-        self.headers.clear();
-        (plan.stores[store].expiry.as_ref().expect("only such stores are due").run)(self, store)
+        self.headers.0.clear();
+        self.firing = Some(store);
+        self.store(store).set_savepoint();
+        (plan.stores[store].expiry.as_ref().expect("only such stores are due").run)(self, plan, store)
     }
 
     /// The task has processed all its input at this wall-clock time.
@@ -103,6 +114,38 @@ impl Task {
                 store.on_idle(now, timeout);
             }
         }
+    }
+
+    /// Makes the wall-clock timers up to `now` due.
+    pub(crate) fn on_wall_clock(&mut self, plan: &Plan, now: i64) {
+        self.now = now;
+        for (store, spec) in self.stores.iter_mut().zip(&plan.stores) {
+            if let Some(store) = store.as_mut().filter(|_| spec.expiry.as_ref().is_some_and(|e| e.follows_wall_clock)) {
+                store.on_wall_clock(now);
+            }
+        }
+    }
+
+    /// Notes an event time in a windowed store, and returns its stream time.
+    pub(crate) fn observe(&mut self, store: StoreId, time: i64) -> Result<i64> {
+        self.check_not_ahead(time)?;
+        Ok(self.store(store).observe(time))
+    }
+
+    /// Fails for a time so far ahead that results with it could not be written. It would close all windows.
+    pub(crate) fn check_not_ahead(&self, time: i64) -> Result<()> {
+        let Some((topic, limits)) = self.strictest_topic.as_ref().filter(|_| self.now < time) else { return Ok(()) };
+        limits.check_time(time, self.now).map_err(|reason| Error::Unwritable { topic: topic.clone(), reason })
+    }
+
+    /// A store drops a record, or leaves it out of a closed window.
+    pub(crate) fn count_late(&mut self, store: StoreId, time: i64) {
+        self.late.count += 1;
+        self.last_late = (store, time, self.store(store).stream_time());
+    }
+
+    pub(crate) fn position(&self) -> Option<(&str, i64)> {
+        self.firing.is_none().then_some((&self.topic, self.offset))
     }
 
     pub(crate) fn store(&mut self, id: StoreId) -> &mut Store {
@@ -141,7 +184,7 @@ impl Task {
     ) -> Result<()> {
         let (key, value) = (self.encode(key)?, self.encode(value)?);
         let partition = (is_repartition && key.is_none()).then_some(0);
-        self.output.push(Output { topic, partition, time: Some(time), key, value, headers: self.headers.clone() });
+        self.output.push(Output { topic, partition, time: Some(time), key, value, headers: self.headers.0.clone() });
         Ok(())
     }
 

@@ -11,8 +11,9 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 use crate::codec::decode_field;
 use crate::config::Processing;
 use crate::plan::Plan;
+use crate::table::Reader;
 use crate::task::{Output, Task};
-use crate::{Codec, Error, Result, Settings, Table, Topology, Window, WindowedTable};
+use crate::{Codec, Error, Headers, KeyValueStore, Result, Settings, Table, Topology, Window, WindowedTable};
 
 /// Tests a topology with the operators and stores of a real instance. Every topic has one partition, and each call
 /// returns when its record has passed through the whole topology.
@@ -47,7 +48,8 @@ impl TestDriver {
         Self::with_settings(topology, Settings::default())
     }
 
-    /// With an application's settings, such as its dead-letter topic. Those of clients and state files have no effect.
+    /// With an application's settings, such as its dead-letter topic. Those of state files and clients have no effect,
+    /// except `max.request.size`.
     pub fn with_settings(topology: Topology, mut settings: Settings) -> Result<Self> {
         settings.set_default("application.id", "test");
         let plan = Plan::new(topology.finish(), &Processing::from_settings(&mut settings)?)?;
@@ -64,10 +66,22 @@ impl TestDriver {
 
     /// Processes one record of an input topic, with a timestamp in milliseconds.
     pub fn send<K: Codec, V: Codec>(&mut self, topic: &str, key: K, value: V, timestamp: i64) -> Result<()> {
+        self.send_with_headers(topic, key, value, timestamp, Headers::default())
+    }
+
+    /// As [`TestDriver::send`], with headers.
+    pub fn send_with_headers<K: Codec, V: Codec>(
+        &mut self,
+        topic: &str,
+        key: K,
+        value: V,
+        timestamp: i64,
+        headers: Headers,
+    ) -> Result<()> {
         let source = self.plan.source_of(topic).ok_or_else(|| Error::Topics(format!("{topic} is not an input")))?;
         let topic = self.plan.sources[source].topic;
         let (key, value) = (encode(&key)?, encode(&value)?);
-        self.append(Output { topic, partition: None, time: Some(timestamp), key, value, headers: Vec::new() });
+        self.append(Output { topic, partition: None, time: Some(timestamp), key, value, headers: headers.0 });
         self.settle()
     }
 
@@ -94,11 +108,14 @@ impl TestDriver {
         Ok(self.unread.remove(topic).unwrap_or_default())
     }
 
-    /// Lets time pass without input, for idle timeouts.
+    /// Lets time pass without input, for idle timeouts and wall-clock timers.
     pub fn advance_wall_clock(&mut self, duration: Duration) -> Result<()> {
         for step in [0, crate::windows::millis(duration)] {
             self.wall_clock += step;
-            self.tasks.iter_mut().for_each(|task| task.on_idle(&self.plan, self.wall_clock));
+            for task in &mut self.tasks {
+                task.on_wall_clock(&self.plan, self.wall_clock);
+                task.on_idle(&self.plan, self.wall_clock);
+            }
             self.settle()?;
         }
         Ok(())
@@ -108,6 +125,11 @@ impl TestDriver {
     pub fn get<K: Codec, V: Clone + 'static>(&self, table: &Table<K, V>, key: K) -> Result<Option<V>> {
         self.topology.assert_same(&table.changes.topology);
         table.reader().find(&self.tasks, (table.store, 1), &key)
+    }
+
+    /// See [`Application::get_stored`](crate::Application::get_stored).
+    pub fn get_stored<K: Codec, V: Codec>(&self, store: &KeyValueStore<K, V>, key: K) -> Result<Option<V>> {
+        Reader::plain().find(&self.tasks, (store.id().index_in(&self.topology), 1), &key)
     }
 
     /// See [`Application::entries`](crate::Application::entries).
@@ -130,7 +152,13 @@ impl TestDriver {
     /// The records that came after a window of theirs had closed.
     #[must_use]
     pub fn late_records(&self) -> u64 {
-        self.tasks.iter().map(|task| task.late_records).sum()
+        self.tasks.iter().map(|task| task.late.count).sum()
+    }
+
+    /// The records that the error handler skipped.
+    #[must_use]
+    pub fn skipped_records(&self) -> u64 {
+        self.tasks.iter().map(|task| task.skipped.count).sum()
     }
 
     fn settle(&mut self) -> Result<()> {

@@ -6,12 +6,14 @@ use parking_lot::Mutex;
 use vltava_client::ConsumerRecord;
 
 use crate::codec::decode_field;
+use crate::failure::ErrorHandler;
+use crate::plan::Plan;
 use crate::stream::Outlet;
 use crate::task::Task;
-use crate::{Application, Codec, CodecError, Error, Result, Settings, Stream, Table};
+use crate::{Application, Codec, CodecError, Error, ErrorAction, Failure, Result, Settings, Stream, Table};
 
 /// Sums of an event time and a few durations cannot overflow.
-const MAX_EVENT_TIME: i64 = i64::MAX / 4;
+pub(crate) const MAX_EVENT_TIME: i64 = i64::MAX / 4;
 
 /// A computation from input topics to output topics and tables.
 ///
@@ -32,6 +34,11 @@ pub(crate) struct Graph {
     pub(crate) stores: Vec<StoreSpec>,
     /// Sources whose records meet in a merge or a join.
     pub(crate) links: Vec<(SourceId, SourceId)>,
+    /// A source of the sub-topology that writes a topic, and that topic.
+    pub(crate) sinks: Vec<(SourceId, TopicIndex)>,
+    /// Stores that no processor uses yet, and so have no source.
+    pub(crate) unconnected_stores: Vec<StoreId>,
+    pub(crate) error_handler: Option<ErrorHandler>,
     /// Reported at the start, so that building needs no error handling.
     pub(crate) problems: Vec<String>,
 }
@@ -45,7 +52,8 @@ pub(crate) enum Topic {
 
 type Process = Box<dyn Fn(&mut Task, &ConsumerRecord) -> Result<()> + Send + Sync>;
 type EventTime = Box<dyn Fn(&ConsumerRecord) -> i64 + Send + Sync>;
-type Expire = Box<dyn Fn(&mut Task, StoreId) -> Result<()> + Send + Sync>;
+type Expire = Box<dyn Fn(&mut Task, &Plan, StoreId) -> Result<()> + Send + Sync>;
+type Horizon = Box<dyn Fn(i64) -> i64 + Send + Sync>;
 type Extractor<K, V> = Arc<dyn Fn(&K, &V) -> i64 + Send + Sync>;
 
 pub(crate) struct Source {
@@ -65,7 +73,17 @@ pub(crate) struct StoreSpec {
 
 pub(crate) struct Expiry {
     pub(crate) idle_timeout: Option<i64>,
+    /// Whether the store's stream time is the wall clock.
+    pub(crate) follows_wall_clock: bool,
+    /// The highest stream time at which a record with the given event time still has all its results.
+    pub(crate) horizon: Option<Horizon>,
     pub(crate) run: Expire,
+}
+
+impl Expiry {
+    pub(crate) fn new(run: impl Fn(&mut Task, &Plan, StoreId) -> Result<()> + Send + Sync + 'static) -> Self {
+        Self { idle_timeout: None, follows_wall_clock: false, horizon: None, run: Box::new(run) }
+    }
 }
 
 impl Default for Topology {
@@ -102,6 +120,12 @@ impl Topology {
         self.stream::<K, Option<V>>(topic).to_table(topic)
     }
 
+    /// Decides what happens to a record that cannot be processed. Its changes of state and its output are undone first.
+    /// Without a handler, the action is [`ErrorAction::DeadLetter`]. A later call replaces the handler.
+    pub fn on_error(&self, handler: impl Fn(&Failure<'_>) -> ErrorAction + Send + Sync + 'static) {
+        self.edit(|graph| graph.error_handler = Some(Box::new(handler)));
+    }
+
     /// Starts an instance on threads of its own. It needs `application.id` and `bootstrap.servers`.
     pub fn start(self, settings: Settings) -> Result<Application> {
         Application::start(self, settings)
@@ -114,6 +138,11 @@ impl Topology {
 
     pub(crate) fn share(&self) -> Self {
         Self { graph: Arc::clone(&self.graph) }
+    }
+
+    /// Differs from that of every other topology that exists.
+    pub(crate) fn id(&self) -> usize {
+        Arc::as_ptr(&self.graph).addr()
     }
 
     pub(crate) fn assert_same(&self, other: &Self) {
@@ -170,6 +199,27 @@ impl Graph {
     pub(crate) fn add_store(&mut self, name: &str, source: SourceId, expiry: Option<Expiry>) -> StoreId {
         self.stores.push(StoreSpec { name: name.to_owned(), source, expiry });
         self.stores.len() - 1
+    }
+
+    pub(crate) fn add_unconnected_store(&mut self, name: &str) -> StoreId {
+        let store = self.add_store(name, SourceId::MAX, None);
+        self.unconnected_stores.push(store);
+        store
+    }
+
+    /// Puts a store and a source into one sub-topology.
+    pub(crate) fn connect_store(&mut self, store: StoreId, source: SourceId) {
+        match self.unconnected_stores.iter().position(|unconnected| *unconnected == store) {
+            Some(index) => self.stores[self.unconnected_stores.remove(index)].source = source,
+            None => self.links.push((self.stores[store].source, source)),
+        }
+    }
+
+    /// Notes that the sub-topology of `source` writes to a topic.
+    pub(crate) fn add_sink(&mut self, source: SourceId, topic: Topic) -> TopicIndex {
+        let topic = self.topic(topic);
+        self.sinks.push((source, topic));
+        topic
     }
 }
 

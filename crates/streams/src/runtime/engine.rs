@@ -13,9 +13,11 @@ use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, ProducerRecord, Sta
 use vltava_host::clock;
 use vltava_types::{Offset, TimestampMs};
 
+use super::input::Progress;
 use super::inputs::Inputs;
 use super::restoration::{Restoration, stores};
-use super::writer::Writer;
+use super::warnings::Warning;
+use super::writer::{Receipt, Writer};
 use super::{Control, MAX_QUEUED_QUERIES, Metrics, Query, State, topics};
 use crate::config::Config;
 use crate::plan::Plan;
@@ -30,8 +32,10 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
 /// The clock and the cache size are checked after so many records.
 const RECORDS_PER_CHECK: u64 = 32;
-const PURGE_TIMEOUT: Duration = Duration::from_secs(5);
-const LATE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// For the requests that processing can do without.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How soon a change of a topic's limits is noticed.
+const LIMITS_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Engine {
     config: Config,
@@ -54,7 +58,10 @@ pub(super) struct Engine {
     next_commit: Instant,
     next_checkpoint: Instant,
     next_purge: Instant,
-    next_late_warning: Instant,
+    next_limits_update: Instant,
+    late_warning: Warning,
+    dead_letter_warning: Warning,
+    skip_warning: Warning,
     /// The first failure since the last commit.
     failing_since: Option<Instant>,
 }
@@ -93,7 +100,10 @@ impl Engine {
             metrics: Metrics::default(),
             next_commit: now,
             next_checkpoint: now + CHECKPOINT_INTERVAL,
-            next_late_warning: now,
+            next_limits_update: now + LIMITS_INTERVAL,
+            late_warning: Warning::new("records that arrived after their grace period"),
+            dead_letter_warning: Warning::new("records that went to the dead-letter topic"),
+            skip_warning: Warning::new("records that the error handler skipped"),
             failing_since: None,
         })
     }
@@ -179,12 +189,18 @@ impl Engine {
                 }
             }
             Phase::Running => {
-                self.inputs.add(records, |partition| self.consumer.current_lag(partition));
+                for reset in self.consumer.take_position_resets() {
+                    self.metrics.position_resets += 1;
+                    self.inputs.on_position_reset(&reset.partition);
+                }
+                self.inputs.add(records, Instant::now(), |partition| Progress::of(&self.consumer, partition));
                 self.process().await?;
                 self.inputs.apply_backpressure(&mut self.consumer);
-                self.close_idle_windows().await?;
+                self.follow_wall_clock().await?;
                 self.commit_if_due().await?;
-                if self.query.is_some() && self.config.transaction.is_some() {
+                // Queries and this instance's own inputs see a transaction only after its commit.
+                let awaits_output = self.inputs.waits_for_loop() && self.has_uncommitted_output;
+                if (self.query.is_some() || awaits_output) && self.config.transaction.is_some() {
                     self.commit().await?;
                 }
                 self.answer_queries();
@@ -201,7 +217,8 @@ impl Engine {
         let mut admin = topics::connect(&self.config).await?;
         let layout = topics::prepare(&mut admin, &self.config, &self.plan).await?;
         self.partition_counts = partition_counts(&self.plan, &layout.task_counts);
-        let (inputs, ids) = Inputs::new(&self.plan, &self.assignment);
+        topics::update_limits(&mut admin, &self.config, &mut self.plan).await?;
+        let (inputs, ids) = Inputs::new(&self.plan, &self.assignment, &layout.partition_counts);
         let mut tasks = Vec::new();
         for (index, (subtopology, partition)) in ids.into_iter().enumerate() {
             let mut task = Task::new(&self.plan, subtopology, partition, layout.task_counts[subtopology]);
@@ -259,12 +276,14 @@ impl Engine {
     }
 
     async fn process(&mut self) -> Result<()> {
+        let now = clock::now().0;
+        self.tasks.iter_mut().for_each(|task| task.now = now);
         for group in 0..self.inputs.groups() {
             while let Some((input, record)) = self.inputs.next(group, &self.plan) {
                 let index = input.task;
                 let task = &mut self.tasks[index];
                 if let Err(error) = task.process(&self.plan, input.source, &record) {
-                    if matches!(error, Error::Decode { .. }) {
+                    if error.is_caused_by_record() {
                         // The work before the record is kept, so the committed offset is that of the record.
                         input.queue.push_front(record);
                         self.close_tasks().await?;
@@ -296,30 +315,31 @@ impl Engine {
 
     async fn send_output(&mut self, index: usize) -> Result<()> {
         let writer = self.writer.as_mut().expect("each turn connects it first");
-        for Output { topic, partition, time, key, value, headers } in self.tasks[index].output.drain(..) {
+        for output in self.tasks[index].output.drain(..) {
+            let receipt = self.inputs.on_write(&output).map(Receipt::Input);
+            let Output { topic, partition, time, key, value, headers } = output;
             self.has_uncommitted_output = true;
             let (topic, timestamp) = (self.plan.topics[topic].clone(), time.map(TimestampMs));
-            writer.send(ProducerRecord { topic, partition, timestamp, key, value, headers }, None).await?;
+            writer.send(ProducerRecord { topic, partition, timestamp, key, value, headers }, receipt).await?;
         }
         Ok(())
     }
 
-    async fn close_idle_windows(&mut self) -> Result<()> {
-        let mut drained = vec![Some(true); self.tasks.len()];
-        for input in self.inputs.iter() {
-            drained[input.task] = drained[input.task].min(input.is_drained(&self.consumer));
-        }
+    /// Fires wall-clock timers, and closes the windows of idle tasks.
+    async fn follow_wall_clock(&mut self) -> Result<()> {
         let now = clock::now().0;
-        for (index, is_drained) in drained.into_iter().enumerate() {
-            match is_drained {
+        for (index, is_idle) in self.inputs.idle_tasks(self.tasks.len()).into_iter().enumerate() {
+            let task = &mut self.tasks[index];
+            let Some(is_idle) = is_idle else {
                 // An outage is not idle time.
-                None => self.tasks[index].stores_mut().for_each(|(_, store)| store.reset_idle_time()),
-                Some(false) => {}
-                Some(true) => {
-                    self.tasks[index].on_idle(&self.plan, now);
-                    self.settle(index).await?;
-                }
+                task.stores_mut().for_each(|(_, store)| store.reset_idle_time());
+                continue;
+            };
+            task.on_wall_clock(&self.plan, now);
+            if is_idle {
+                task.on_idle(&self.plan, now);
             }
+            self.settle(index).await?;
         }
         Ok(())
     }
@@ -354,18 +374,21 @@ impl Engine {
                         value: value.map(|value| Bytes::copy_from_slice(&value)),
                         headers: Vec::new(),
                     };
-                    writer.send(record, Some(Arc::clone(&end))).await?;
+                    writer.send(record, Some(Receipt::Changelog(Arc::clone(&end)))).await?;
                 }
             }
             writer.commit(&mut self.consumer, offsets.clone()).await?;
             (self.committed, self.has_uncommitted_output) = (offsets, false);
             self.metrics.commits += 1;
             self.failing_since = None;
-        } else if self.inputs.iter().all(|input| input.is_drained(&self.consumer) == Some(true)) {
+        } else if self.inputs.iter().all(|input| input.is_drained() == Some(true)) {
             self.failing_since = None;
         }
         if self.next_purge <= Instant::now() {
             self.purge_repartition_topics().await;
+        }
+        if self.next_limits_update <= Instant::now() {
+            self.update_limits().await;
         }
         self.next_commit = Instant::now() + self.config.commit_interval;
         Ok(())
@@ -382,11 +405,25 @@ impl Engine {
         let offsets: BTreeMap<_, _> =
             committed.map(|(partition, offset)| ((partition.topic.clone(), partition.partition), offset.0)).collect();
         if !offsets.is_empty()
-            && let Ok(Err(error)) = tokio::time::timeout(PURGE_TIMEOUT, topics::purge(&self.config, &offsets)).await
+            && let Ok(Err(error)) =
+                tokio::time::timeout(MAINTENANCE_TIMEOUT, topics::purge(&self.config, &offsets)).await
         {
             tracing::warn!(%error, "cannot purge the repartition topics");
         }
         self.next_purge = Instant::now() + self.config.purge_interval;
+    }
+
+    async fn update_limits(&mut self) {
+        let update = async {
+            topics::update_limits(&mut topics::connect(&self.config).await?, &self.config, &mut self.plan).await
+        };
+        if let Ok(Err(error)) = tokio::time::timeout(MAINTENANCE_TIMEOUT, update).await {
+            tracing::warn!(%error, "cannot update the limits of the topics");
+        }
+        let strictest: Vec<_> =
+            (0..self.plan.subtopologies.len()).map(|part| self.plan.strictest_topic(part)).collect();
+        self.tasks.iter_mut().for_each(|task| task.strictest_topic.clone_from(&strictest[task.subtopology]));
+        self.next_limits_update = Instant::now() + LIMITS_INTERVAL;
     }
 
     fn cached_bytes(&self) -> usize {
@@ -404,14 +441,13 @@ impl Engine {
     }
 
     fn publish_metrics(&mut self) {
-        let late_before = self.metrics.late_records;
         for task in &mut self.tasks {
-            self.metrics.late_records += std::mem::take(&mut task.late_records);
-            self.metrics.dead_letters += std::mem::take(&mut task.dead_letters);
+            self.metrics.late_records += self.late_warning.collect(&mut task.late);
+            self.metrics.dead_letters += self.dead_letter_warning.collect(&mut task.dead_letters);
+            self.metrics.skipped_records += self.skip_warning.collect(&mut task.skipped);
         }
-        if late_before < self.metrics.late_records && self.next_late_warning <= Instant::now() {
-            tracing::warn!(total = self.metrics.late_records, "records arrived after their grace period");
-            self.next_late_warning = Instant::now() + LATE_WARNING_INTERVAL;
+        for warning in [&mut self.late_warning, &mut self.dead_letter_warning, &mut self.skip_warning] {
+            warning.report_if_due();
         }
         self.metrics.state = match self.phase {
             Phase::Closed if self.assignment.is_empty() && self.consumer.generation_id().is_some() => State::Running,

@@ -1,12 +1,26 @@
-//! The fetched records of the assigned partitions, and which of them is processed next.
+//! Which fetched record is processed next.
+//!
+//! The inputs of a group are merged by event time. A record waits while an empty input of its group may still get an
+//! earlier one, or it would close windows and expire join entries too soon. An empty input may get an earlier record if:
+//! - the broker has records for it, or it was last fetched before the waiting record was known to exist;
+//! - this instance has written such a record to it, which has not come back yet;
+//! - a sub-topology that writes to it, directly or not, has an earlier record to process.
+//!
+//! A sub-topology never waits for those that it feeds, unless it feeds itself. In such a loop, strict order would cost a
+//! round trip to the broker for each record, so a record waits only if it would make an earlier one late.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use vltava_client::{Consumer, ConsumerRecord, TopicPartition};
-use vltava_types::Offset;
+use tokio::time::Instant;
+use vltava_client::producer::partitioner::partition_of_key;
+use vltava_client::{Consumer, ConsumerRecord, Offset, TopicPartition};
 
+use super::input::{Bound, Input, Progress};
+use super::own_writes::{Acknowledged, Earliest};
 use crate::plan::Plan;
-use crate::topology::SourceId;
+use crate::task::Output;
+use crate::topology::StoreId;
 
 /// A partition that waits for another one is paused beyond this.
 const MAX_QUEUED_RECORDS: usize = 1_000;
@@ -14,25 +28,45 @@ const MAX_QUEUED_RECORDS: usize = 1_000;
 #[derive(Default)]
 pub(super) struct Inputs {
     inputs: Vec<Input>,
-    /// Sets of inputs whose records are merged by event time: those of a task, or of a whole sub-topology.
-    groups: Vec<Vec<usize>>,
+    /// A sub-topology and the inputs that are merged: those of a task, or all of them. In the order of the former.
+    groups: Vec<(usize, Vec<usize>)>,
+    /// By sub-topology.
+    stages: Vec<Stage>,
+    /// By topic and partition. Empty for a topic that is no input.
+    by_topic: Vec<Vec<Option<usize>>>,
+    /// Whether a record has waited for a loop since the last poll.
+    waits_for_loop: bool,
+    /// When the last poll returned.
+    polled_at: Option<Instant>,
+    /// When the cause of the current output was last known not to exist.
+    cause_absent_at: Option<Instant>,
 }
 
-pub(super) struct Input {
-    pub(super) partition: TopicPartition,
-    pub(super) source: SourceId,
-    pub(super) task: usize,
-    pub(super) queue: VecDeque<ConsumerRecord>,
-    /// The event time of the first queued record, once it was needed.
-    head_time: Option<i64>,
-    /// Whether the broker has, or may have, records that are not queued yet.
-    is_behind: bool,
+/// A sub-topology's place among the others.
+struct Stage {
+    feeds_event_time: bool,
+    /// The inputs of the sub-topologies that feed it and that it does not feed.
+    upstream: Vec<usize>,
+    /// The inputs of the other sub-topologies that feed it and that it feeds.
+    in_loop: Vec<usize>,
+    /// By source: whether the sub-topology feeds the source's topic.
+    is_fed: Vec<bool>,
+    /// Its own stores and those downstream.
+    stores: Vec<StoreId>,
+    /// What `upstream` allows. This sub-topology's work does not change it, so it is computed once for each poll.
+    upstream_bound: Option<Bound>,
 }
 
 impl Inputs {
     /// Returns the inputs, and the sub-topology and partition of each task.
-    pub(super) fn new(plan: &Plan, assignment: &[TopicPartition]) -> (Self, Vec<(usize, i32)>) {
-        let (mut inputs, mut tasks, mut groups) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<usize>>::new());
+    pub(super) fn new(
+        plan: &Plan,
+        assignment: &[TopicPartition],
+        partition_counts: &BTreeMap<String, i32>,
+    ) -> (Self, Vec<(usize, i32)>) {
+        let (mut inputs, mut tasks) = (Vec::new(), Vec::new());
+        let unassigned = |topic| vec![None; partition_counts.get(topic).map_or(0, |count| *count as usize)];
+        let mut by_topic: Vec<_> = plan.topics.iter().map(unassigned).collect();
         for partition in assignment {
             let Some(source) = plan.source_of(&partition.topic) else { continue };
             let id = (plan.subtopology_of(source), partition.partition);
@@ -40,11 +74,19 @@ impl Inputs {
                 tasks.push(id);
                 tasks.len() - 1
             });
-            groups.entry(if plan.feeds_event_time(id.0) { (id.0, -1) } else { id }).or_default().push(inputs.len());
-            let (partition, queue) = (partition.clone(), VecDeque::new());
-            inputs.push(Input { partition, source, task, queue, head_time: None, is_behind: true });
+            if let Some(slot) = by_topic[plan.sources[source].topic].get_mut(partition.partition as usize) {
+                *slot = Some(inputs.len());
+            }
+            inputs.push(Input::new(plan, partition.clone(), source, task));
         }
-        (Self { inputs, groups: groups.into_values().collect() }, tasks)
+        let stages: Vec<_> = (0..plan.subtopologies.len()).map(|stage| Stage::new(plan, stage, &inputs)).collect();
+        let mut groups = BTreeMap::<_, Vec<usize>>::new();
+        for (index, input) in inputs.iter().enumerate() {
+            let (stage, partition) = tasks[input.task];
+            groups.entry((stage, (!stages[stage].feeds_event_time).then_some(partition))).or_default().push(index);
+        }
+        let groups = groups.into_iter().map(|((stage, _), members)| (stage, members)).collect();
+        (Self { inputs, groups, stages, by_topic, ..Self::default() }, tasks)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Input> {
@@ -55,8 +97,17 @@ impl Inputs {
         self.groups.len()
     }
 
-    /// Queues the records of a poll. `lag` is that of [`Consumer::current_lag`].
-    pub(super) fn add(&mut self, records: Vec<ConsumerRecord>, lag: impl Fn(&TopicPartition) -> Option<i64>) {
+    pub(super) const fn waits_for_loop(&self) -> bool {
+        self.waits_for_loop
+    }
+
+    /// Queues the records of a poll.
+    pub(super) fn add(
+        &mut self,
+        records: Vec<ConsumerRecord>,
+        now: Instant,
+        progress: impl Fn(&TopicPartition) -> Option<Progress>,
+    ) {
         let mut last = 0;
         for record in records {
             let is_its = |Input { partition, .. }: &Input| {
@@ -67,32 +118,51 @@ impl Inputs {
             }
             self.inputs[last].queue.push_back(record);
         }
-        self.inputs.iter_mut().for_each(|input| input.is_behind = lag(&input.partition) != Some(0));
+        self.inputs.iter_mut().for_each(|input| input.on_poll(progress(&input.partition)));
+        self.stages.iter_mut().for_each(|stage| stage.upstream_bound = None);
+        (self.waits_for_loop, self.polled_at) = (false, Some(now));
     }
 
-    /// The group's record with the lowest event time. There is none while an empty input is behind, because its next
-    /// record may be earlier. An input that is caught up holds nothing back.
+    /// Notes an output record. If this instance will read it, returns where to report its acknowledgement.
+    pub(super) fn on_write(&mut self, output: &Output) -> Option<Arc<Acknowledged>> {
+        let partitions = Some(&self.by_topic[output.topic]).filter(|partitions| !partitions.is_empty())?;
+        let by_key = || Some(partition_of_key(output.key.as_deref()?, partitions.len() as i32));
+        let index = partitions[output.partition.or_else(by_key)? as usize]?;
+        let write = Earliest { event_time: output.time?, absent_at: self.cause_absent_at };
+        Some(self.inputs[index].own_writes.as_mut()?.add(write))
+    }
+
+    pub(super) fn on_position_reset(&mut self, partition: &TopicPartition) {
+        self.inputs.iter_mut().filter(|input| input.partition == *partition).for_each(Input::on_position_reset);
+    }
+
+    /// The group's record with the lowest event time, unless it must wait. Take the groups in order, each to its end.
     pub(super) fn next(&mut self, group: usize, plan: &Plan) -> Option<(&mut Input, ConsumerRecord)> {
-        let mut earliest = None;
-        if let [only] = self.groups[group][..] {
-            earliest = Some((0, only));
-        } else {
-            for index in &self.groups[group] {
-                let input = &mut self.inputs[*index];
-                match input.queue.front() {
-                    None if input.is_behind => return None,
-                    None => {}
-                    Some(head) => {
-                        let time =
-                            *input.head_time.get_or_insert_with(|| (plan.sources[input.source].event_time)(head));
-                        earliest = Some(earliest.unwrap_or((time, *index)).min((time, *index)));
-                    }
-                }
+        // Without a record, the cause is a timer or an idle timeout.
+        self.cause_absent_at = self.polled_at;
+        let index = match self.groups[group].1[..] {
+            [only] => only,
+            _ => self.earliest(group, plan)?,
+        };
+        let (input, feeds_event_time) = (&mut self.inputs[index], self.stages[self.groups[group].0].feeds_event_time);
+        if feeds_event_time && !input.queue.is_empty() {
+            self.cause_absent_at = input.next_absent_at();
+        }
+        input.pop(plan, feeds_event_time).map(|record| (input, record))
+    }
+
+    /// By task: whether it has nothing to do and nothing is on its way. `None` if a leader is not reached.
+    pub(super) fn idle_tasks(&self, tasks: usize) -> Vec<Option<bool>> {
+        let has_backlog = |stage: &Stage| stage.upstream.iter().any(|index| self.inputs[*index].has_backlog());
+        let is_fed: Vec<bool> = self.stages.iter().map(has_backlog).collect();
+        let mut idle = vec![Some(true); tasks];
+        for (stage, members) in &self.groups {
+            for input in members.iter().map(|index| &self.inputs[*index]) {
+                idle[input.task] =
+                    idle[input.task].min(input.is_drained().map(|is_drained| is_drained && !is_fed[*stage]));
             }
         }
-        let input = &mut self.inputs[earliest?.1];
-        input.head_time = None;
-        input.queue.pop_front().map(|record| (input, record))
+        idle
     }
 
     pub(super) fn apply_backpressure(&self, consumer: &mut Consumer) {
@@ -114,11 +184,63 @@ impl Inputs {
         };
         self.inputs.iter().filter_map(offset).collect()
     }
+
+    fn earliest(&mut self, group: usize, plan: &Plan) -> Option<usize> {
+        let (stage, members) = &self.groups[group];
+        let stage = &mut self.stages[*stage];
+        let (mut earliest, mut strict, mut in_loop) = (None, Bound::default(), Bound::default());
+        let (mut awaits_upstream, mut awaits_loop) = (false, false);
+        for index in members {
+            let input = &mut self.inputs[*index];
+            if let Some(time) = input.head_time(plan) {
+                earliest = Some(earliest.unwrap_or((time, *index)).min((time, *index)));
+            } else if stage.is_fed[input.source] {
+                (in_loop, awaits_loop) = (in_loop.and(input.bound_on_group()?), true);
+            } else {
+                strict = strict.and(input.bound_on_group()?);
+                awaits_upstream |= input.own_writes.is_some();
+            }
+        }
+        let (time, index) = earliest?;
+        if awaits_upstream || awaits_loop {
+            let upstream = || bound_downstream(plan, &mut self.inputs, &stage.upstream);
+            strict = strict.and(*stage.upstream_bound.get_or_insert_with(upstream));
+        }
+        if awaits_loop {
+            in_loop = in_loop.and(bound_downstream(plan, &mut self.inputs, &stage.in_loop));
+        }
+        let present_at = self.inputs[index].next_present_at();
+        if !strict.allows(time, present_at, |time| time) {
+            return None;
+        }
+        let is_allowed = in_loop.allows(time, present_at, |time| plan.horizon(&stage.stores, time));
+        self.waits_for_loop |= !is_allowed;
+        is_allowed.then_some(index)
+    }
 }
 
-impl Input {
-    /// Whether everything is processed, and no open transaction holds records back. `None` if the leader is not reached.
-    pub(super) fn is_drained(&self, consumer: &Consumer) -> Option<bool> {
-        Some(consumer.high_watermark(&self.partition)? <= consumer.position(&self.partition)? && self.queue.is_empty())
+impl Stage {
+    fn new(plan: &Plan, stage: usize, inputs: &[Input]) -> Self {
+        let downstream = plan.downstream(stage);
+        let feeds_it: Vec<bool> = (0..plan.subtopologies.len())
+            .map(|other| other != stage && plan.downstream(other).contains(&stage))
+            .collect();
+        let (in_loop, upstream) = (0..inputs.len())
+            .filter(|index| feeds_it[plan.subtopology_of(inputs[*index].source)])
+            .partition(|index| downstream.contains(&plan.subtopology_of(inputs[*index].source)));
+        let is_fed = |source| plan.writers(source).any(|writer| writer == stage || downstream.contains(&writer));
+        let reached = downstream.iter().chain([&stage]);
+        Self {
+            feeds_event_time: plan.feeds_event_time(stage),
+            upstream,
+            in_loop,
+            is_fed: (0..plan.sources.len()).map(is_fed).collect(),
+            stores: reached.flat_map(|part| &plan.subtopologies[*part].stores).copied().collect(),
+            upstream_bound: None,
+        }
     }
+}
+
+fn bound_downstream(plan: &Plan, inputs: &mut [Input], indexes: &[usize]) -> Bound {
+    indexes.iter().fold(Bound::default(), |bound, index| bound.and(inputs[*index].bound_downstream(plan)))
 }

@@ -4,9 +4,14 @@
 //! the state file block the caller's runtime.
 
 mod engine;
+mod input;
 mod inputs;
+#[cfg(test)]
+mod order_tests;
+mod own_writes;
 mod restoration;
 mod topics;
+mod warnings;
 mod writer;
 
 use std::sync::Arc;
@@ -20,9 +25,10 @@ use vltava_host::clock;
 use crate::config::Config;
 use crate::plan::Plan;
 use crate::state::Database;
+use crate::table::Reader;
 use crate::task::Task;
 use crate::topology::StoreId;
-use crate::{Codec, Error, Result, Settings, Table, Topology, Window, WindowedTable};
+use crate::{Codec, Error, KeyValueStore, Result, Settings, Table, Topology, Window, WindowedTable};
 use engine::Engine;
 
 /// Further queries wait for a place.
@@ -66,6 +72,10 @@ pub struct Metrics {
     /// Records that came after a window of theirs had closed.
     pub late_records: u64,
     pub dead_letters: u64,
+    /// Records that the error handler skipped.
+    pub skipped_records: u64,
+    /// How often an input could not be read at its position, because records were deleted or the log was truncated.
+    pub position_resets: u64,
     pub restored_records: u64,
     pub commits: u64,
     /// The memory of the changes that are not in the state file yet.
@@ -81,6 +91,12 @@ impl Application {
         self.topology.assert_same(&table.changes.topology);
         let (store, reader) = (table.store, table.reader());
         self.query(store, move |tasks, partitions| reader.find(tasks, (store, partitions), &key)).await
+    }
+
+    /// As [`Application::get`], for the store of a processor whose input has the same keys.
+    pub async fn get_stored<K: Codec, V: Codec>(&self, store: &KeyValueStore<K, V>, key: K) -> Result<Option<V>> {
+        let store = store.id().index_in(&self.topology);
+        self.query(store, move |tasks, partitions| Reader::plain().find(tasks, (store, partitions), &key)).await
     }
 
     /// A page of this instance's entries: at most `limit` after the key `after`, in the order of their encoded keys.

@@ -1,9 +1,9 @@
 //! Checks the input topics, and creates and maintains the internal ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use vltava_client::admin::Partition;
+use vltava_client::admin::{ConfigResourceType, Partition};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_protocol::make;
 use vltava_protocol::messages::WireId as _;
@@ -11,6 +11,7 @@ use vltava_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::config::Config;
+use crate::limits::Limits;
 use crate::plan::Plan;
 use crate::{Error, Result};
 
@@ -32,6 +33,8 @@ const ATTEMPTS: usize = 300;
 pub(super) struct Layout {
     /// By sub-topology.
     pub(super) task_counts: Vec<i32>,
+    /// Of the input and internal topics.
+    pub(super) partition_counts: BTreeMap<String, i32>,
     pub(super) ids: BTreeMap<String, TopicId>,
 }
 
@@ -65,7 +68,7 @@ pub(super) async fn prepare(admin: &mut Admin, config: &Config, plan: &Plan) -> 
             let mut missing = plan.internal_topics(&task_counts);
             missing.retain(|(name, ..)| !counts.contains_key(*name));
             if missing.is_empty() {
-                return Ok(Layout { task_counts, ids });
+                return Ok(Layout { task_counts, partition_counts: counts, ids });
             }
             for (name, partitions, is_changelog) in missing {
                 let configs = if is_changelog { CHANGELOG_CONFIGS } else { REPARTITION_CONFIGS };
@@ -75,6 +78,27 @@ pub(super) async fn prepare(admin: &mut Admin, config: &Config, plan: &Plan) -> 
         tokio::time::sleep(METADATA_BACKOFF).await;
     }
     Err(cannot("create the internal topics")(ClientError::TimedOut))
+}
+
+/// Puts the limits of the written topics into the plan. A topic whose configs cannot be read, because it does not exist
+/// yet or an ACL forbids it, has only the producer's limits.
+pub(super) async fn update_limits(admin: &mut Admin, config: &Config, plan: &mut Plan) -> Result<()> {
+    let written: BTreeSet<_> = plan.sinks.iter().map(|(_, topic)| *topic).chain(plan.dead_letter_topic).collect();
+    let names = written.iter().map(|topic| &plan.topics[*topic]).chain(&plan.changelogs);
+    let resources: Vec<_> = names.map(|name| (ConfigResourceType::Topic, name.clone())).collect();
+    if resources.is_empty() {
+        return Ok(());
+    }
+    let described = admin.describe_configs(None, &resources).await.map_err(cannot("describe the topics' configs"))?;
+    let producer = &config.producer;
+    let base = Limits::of_producer(producer.max_request_size.min(producer.buffer_memory), producer.compression_type);
+    let limits = |topic: &String| {
+        let result = described.iter().find(|result| result.resource_name.as_str() == topic);
+        base.with_configs(|name| result?.configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref())
+    };
+    plan.topic_limits = plan.topics.iter().map(limits).collect();
+    plan.changelog_limits = plan.changelogs.iter().map(limits).collect();
+    Ok(())
 }
 
 /// The offsets of partitions at a position that ListOffsets knows.

@@ -9,12 +9,21 @@ use vltava_client::{
 };
 use vltava_types::{Offset, Uuid};
 
+use super::own_writes::Acknowledged;
 use crate::config::Config;
 use crate::{Error, Result};
 
 pub(super) enum Writer {
     AtLeastOnce { producer: Producer, failures: BTreeMap<String, Arc<OnceLock<ProduceError>>> },
     ExactlyOnce(Box<TransactionalProducer>),
+}
+
+/// Who needs the offset of a record.
+pub(super) enum Receipt {
+    /// The end of a changelog, which is raised to the offset after the record.
+    Changelog(Arc<AtomicI64>),
+    /// An input of this instance.
+    Input(Arc<Acknowledged>),
 }
 
 impl Writer {
@@ -30,12 +39,12 @@ impl Writer {
         Ok(Self::ExactlyOnce(Box::new(producer)))
     }
 
-    /// Queues a record. Its acknowledgement raises `end` to the offset after it.
-    pub(super) async fn send(&mut self, record: ProducerRecord, end: Option<Arc<AtomicI64>>) -> Result<()> {
-        let on_written = move |written: &RecordMetadata| {
-            if let (Some(end), Some(offset)) = (end, written.offset) {
-                end.fetch_max(offset.0 + 1, Ordering::Relaxed);
-            }
+    /// Queues a record.
+    pub(super) async fn send(&mut self, record: ProducerRecord, receipt: Option<Receipt>) -> Result<()> {
+        let on_written = move |written: &RecordMetadata| match (receipt, written.offset) {
+            (Some(Receipt::Changelog(end)), Some(offset)) => _ = end.fetch_max(offset.0 + 1, Ordering::Relaxed),
+            (Some(Receipt::Input(acknowledged)), _) => acknowledged.add(written),
+            _ => {}
         };
         match self {
             Self::ExactlyOnce(producer) => {

@@ -7,6 +7,7 @@ mod database;
 mod store;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 pub(crate) use database::Database;
 pub(crate) use store::{BY_KEY, Store, key_prefix, time_prefix};

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use vltava_types::TopicId;
 
 use super::database::Snapshot;
+use super::undo::UndoLog;
 use crate::codec::{encode_stored, split_time};
 use crate::{Codec, Error, Result};
 
@@ -50,6 +51,11 @@ pub(crate) struct Store {
     expired_below: Key,
     /// The wall-clock time and the stream time when the store was first found without new records.
     idle_since: Option<(i64, i64)>,
+    /// The cached entries that were replaced since the savepoint; `None` for a key that was not cached.
+    undo: UndoLog<Option<Entry>>,
+    savepoint_stream_time: i64,
+    /// The bytes of the largest key and value that were written since the savepoint.
+    largest_change: usize,
 }
 
 /// Where a store partition is logged.
@@ -83,6 +89,9 @@ impl Store {
             next_expiry: i64::MIN,
             expired_below: Key::from_slice(&[BY_TIME]),
             idle_since: None,
+            undo: UndoLog::new(),
+            savepoint_stream_time: -1,
+            largest_change: 0,
         }
     }
 
@@ -103,15 +112,17 @@ impl Store {
         buffer.clear();
         if let Some(entry) = self.cache.get_mut(key) {
             let result = change(entry.value.as_deref(), buffer)?;
-            entry.replace(Some(buffer), &mut self.spilled_bytes);
+            let replaced = entry.replace(Some(buffer), &mut self.spilled_bytes);
             if std::mem::take(&mut entry.is_logged) {
                 self.mark_unlogged(key);
             }
+            self.note_change(key, Some(buffer), Some(replaced));
             return Ok(result);
         }
         let saved = self.get_saved(key)?;
         let result = change(saved.as_deref(), buffer)?;
         self.add(key, Some(buffer), saved.is_none());
+        self.note_change(key, Some(buffer), None);
         Ok(result)
     }
 
@@ -123,6 +134,43 @@ impl Store {
     /// Sets the value of a key that the caller knows to be absent.
     pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) {
         self.write(key, Some(value), true);
+    }
+
+    /// Sets an empty [`BY_TIME`] entry that expires at its time, which may have passed.
+    pub(crate) fn put_expiring(&mut self, key: &[u8], time: i64) -> Result<()> {
+        if key < self.expired_below.as_slice() {
+            self.expired_below = Key::from_slice(key);
+        }
+        self.schedule(time);
+        self.update(key, &mut Vec::new(), |_, _| Ok(()))
+    }
+
+    /// Later changes of the entries and the stream time can be rolled back, until the next savepoint or commit.
+    pub(crate) fn set_savepoint(&mut self) {
+        self.undo.clear();
+        (self.savepoint_stream_time, self.largest_change) = (self.stream_time, 0);
+    }
+
+    /// A restored entry counts as changed, which at worst logs its value again.
+    pub(crate) fn roll_back(&mut self) {
+        self.stream_time = self.savepoint_stream_time;
+        while let Some((key, replaced)) = self.undo.pop() {
+            if let Some((key, entry)) = self.cache.remove_entry(key.as_slice()) {
+                self.spilled_bytes -= spilled(&key) + entry.value.as_ref().map_or(0, spilled);
+            }
+            if let Some(Entry { value, is_new, .. }) = replaced {
+                self.add(&key, value.as_deref(), is_new);
+            }
+        }
+    }
+
+    pub(crate) const fn largest_change(&self) -> usize {
+        self.largest_change
+    }
+
+    /// The changelog records that the changes since the savepoint need.
+    pub(crate) fn changes_since_savepoint(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.undo.keys().filter_map(|key| Some((key, self.cache.get(key)?.value.as_deref())))
     }
 
     /// Visits the entries from `start` to before `end` in order, until `visit` returns false.
@@ -203,6 +251,13 @@ impl Store {
         }
     }
 
+    /// For a store whose stream time is the wall clock. As in [`Store::on_idle`], it moves only if an entry is due.
+    pub(crate) fn on_wall_clock(&mut self, now: i64) {
+        if self.stream_time < self.next_expiry && self.next_expiry <= now {
+            self.observe(now);
+        }
+    }
+
     pub(crate) fn reset_idle_time(&mut self) {
         self.idle_since = None;
     }
@@ -210,12 +265,21 @@ impl Store {
     /// Removes the oldest [`BY_TIME`] entries whose time is at least `retention` behind the stream time. Returns the
     /// time, the rest of the key and the value of each. The expiry stays due while more are left.
     pub(crate) fn take_expired(&mut self, retention: i64) -> Result<Vec<(i64, Key, Value)>> {
+        self.take_expired_up_to(EXPIRY_STEP_ENTRIES, retention)
+    }
+
+    /// As [`Store::take_expired`], for one entry and no retention.
+    pub(crate) fn take_next_expired(&mut self) -> Result<Option<(i64, Key, Value)>> {
+        Ok(self.take_expired_up_to(1, 0)?.pop())
+    }
+
+    fn take_expired_up_to(&mut self, limit: usize, retention: i64) -> Result<Vec<(i64, Key, Value)>> {
         let first_live = (self.stream_time - retention + 1).max(0);
         let (mut expired, mut bytes) = (Vec::new(), 0);
         let (mut next_expiry, mut resume_at) = (i64::MAX, Key::from_slice(&time_prefix(first_live)));
         self.scan(&self.expired_below, &[BY_KEY], |key, value| {
             let (time, rest) = split_time(&key[1..])?;
-            if time < first_live && expired.len() < EXPIRY_STEP_ENTRIES && bytes < EXPIRY_STEP_BYTES {
+            if time < first_live && expired.len() < limit && bytes < EXPIRY_STEP_BYTES {
                 bytes += key.len() + value.len();
                 expired.push((time, Key::from_slice(rest), Value::from_slice(value)));
                 return Ok(true);
@@ -252,6 +316,8 @@ impl Store {
     pub(crate) fn take_changes(&mut self) -> impl Iterator<Item = (Key, Option<Value>)> {
         let mut keys = std::mem::take(&mut self.unlogged);
         self.spilled_bytes -= keys.iter().map(spilled).sum::<usize>();
+        // Commits are rare enough to give the memory of a large record back.
+        self.undo = UndoLog::new();
         keys.sort_unstable();
         let clock = (!std::mem::replace(&mut self.is_clock_logged, true)).then(|| {
             let clock = [self.stream_time.to_be_bytes(), self.sequence.to_be_bytes()].concat();
@@ -305,14 +371,23 @@ impl Store {
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>, is_absent: bool) {
-        let Some(entry) = self.cache.get_mut(key) else { return self.add(key, value, is_absent) };
-        entry.replace(value, &mut self.spilled_bytes);
+        let Some(entry) = self.cache.get_mut(key) else {
+            self.add(key, value, is_absent);
+            return self.note_change(key, value, None);
+        };
+        let replaced = entry.replace(value, &mut self.spilled_bytes);
         if value.is_none() && entry.is_new {
             let (key, _) = self.cache.remove_entry(key).expect("it was just found");
             self.spilled_bytes -= spilled(&key);
         } else if std::mem::take(&mut entry.is_logged) {
             self.mark_unlogged(key);
         }
+        self.note_change(key, value, Some(replaced));
+    }
+
+    fn note_change(&mut self, key: &[u8], value: Option<&[u8]>, replaced: Option<Entry>) {
+        self.largest_change = self.largest_change.max(key.len() + value.map_or(0, <[u8]>::len));
+        self.undo.push(key, replaced);
     }
 
     fn add(&mut self, key: &[u8], value: Option<&[u8]>, is_new: bool) {
@@ -349,10 +424,12 @@ pub(crate) fn key_prefix<K: Codec>(key: &K, out: &mut Vec<u8>) -> Result<()> {
 }
 
 impl Entry {
-    fn replace(&mut self, value: Option<&[u8]>, spilled_bytes: &mut usize) {
+    /// Returns the entry as it was.
+    fn replace(&mut self, value: Option<&[u8]>, spilled_bytes: &mut usize) -> Self {
         *spilled_bytes -= self.value.as_ref().map_or(0, spilled);
-        self.value = value.map(Value::from_slice);
+        let value = std::mem::replace(&mut self.value, value.map(Value::from_slice));
         *spilled_bytes += self.value.as_ref().map_or(0, spilled);
+        Self { value, ..*self }
     }
 }
 

@@ -1,4 +1,4 @@
-//! A store against a map, through commits, checkpoints and crashes.
+//! A store against a map, through rollbacks, commits, checkpoints and crashes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -18,6 +18,8 @@ enum Step {
     Insert(u8),
     Delete(u8),
     Observe(i64),
+    Savepoint,
+    RollBack,
     Commit,
     Checkpoint,
     Crash,
@@ -29,6 +31,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         4 => (0..8_u8).prop_map(Step::Insert),
         8 => (0..8_u8).prop_map(Step::Delete),
         2 => (0..1000_i64).prop_map(Step::Observe),
+        3 => Just(Step::Savepoint),
+        3 => Just(Step::RollBack),
         4 => Just(Step::Commit),
         1 => Just(Step::Checkpoint),
         1 => Just(Step::Crash),
@@ -78,8 +82,14 @@ proptest! {
         let (mut store, _) = open(&database, &changelog, 1, 0);
         let mut model = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), -1);
         let mut committed = model.clone();
+        let mut at_savepoint = model.clone();
         for step in steps {
             match step {
+                Step::Savepoint => {}
+                Step::RollBack => {
+                    store.roll_back();
+                    model = at_savepoint.clone();
+                }
                 Step::Append(number) => {
                     model.0.entry(key(number)).or_default().extend([number; 9]);
                     let append = |old: Option<&[u8]>, new: &mut Vec<u8>| {
@@ -106,6 +116,10 @@ proptest! {
                     }
                 }
                 Step::Crash => (store, model) = (open(&database, &changelog, 1, 0).0, committed.clone()),
+            }
+            if matches!(step, Step::Savepoint | Step::Commit | Step::Checkpoint | Step::Crash) {
+                store.set_savepoint();
+                at_savepoint = model.clone();
             }
             prop_assert_eq!(contents(&store), (model.0.clone().into_iter().collect(), model.1));
         }

@@ -6,7 +6,10 @@ mod time;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::grouped::{aggregating, count, reducing};
+use crate::codec::unwrap_stored;
+use crate::failure::Origin;
+use crate::grouped::{aggregating, count, reducing, try_aggregating};
+use crate::plan::Plan;
 use crate::state::Store;
 use crate::task::{Task, find_local};
 use crate::topology::StoreId;
@@ -160,6 +163,17 @@ impl<K: Codec, V: Codec> WindowedStream<K, V, TimeWindows> {
     ) -> WindowedTable<K, A> {
         time::fold(&self.stream, name, self.windows, aggregating(initial, add))
     }
+
+    /// As [`GroupedStream::try_aggregate`](crate::GroupedStream::try_aggregate), in each window.
+    #[must_use]
+    pub fn try_aggregate<A: Codec, E: Into<CodecError>>(
+        &self,
+        name: &str,
+        initial: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(A, V) -> Result<A, E> + Send + Sync + 'static,
+    ) -> WindowedTable<K, A> {
+        time::fold(&self.stream, name, self.windows, try_aggregating(initial, add))
+    }
 }
 
 impl<K: Codec, V: Clone + 'static> WindowedStream<K, V, SessionWindows> {
@@ -190,6 +204,18 @@ impl<K: Codec, V: Codec> WindowedStream<K, V, SessionWindows> {
         merge: impl Fn(A, A) -> A + Send + Sync + 'static,
     ) -> WindowedTable<K, A> {
         session::fold(&self.stream, name, self.windows, aggregating(initial, add), merge)
+    }
+
+    /// As `aggregate`, but an error fails the input record and leaves the sessions unchanged.
+    #[must_use]
+    pub fn try_aggregate<A: Codec, E: Into<CodecError>>(
+        &self,
+        name: &str,
+        initial: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(A, V) -> Result<A, E> + Send + Sync + 'static,
+        merge: impl Fn(A, A) -> A + Send + Sync + 'static,
+    ) -> WindowedTable<K, A> {
+        session::fold(&self.stream, name, self.windows, try_aggregating(initial, add), merge)
     }
 }
 
@@ -229,6 +255,12 @@ impl<K: Codec> Codec for Windowed<K> {
         let null = if key.is_empty() { K::null() } else { None };
         Ok(Self { key: null.map_or_else(|| K::decode(key), Ok)?, window })
     }
+}
+
+/// The final result of a window as a record, from its stored key and its stored time and aggregate.
+fn result_origin(plan: &Plan, store: StoreId, window: Window, key: &[u8], stored: &[u8]) -> Origin {
+    let key = [unwrap_stored(key).unwrap_or_default(), &window.end.to_be_bytes(), &window.start.to_be_bytes()].concat();
+    Origin::entry(plan, store, Some(key), stored.get(size_of::<i64>()..).and_then(unwrap_stored))
 }
 
 pub(crate) fn millis(duration: Duration) -> i64 {

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use super::{SessionWindows, Window, Windowed, WindowedTable};
-use crate::codec::{decode_stored, decode_timed, encode_timed, split_time};
+use super::{SessionWindows, Window, Windowed, WindowedTable, result_origin};
+use crate::codec::{decode_stored, encode_timed, split_time};
 use crate::grouped::Step;
+use crate::plan::Plan;
 use crate::state::{Store, key_prefix, time_prefix};
 use crate::stream::Outlet;
 use crate::task::Task;
@@ -30,21 +31,25 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
     let input = Stream { is_rekeyed: true, ..stream.partitioned(name) };
     let closed = Outlet::new();
     let results = input.with_outlet(Arc::clone(&closed));
-    let close = move |task: &mut Task, store| {
+    let close = move |task: &mut Task, plan: &Plan, store| {
         for (end, stored_key, _) in task.store(store).take_expired(retention)? {
             let Some(stored) = task.store(store).get(&stored_key)? else { continue };
             task.store(store).put(&stored_key, None);
             let key = stored_key.get(HEAD..stored_key.len().saturating_sub(TAIL));
-            let key = decode_stored(key.ok_or_else(|| Error::StoredState("an entry is not a session".into()))?)?;
-            let (start, aggregate) = decode_timed(&stored)?;
-            closed.forward(task, Windowed { key, window: Window { start, end } }, aggregate, end)?;
+            let key = key.ok_or_else(|| Error::StoredState("an entry is not a session".into()))?;
+            let (start, aggregate) = split_time(&stored)?;
+            let window = Window { start, end };
+            let forward = |task: &mut Task| {
+                closed.forward(task, Windowed { key: decode_stored(key)?, window }, decode_stored(aggregate)?, end)
+            };
+            task.attempt(plan, forward, || result_origin(plan, store, window, key, &stored))?;
         }
         Ok(())
     };
-    let expiry = Expiry { idle_timeout, run: Box::new(close) };
+    let expiry = Expiry { idle_timeout, horizon: Some(Box::new(move |time| time + grace)), ..Expiry::new(close) };
     let store = input.topology.edit(|graph| graph.add_store(name, input.source, Some(expiry)));
     let changes = input.then(move |task, key: K, value, time, next| {
-        let first_open = task.store(store).observe(time) - retention + 1;
+        let first_open = task.observe(store, time)? - retention + 1;
         let mut prefix = Vec::new();
         key_prefix(&key, &mut prefix)?;
         let neighbours: Vec<(Window, A)> =
@@ -54,7 +59,7 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
             end: merged.end.max(window.end),
         });
         if window.end < first_open {
-            task.late_records += 1;
+            task.count_late(store, time);
             return Ok(());
         }
         let mut merged = None;
@@ -68,7 +73,7 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
                 next.forward(task, Windowed { key: key.clone(), window: old }, None, old.end)?;
             }
         }
-        let (aggregate, mut stored) = (step(merged, value), task.buffer());
+        let (aggregate, mut stored) = (step(merged, value)?, task.buffer());
         encode_timed(window.start, &aggregate, &mut stored)?;
         write(task.store(store), &prefix, window.end, Some(&stored));
         task.store(store).schedule(window.end + retention);

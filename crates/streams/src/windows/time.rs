@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use super::{TimeWindows, Window, Windowed, WindowedTable};
+use super::{TimeWindows, Window, Windowed, WindowedTable, result_origin};
 use crate::codec::{decode_stored, decode_timed, encode_stored, split_time};
 use crate::grouped::{Step, apply};
+use crate::plan::Plan;
 use crate::state::{BY_KEY, Store, time_prefix};
 use crate::stream::Outlet;
 use crate::task::Task;
@@ -23,29 +24,34 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
     let input = Stream { is_rekeyed: true, ..stream.partitioned(name) };
     let closed = Outlet::new();
     let results = input.with_outlet(Arc::clone(&closed));
-    let close = move |task: &mut Task, store| {
+    let close = move |task: &mut Task, plan: &Plan, store| {
         for (end, key, stored) in task.store(store).take_expired(grace)? {
             if closed.is_used() {
-                let (time, aggregate) = decode_timed(&stored)?;
-                let key = Windowed { key: decode_stored(&key)?, window: Window { start: end - size, end } };
-                closed.forward(task, key, aggregate, time)?;
+                let window = Window { start: end - size, end };
+                let forward = |task: &mut Task| {
+                    let (time, aggregate) = decode_timed(&stored)?;
+                    closed.forward(task, Windowed { key: decode_stored(&key)?, window }, aggregate, time)
+                };
+                task.attempt(plan, forward, || result_origin(plan, store, window, &key, &stored))?;
             }
         }
         Ok(())
     };
+    let first_start = move |time: i64| (time - size + advance).max(0) / advance * advance;
+    let horizon = Box::new(move |time| first_start(time) + size + grace - 1);
     let store = input.topology.edit(|graph| {
         if !(1..=size).contains(&advance) {
             graph.problems.push(format!("the windows of {name} must advance by at least 1 ms and at most their size"));
         }
-        graph.add_store(name, input.source, Some(Expiry { idle_timeout, run: Box::new(close) }))
+        graph.add_store(name, input.source, Some(Expiry { idle_timeout, horizon: Some(horizon), ..Expiry::new(close) }))
     });
     let changes = input.then(move |task, key: K, value: V, time, next| {
-        let stream_time = task.store(store).observe(time);
+        let stream_time = task.observe(store, time)?;
         let (mut stored_key, mut buffer) = (task.buffer(), task.buffer());
         stored_key.extend_from_slice(&time_prefix(0));
         encode_stored(&key, &mut stored_key)?;
         let mut is_late = false;
-        let mut start = (time - size + advance).max(0) / advance * advance;
+        let mut start = first_start(time);
         while start <= time {
             let window = Window { start, end: start + size };
             start += advance;
@@ -63,7 +69,9 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
                 next.forward(task, Windowed { key: key.clone(), window }, Some(aggregate), time)?;
             }
         }
-        task.late_records += u64::from(is_late);
+        if is_late {
+            task.count_late(store, time);
+        }
         task.recycle(stored_key);
         task.recycle(buffer);
         Ok(())

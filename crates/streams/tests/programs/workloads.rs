@@ -1,5 +1,8 @@
 //! The applications that `tests/streams` and the benchmark run. Arguments are settings, and `workload=NAME`.
 
+mod losses;
+mod pipelines;
+
 use std::io::BufRead as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,6 +21,12 @@ async fn main() -> anyhow::Result<()> {
     let mut settings = settings_from_args("workload");
     match settings.take("workload").as_deref() {
         Some("parity") => Ok(parity().run(settings).await?),
+        Some("pipeline") => pipelines::run(settings).await,
+        Some("pipeline-in-driver") => pipelines::run_in_driver(settings),
+        Some("readings") => losses::readings(settings).await,
+        Some("alarms") => losses::alarms(settings).await,
+        Some("dropped-producer") => losses::dropped_producer(settings).await,
+        Some("tail") => losses::tail(settings).await,
         Some("totals") => totals(settings).await,
         Some("windowed-count") => windowed_count(settings).await,
         other => anyhow::bail!("unknown workload {other:?}"),
