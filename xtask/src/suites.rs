@@ -67,6 +67,8 @@ pub enum Suite {
     LongChaos,
     /// The Streams suite on Apache Kafka, and a project that depends on the library by its git URL.
     LongStreams,
+    /// More seeds of the file source's model test.
+    LongFiles,
 }
 
 impl Suite {
@@ -103,6 +105,7 @@ impl Suite {
         Self::LongSim,
         Self::LongChaos,
         Self::LongStreams,
+        Self::LongFiles,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -132,6 +135,7 @@ impl Suite {
             Self::LongChaos => "Chaos, fifteen minutes",
             Self::Streams => "Streams beside Kafka Streams 4.3.1, and the examples",
             Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
+            Self::LongFiles => "File rotation, more seeds",
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
@@ -190,6 +194,7 @@ impl Suite {
             }
             Self::Streams => streams(&[]),
             Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
+            Self::LongFiles => run(cargo().args(["test", "-p", "vltava-connect", "--lib", "file::", "--", "--ignored"])),
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),

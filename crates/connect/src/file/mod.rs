@@ -1,9 +1,17 @@
 //! The file connectors: one line is one record.
 
-mod followed;
+mod archives;
+mod content;
 mod follower;
+mod log;
+#[cfg(test)]
+mod model_tests;
+mod offset;
+mod reader;
 mod sink;
 mod source;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use sink::FileSink;
 pub(crate) use source::FileSource;

@@ -1,5 +1,6 @@
 //! Produces the lines of the files that match a path or a glob.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use super::follower::Follower;
 use crate::{Config, ConfigError, Data, Kind, Offsets, Record, Schema, Setting, Source, SourceBatch, Type, Value};
 
 const IDLE_WAIT: Duration = Duration::from_millis(100);
+const ROTATED_DIRECTORY: &str = "vltava.rotated.directory";
 
 pub(crate) struct FileSource {
     topic: Arc<str>,
@@ -24,11 +26,22 @@ impl Source for FileSource {
         Setting::required("file", Kind::String, "The file to follow, or a glob such as logs/*.log."),
         Setting::required("topic", Kind::String, "The topic to write to."),
         Setting::with_default("batch.size", Kind::Long, "2000", "The most lines in one poll."),
+        Setting::optional(
+            ROTATED_DIRECTORY,
+            Kind::String,
+            "Where rotated files are moved, as logrotate's olddir: absolute, or relative to the file's directory.",
+        ),
     ];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
         config.path("file")?;
-        let follower = Follower::new(config.text("file")?, config.files().clone(), config.number("batch.size", 1)?);
+        let rotated_directory = config.get(ROTATED_DIRECTORY).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let follower = Follower::new(
+            config.text("file")?,
+            rotated_directory,
+            config.files().clone(),
+            config.number("batch.size", 1)?,
+        );
         Ok(Self {
             topic: config.text("topic")?.into(),
             schema: Arc::new(Schema::new(Type::String)),
@@ -41,12 +54,12 @@ impl Source for FileSource {
     }
 
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
-        let follower = Arc::clone(&self.follower);
-        let (lines, offsets) = task::blocking(move || follower.lock().poll(Instant::now())).await?;
-        if offsets.is_empty() {
+        let (follower, topic, schema) = (Arc::clone(&self.follower), Arc::clone(&self.topic), Arc::clone(&self.schema));
+        let record = move |line| Record::new(Arc::clone(&topic), Data::new(&schema, Value::String(line)));
+        let batch = task::blocking(move || follower.lock().poll(Instant::now(), record)).await?;
+        if batch.offsets.is_empty() {
             sleep(IDLE_WAIT).await;
         }
-        let record = |line| Record::new(Arc::clone(&self.topic), Data::new(&self.schema, Value::String(line)));
-        Ok(SourceBatch { records: lines.into_iter().map(record).collect(), offsets })
+        Ok(batch)
     }
 }
