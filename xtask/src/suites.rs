@@ -194,7 +194,9 @@ impl Suite {
             }
             Self::Streams => streams(&[]),
             Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
-            Self::LongFiles => run(cargo().args(["test", "-p", "vltava-connect", "--lib", "file::", "--", "--ignored"])),
+            Self::LongFiles => {
+                run(cargo().args(["test", "-p", "vltava-connect", "--lib", "file::", "--", "--ignored"]))
+            }
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
