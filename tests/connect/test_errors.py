@@ -1,6 +1,8 @@
 """Each record arrives, is skipped and counted, or stops the task at its position. Gaps are shown."""
 
 import random
+import re
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
@@ -208,3 +210,19 @@ def test_refusal_in_a_transaction_that_cannot_be_split(make_worker, cluster, adm
     worker = make_worker({"exactly.once.source.support": "enabled"}).start(source | database.login | TEXT | ALL)
     assert values(cluster, name, 3) == ["1", "3", "5"]
     assert wait_for_task(worker, name, records=3, skipped_records=2)["state"] == "RUNNING"
+
+
+def test_a_sink_does_not_decompress_a_whole_fetch(make_worker, cluster, tmp_path, name):
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "compression.type": "zstd"})
+    for _ in range(400):
+        producer.produce(name, bytes(500_000), partition=0)
+    assert producer.flush(TIMEOUT) == 0
+    drop = {"value.converter": "ByteArrayConverter", "transforms": "t", "transforms.t.type": "Filter"}
+    worker = make_worker().start(file_sink(name, tmp_path / "out") | drop)
+
+    def committed():
+        return [each["offset"] for each in worker.call("GET", f"/connectors/{name}-sink/offsets")[1]["offsets"]]
+
+    wait_for("the last record", lambda: {"kafka_offset": 400} in committed(), TIMEOUT, interval=0.3)
+    status = Path(f"/proc/{worker.process.pid}/status").read_text()
+    assert int(re.search(r"VmHWM:\s+(\d+) kB", status)[1]) < 100_000

@@ -15,7 +15,8 @@ pub(super) fn encode(kind: &Type, value: &Value) -> anyhow::Result<Bytes> {
         (Type::Int64, Value::Int(number)) => Some(number.to_be_bytes().into()),
         (Type::Float32, Value::Float(number)) => {
             let narrow = *number as f32;
-            (number.is_nan() || f64::from(narrow).to_bits() == number.to_bits()).then(|| narrow.to_be_bytes().into())
+            let is_exact = f64::from(narrow).to_bits() == number.to_bits() || narrow.to_string() == number.to_string();
+            is_exact.then(|| narrow.to_be_bytes().into())
         }
         (Type::Float64, Value::Float(number)) => Some(number.to_be_bytes().into()),
         _ => bail!("expected {}, not {}", type_name(kind), value.type_name()),

@@ -86,5 +86,6 @@ fn definition(setting: &Setting) -> Value {
         "display_name": setting.name,
         "dependents": [],
         "order": -1,
+        "order_in_group": -1,
     })
 }

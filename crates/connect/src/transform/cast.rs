@@ -116,6 +116,10 @@ pub(super) fn cast(value: &Value, schema: Option<&Schema>, kind: &Type) -> anyho
         (Value::String(text), Type::Boolean) => text.to_ascii_lowercase().parse().ok().map(Value::Boolean),
         (Value::Float(number), Type::Boolean) => Some(Value::Boolean(number.abs() >= 1.0)),
         (_, Type::Boolean) => integer(value).map(|number| Value::Boolean(number != 0)),
+        // Nothing would tell the converter to write only the digits of a float.
+        (_, Type::Float32) if schema.is_none() => {
+            float(value, true).and_then(|number| (number as f32).to_string().parse().ok()).map(Value::Float)
+        }
         (_, Type::Float32 | Type::Float64) => float(value, *kind == Type::Float32).map(Value::Float),
         _ => integer(value).filter(|number| json::holds(kind, *number)).map(Value::Int),
     };

@@ -135,19 +135,24 @@ impl SourceTask<'_> {
                 }
             };
             if last_topic.as_ref() != Some(&record.topic) {
-                self.use_topic(&record.topic).await?;
+                self.context.status.on_topic(&record.topic);
+                if !self.created_topics.contains(&record.topic) {
+                    self.checkpoint(&mut delivery, index).await?;
+                    self.create_topic(&record.topic).await?;
+                }
                 last_topic = Some(record.topic);
             }
             if self.refusals.is_suspect(&encoded) || !self.accepted.covers(&encoded, now) {
+                // Many such records could outlast the time that the task has to commit and stop.
+                if self.checkpoint(&mut delivery, index).await? && self.context.is_stopping() {
+                    return Ok(());
+                }
                 self.send_alone(&mut delivery, index, encoded).await?;
                 continue;
             }
             // A converter can make a batch much larger than its source thought.
-            if delivery.pending_bytes >= SourceBatch::MAX_BYTES
-                && let Some(offsets) = delivery.resume_at(index)
-            {
-                self.send_pending(&mut delivery).await?;
-                self.cover(offsets);
+            if delivery.pending_bytes >= SourceBatch::MAX_BYTES {
+                self.checkpoint(&mut delivery, index).await?;
             }
             delivery.pending_bytes += accepted::size(&encoded);
             delivery.pending.push((index, encoded));
@@ -181,11 +186,7 @@ impl SourceTask<'_> {
     }
 
     /// An invalid name fails the task even with `errors.tolerance=all`, which would otherwise skip all its records.
-    async fn use_topic(&mut self, topic: &Arc<str>) -> anyhow::Result<()> {
-        self.context.status.on_topic(topic);
-        if self.created_topics.contains(topic) {
-            return Ok(());
-        }
+    async fn create_topic(&mut self, topic: &Arc<str>) -> anyhow::Result<()> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         ensure!(
             (1..=MAX_TOPIC_BYTES).contains(&topic.len()) && topic.bytes().all(is_legal),
@@ -197,6 +198,14 @@ impl SourceTask<'_> {
         }
         self.created_topics.insert(Arc::clone(topic));
         Ok(())
+    }
+
+    /// Sends and covers the records before `index`, if the source can resume there. Returns whether it can.
+    async fn checkpoint(&mut self, delivery: &mut Delivery, index: usize) -> anyhow::Result<bool> {
+        let Some(offsets) = delivery.resume_at(index) else { return Ok(false) };
+        self.send_pending(delivery).await?;
+        self.cover(offsets);
+        Ok(true)
     }
 
     async fn send_pending(&mut self, delivery: &mut Delivery) -> anyhow::Result<()> {
@@ -219,7 +228,6 @@ impl SourceTask<'_> {
             return self.reject(delivery, rejection).await;
         }
         self.send_pending(delivery).await?;
-        self.cover(delivery.resume_at(index).unwrap_or_default());
         if self.output.is_in_transaction() {
             // A refusal aborts the transaction, so the earlier records must not be in it.
             self.commit().await?;

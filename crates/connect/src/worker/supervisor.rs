@@ -60,6 +60,10 @@ impl Context<'_> {
         stopped(self.stop).await;
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stop.has_changed().is_err()
+    }
+
     pub(super) fn on_error(&self, message: String) {
         self.status.on_error(self.secrets.scrub(message));
     }
