@@ -222,8 +222,13 @@ def is_equal(kind, target, original, copy):
         column = f"{column}{'' if declared == 'money' else '::text'}::{WIDEST[kind.family]}"
         return {"instant": f"extract(epoch FROM {column})", "interval": f"{column}::text"}.get(kind.family, column)
 
-    is_same_float = f" OR {original} = {copy}" if kind.type in FLOATS and target in FLOATS else ""
-    return f"({meaning(original, kind.type)} = {meaning(copy, target)}{is_same_float})"
+    tests = [f"{meaning(original, kind.type)} = {meaning(copy, target)}"]
+    if kind.type in FLOATS and target in FLOATS:
+        tests.append(f"{original} = {copy}")
+    elif target == "float8" and kind.type.startswith("numeric("):
+        # A double prints as its shortest digits, or as 17.
+        tests.append(f"{original} = to_char({copy}, '9.{'9' * 16}EEEE')::numeric")
+    return f"({' OR '.join(tests)})"
 
 
 def literal(text):
