@@ -69,6 +69,8 @@ pub enum Suite {
     LongStreams,
     /// Random regular expressions and host names, compared with Java.
     LongPatterns,
+    /// More seeds of the file source's model test.
+    LongFiles,
 }
 
 impl Suite {
@@ -106,6 +108,7 @@ impl Suite {
         Self::LongChaos,
         Self::LongStreams,
         Self::LongPatterns,
+        Self::LongFiles,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -136,6 +139,7 @@ impl Suite {
             Self::Streams => "Streams beside Kafka Streams 4.3.1, and the examples",
             Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
             Self::LongPatterns => "Patterns and host names beside Java",
+            Self::LongFiles => "File rotation, more seeds",
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
@@ -197,6 +201,9 @@ impl Suite {
             Self::LongPatterns => run(cargo()
                 .args(["test", "-p", "vltava-security", "--lib", "java_peer", "--", "--ignored"])
                 .env("TOOLS_CLASS_PATH", install::kafka_tools()?)),
+            Self::LongFiles => {
+                run(cargo().args(["test", "-p", "vltava-connect", "--lib", "file::", "--", "--ignored"]))
+            }
             Self::Differential => differential(&[]),
             Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
             Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
