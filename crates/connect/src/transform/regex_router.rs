@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use vltava_pattern::{Pattern, PatternError, Replacement};
+use vltava_pattern::{Pattern, Replacement};
 
-use crate::{Config, ConfigError, Kind, Record, Setting};
+use super::{Arguments, Built, Transform};
+use crate::{Kind, Record, Setting};
 
 pub(super) struct RegexRouter {
     regex: Pattern,
@@ -19,16 +20,18 @@ impl RegexRouter {
         Setting::required("replacement", Kind::String, "The new name, with $1 or ${name} for groups."),
     ];
 
-    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+    pub(super) fn build(Arguments { config, .. }: &Arguments<'_>) -> Built {
         let regex = config.java_pattern("regex")?;
         let replacement = regex.replacement(config.text("replacement")?);
         match replacement.unknown_group() {
             Some(group) => Err(config.invalid("replacement", format!("the regex has no group {group}"))),
-            None => Ok(Self { regex, replacement, last: None }),
+            None => Ok(Box::new(Self { regex, replacement, last: None })),
         }
     }
+}
 
-    pub(super) fn apply(&mut self, record: &mut Record) -> Result<(), PatternError> {
+impl Transform for RegexRouter {
+    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
         let routed = match self.last.take() {
             Some((topic, routed)) if topic == record.topic => routed,
             // Kafka tests the whole name, then replaces the first match of the unanchored pattern.
