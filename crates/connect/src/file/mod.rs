@@ -10,6 +10,7 @@ mod offset;
 mod reader;
 mod sink;
 mod source;
+mod stdin;
 #[cfg(test)]
 mod tests;
 

@@ -17,7 +17,8 @@ pub(crate) struct FileSink {
 }
 
 impl Sink for FileSink {
-    const SETTINGS: &[Setting] = &[Setting::required("file", Kind::String, "The file to append to, or /dev/stdout.")];
+    const SETTINGS: &[Setting] =
+        &[Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to.")];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
         Ok(Self { path: config.path("file")?, access: config.files().clone(), file: None })
@@ -32,7 +33,10 @@ impl Sink for FileSink {
 
     async fn put(&mut self, records: &[Record]) -> Result<(), SinkError> {
         let mut lines = Vec::new();
-        for record in records {
+        let is_lossy =
+            |record: &Record| !matches!(record.value.value, Value::Bytes(_)) && record.value.value.has_binary();
+        let rejected = records.iter().position(is_lossy);
+        for record in &records[..rejected.unwrap_or(records.len())] {
             match &record.value.value {
                 Value::String(text) => lines.extend_from_slice(text.as_bytes()),
                 Value::Bytes(bytes) => lines.extend_from_slice(bytes),
@@ -40,7 +44,9 @@ impl Sink for FileSink {
             }
             lines.push(b'\n');
         }
-        Ok(self.write(move |mut file| file.write_all(&lines)).await?)
+        self.write(move |mut file| file.write_all(&lines)).await?;
+        let cause = || anyhow::anyhow!("a field has bytes that are not UTF-8, which a line of text cannot hold");
+        rejected.map_or(Ok(()), |index| Err(SinkError::Rejected { index, cause: cause() }))
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! Produces the lines of the files that match a path or a glob.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use vltava_host::task;
 
 use super::follower::Follower;
+use super::stdin;
 use crate::{Config, ConfigError, Data, Kind, Offsets, Record, Schema, Setting, Source, SourceBatch, Type, Value};
 
 const IDLE_WAIT: Duration = Duration::from_millis(100);
@@ -18,12 +19,18 @@ const ROTATED_DIRECTORY: &str = "vltava.rotated.directory";
 pub(crate) struct FileSource {
     topic: Arc<str>,
     schema: Arc<Schema>,
-    follower: Arc<Mutex<Follower>>,
+    batch_size: usize,
+    /// `None` for the standard input.
+    follower: Option<Arc<Mutex<Follower>>>,
 }
 
 impl Source for FileSource {
     const SETTINGS: &[Setting] = &[
-        Setting::required("file", Kind::String, "The file to follow, or a glob such as logs/*.log."),
+        Setting::optional(
+            "file",
+            Kind::String,
+            "The file to follow, or a glob such as logs/*.log. Without it, the standard input.",
+        ),
         Setting::required("topic", Kind::String, "The topic to write to."),
         Setting::with_default("batch.size", Kind::Long, "2000", "The most lines in one poll."),
         Setting::optional(
@@ -34,30 +41,45 @@ impl Source for FileSource {
     ];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
-        config.path("file")?;
-        let rotated_directory = config.get(ROTATED_DIRECTORY).filter(|path| !path.is_empty()).map(PathBuf::from);
-        let follower = Follower::new(
-            config.text("file")?,
-            rotated_directory,
-            config.files().clone(),
-            config.number("batch.size", 1)?,
-        );
+        let batch_size = config.number("batch.size", 1)?;
+        let follower = match config.get("file") {
+            Some(_) => {
+                config.path("file")?;
+                let rotated_directory =
+                    config.get(ROTATED_DIRECTORY).filter(|path| !path.is_empty()).map(PathBuf::from);
+                let follower =
+                    Follower::new(config.text("file")?, rotated_directory, config.files().clone(), batch_size);
+                Some(Arc::new(Mutex::new(follower.map_err(|error| config.invalid("file", error))?)))
+            }
+            None => {
+                let is_allowed = config.files().check(Path::new("/dev/stdin"));
+                is_allowed.map_err(|_| {
+                    config.invalid("file", "is required, since a request may not name the standard input")
+                })?;
+                None
+            }
+        };
         Ok(Self {
             topic: config.text("topic")?.into(),
             schema: Arc::new(Schema::new(Type::String)),
-            follower: Arc::new(Mutex::new(follower.map_err(|error| config.invalid("file", error))?)),
+            batch_size,
+            follower,
         })
     }
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
-        self.follower.lock().resume(offsets).context("a file's offset needs a filename and a position of 0 or more")
+        let Some(follower) = &self.follower else { return Ok(()) };
+        follower.lock().resume(offsets).context("a file's offset needs a filename and a position of 0 or more")
     }
 
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
-        let (follower, topic, schema) = (Arc::clone(&self.follower), Arc::clone(&self.topic), Arc::clone(&self.schema));
+        let (topic, schema, limit) = (Arc::clone(&self.topic), Arc::clone(&self.schema), self.batch_size);
         let record = move |line| Record::new(Arc::clone(&topic), Data::new(&schema, Value::String(line)));
-        let batch = task::blocking(move || follower.lock().poll(Instant::now(), record)).await?;
-        if batch.offsets.is_empty() {
+        let batch = match self.follower.clone() {
+            Some(follower) => task::blocking(move || follower.lock().poll(Instant::now(), record)).await?,
+            None => task::blocking(move || stdin::poll(limit, record)).await?,
+        };
+        if batch.offsets.is_empty() && batch.records.is_empty() {
             sleep(IDLE_WAIT).await;
         }
         Ok(batch)

@@ -1,0 +1,71 @@
+//! Lines of the worker's standard input, for a file source without a file. They have no offsets and cannot be read again.
+
+use std::io::{self, BufRead as _, Read as _};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::reader::MAX_LINE_BYTES;
+use crate::{Position, Record, SourceBatch};
+
+const MAX_QUEUED_LINES: usize = 16;
+
+/// A batch ends when no line has arrived for so long.
+const LINGER: Duration = Duration::from_millis(5);
+
+/// One thread reads for the life of the process, since a blocked read cannot be cancelled when a task stops.
+static LINES: Mutex<Option<Receiver<Line>>> = Mutex::new(None);
+
+/// A line's number, and its text or why it has none.
+type Line = (u64, Result<String, String>);
+
+/// Up to `limit` lines that have arrived.
+pub(super) fn poll(limit: usize, record: impl Fn(String) -> Record) -> io::Result<SourceBatch> {
+    let mut lines = LINES.lock();
+    let receiver = match &mut *lines {
+        Some(receiver) => receiver,
+        empty => {
+            let (sender, receiver) = sync_channel(MAX_QUEUED_LINES);
+            std::thread::Builder::new().name("stdin".to_owned()).spawn(move || read(&sender))?;
+            empty.insert(receiver)
+        }
+    };
+    let (mut batch, mut bytes) = (SourceBatch::default(), 0);
+    for (number, line) in std::iter::from_fn(|| receiver.recv_timeout(LINGER).ok()).take(limit) {
+        match line {
+            Ok(text) => {
+                bytes += text.len();
+                batch.records.push(record(text));
+            }
+            Err(cause) => batch.reject(Position::new(format!("line {number} of the standard input"), None), cause),
+        }
+        if bytes >= SourceBatch::MAX_BYTES {
+            break;
+        }
+    }
+    Ok(batch)
+}
+
+fn read(sender: &SyncSender<Line>) {
+    let mut input = io::stdin().lock();
+    for number in 1.. {
+        let mut bytes = Vec::new();
+        let outcome = input.by_ref().take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut bytes);
+        let line = match outcome {
+            Ok(0) => return,
+            Ok(MAX_LINE_BYTES) if !bytes.ends_with(b"\n") && input.skip_until(b'\n').is_ok() => {
+                Err(format!("it is longer than {MAX_LINE_BYTES} bytes"))
+            }
+            Ok(_) => {
+                bytes.pop_if(|last| *last == b'\n');
+                bytes.pop_if(|last| *last == b'\r');
+                String::from_utf8(bytes).map_err(|_| "it is not UTF-8".to_owned())
+            }
+            Err(ref error) => Err(format!("it cannot be read: {error}")),
+        };
+        if sender.send((number, line)).is_err() || outcome.is_err() {
+            return;
+        }
+    }
+}
