@@ -71,10 +71,10 @@ impl Task {
         origin: impl Fn() -> Origin,
     ) -> Result<()> {
         let (outputs, late) = (self.output.len(), self.late.count);
-        self.stores_mut().for_each(|(_, store)| store.set_savepoint());
+        self.set_savepoint();
         let guard = PanicReport(&origin, self.partition);
         let outcome = work(self).and_then(|()| self.check_writes(plan, outputs));
-        drop(guard);
+        std::mem::forget(guard);
         match outcome {
             Ok(()) if self.late.count == late => Ok(()),
             Ok(()) => {
@@ -98,10 +98,11 @@ impl Task {
                 .and_then(|()| time.map_or(Ok(()), |time| limits.check_time(time, self.now)))
                 .map_err(|reason| Error::Unwritable { topic: plan.topics[*topic].clone(), reason })?;
         }
-        for (id, limits) in plan.changelog_limits.iter().enumerate() {
-            let Some(store) = self.find_store(id).filter(|store| !limits.always_fits(store.largest_change())) else {
+        for &id in &self.owned {
+            let (Some(store), limits) = (self.find_store(id), &plan.changelog_limits[id]) else { continue };
+            if limits.always_fits(store.largest_change()) {
                 continue;
-            };
+            }
             let checked =
                 store.changes_since_savepoint().try_for_each(|(key, value)| limits.check_record(Some(key), value, &[]));
             checked.map_err(|reason| Error::Unwritable { topic: plan.changelogs[id].clone(), reason })?;
@@ -133,9 +134,15 @@ impl Task {
             (ErrorAction::Stop | ErrorAction::DeadLetter, _) => {
                 return Err(match (error, origin.offset) {
                     (error @ Error::Decode { .. }, _) => error,
-                    // Applications match these two, which have no place for a position.
-                    (error @ (Error::Partitioner { .. } | Error::StoredState(_)), _) => {
-                        log_warning(format_args!("stopping at {}", origin.position(partition)));
+                    // Applications match these, which have no place for a position.
+                    (error @ (Error::Encode(_) | Error::Partitioner { .. } | Error::StoredState(_)), _) => {
+                        let advice = match (&error, plan.dead_letter_topic) {
+                            (Error::Encode(_), None) => {
+                                "; to set such records aside, set errors.dead.letter.queue.topic.name"
+                            }
+                            _ => "",
+                        };
+                        log_warning(format_args!("stopping at {}{advice}", describe()));
                         error
                     }
                     (error, Some(offset)) => {
@@ -230,14 +237,12 @@ impl Tally {
     }
 }
 
-/// Names the record if an operator panics on it.
+/// Names the record if an operator panics on it. It is forgotten otherwise.
 struct PanicReport<'a, F: Fn() -> Origin>(&'a F, i32);
 
 impl<F: Fn() -> Origin> Drop for PanicReport<'_, F> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            log_warning(format_args!("an operator panicked on {}", self.0().position(self.1)));
-        }
+        log_warning(format_args!("an operator panicked on {}", self.0().position(self.1)));
     }
 }
 

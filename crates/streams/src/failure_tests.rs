@@ -75,6 +75,8 @@ proptest! {
         let (mut all, mut good) = (driver(settings, everything), driver(settings, everything));
         let mut failed = Vec::new();
         for ((key, value, jitter), offset) in records.into_iter().chain([(0, 9, 1000)]).zip(0..) {
+            // A stop for the value 1 would write a warning each time.
+            let value = if value == 1 && !has_dead_letters { 0 } else { value };
             let outcome = all.send("in", key, value, offset * 3 + jitter);
             if value > 3 {
                 outcome.unwrap();
@@ -110,14 +112,14 @@ proptest! {
 #[test]
 fn a_failure_names_its_record_and_its_cause() {
     let mut driver = driver(&[SMALL], everything);
-    let errors = [0, 1, 2, 3_u32].map(|value| driver.send("in", 7_u32, value, 0).unwrap_err().to_string());
+    let errors = [0, 2, 3_u32].map(|value| driver.send("in", 7_u32, value, 0).unwrap_err().to_string());
     let advice = "; to set such records aside, set errors.dead.letter.queue.topic.name";
     expect![[r#"
         cannot process the record of topic in, partition 0, offset 0: an operator failed: zero
-        cannot process the record of topic in, partition 0, offset 1: cannot encode a key or value: JSON cannot represent inf
-        cannot process the record of topic in, partition 0, offset 2: cannot write to test-texts-changelog: the record has 1051 bytes, and max.request.size or buffer.memory is 1000
-        cannot process the record of topic in, partition 0, offset 3: cannot write to out: the record has 1040 bytes, and max.request.size or buffer.memory is 1000"#]]
+        cannot process the record of topic in, partition 0, offset 1: cannot write to test-texts-changelog: the record has 1051 bytes, and max.request.size or buffer.memory is 1000
+        cannot process the record of topic in, partition 0, offset 2: cannot write to out: the record has 1040 bytes, and max.request.size or buffer.memory is 1000"#]]
     .assert_eq(&errors.map(|error| error.strip_suffix(advice).unwrap().to_owned()).join("\n"));
+    assert!(matches!(driver.send("in", 7_u32, 1_u32, 0), Err(Error::Encode(_))), "applications match this variant");
 }
 
 #[test]

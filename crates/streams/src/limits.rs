@@ -19,10 +19,12 @@ pub(crate) struct Limits {
     pub(crate) max_ahead_ms: i64,
     pub(crate) max_behind_ms: i64,
     pub(crate) is_compacted: bool,
+    /// The most that a record adds to its key and value.
+    record_overhead: usize,
 }
 
 impl Limits {
-    pub(crate) const fn of_producer(max_request_bytes: usize, compression: Compression) -> Self {
+    pub(crate) fn of_producer(max_request_bytes: usize, compression: Compression) -> Self {
         Self {
             max_request_bytes,
             compression,
@@ -30,6 +32,7 @@ impl Limits {
             max_ahead_ms: i64::MAX,
             max_behind_ms: i64::MAX,
             is_compacted: false,
+            record_overhead: BatchBuilder::record_size_bound(None, None, &[]),
         }
     }
 
@@ -47,8 +50,8 @@ impl Limits {
     }
 
     /// Whether any key and value of so many bytes together fit.
-    pub(crate) fn always_fits(&self, bytes: usize) -> bool {
-        let bound = bytes + BatchBuilder::record_size_bound(None, None, &[]);
+    pub(crate) const fn always_fits(&self, bytes: usize) -> bool {
+        let bound = bytes + self.record_overhead;
         bound <= self.max_request_bytes && HEADER_SIZE + bound <= self.max_message_bytes
     }
 
@@ -67,7 +70,7 @@ impl Limits {
         if self.always_fits(bytes) {
             return Ok(());
         }
-        let (size, limit) = (bytes + BatchBuilder::record_size_bound(None, None, &[]), self.max_request_bytes);
+        let (size, limit) = (bytes + self.record_overhead, self.max_request_bytes);
         if limit < size {
             return Err(format!("the record has {size} bytes, and max.request.size or buffer.memory is {limit}"));
         }

@@ -107,10 +107,13 @@ impl Plan {
     /// Whether a sub-topology's output reaches windows, timers or a join through topics. Its tasks then share one
     /// event-time order, or the task that is ahead would make the records of the others late.
     pub(crate) fn feeds_event_time(&self, subtopology: usize) -> bool {
-        self.downstream(subtopology).into_iter().any(|reader| {
-            let Subtopology { sources, stores } = &self.subtopologies[reader];
-            sources.len() > 1 || stores.iter().any(|store| self.stores[*store].expiry.is_some())
-        })
+        self.downstream(subtopology).into_iter().any(|reader| self.uses_event_time(reader))
+    }
+
+    /// Whether a sub-topology has windows, timers or inputs to merge.
+    pub(crate) fn uses_event_time(&self, subtopology: usize) -> bool {
+        let Subtopology { sources, stores } = &self.subtopologies[subtopology];
+        sources.len() > 1 || stores.iter().any(|store| self.stores[*store].expiry.is_some())
     }
 
     /// The highest stream time at which a record with this event time is late for none of the stores.

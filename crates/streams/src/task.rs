@@ -23,6 +23,8 @@ pub(crate) struct Task {
     pub(crate) partitions: i32,
     /// By [`StoreId`]; `None` for the stores of other sub-topologies.
     stores: Vec<Option<Store>>,
+    /// The ids of its own stores.
+    pub(crate) owned: Vec<StoreId>,
     /// The stores with entries that expire, upstream ones first.
     expiring: Vec<StoreId>,
     pub(crate) output: Vec<Output>,
@@ -66,6 +68,7 @@ impl Task {
             partition,
             partitions,
             stores: (0..plan.stores.len()).map(|id| owned.contains(&id).then(Store::new)).collect(),
+            owned: owned.clone(),
             expiring: owned.iter().copied().filter(|id| plan.stores[*id].expiry.is_some()).collect(),
             output: Vec::new(),
             late: Tally::default(),
@@ -136,6 +139,19 @@ impl Task {
     pub(crate) fn check_not_ahead(&self, time: i64) -> Result<()> {
         let Some((topic, limits)) = self.strictest_topic.as_ref().filter(|_| self.now < time) else { return Ok(()) };
         limits.check_time(time, self.now).map_err(|reason| Error::Unwritable { topic: topic.clone(), reason })
+    }
+
+    /// The highest time that passes [`Task::check_not_ahead`].
+    pub(crate) fn max_event_time(&self) -> i64 {
+        self.strictest_topic.as_ref().map_or(i64::MAX, |(_, limits)| self.now.saturating_add(limits.max_ahead_ms))
+    }
+
+    pub(crate) fn set_savepoint(&mut self) {
+        for id in &self.owned {
+            if let Some(store) = &mut self.stores[*id] {
+                store.set_savepoint();
+            }
+        }
     }
 
     /// A store drops a record, or leaves it out of a closed window.

@@ -118,7 +118,13 @@ impl Demo {
     async fn admin(&self) -> Result<Admin> {
         let mut admin = Admin::from_settings(&mut self.settings())?;
         let reached = admin.reach_within(Duration::from_secs(10)).await;
-        reached.context("no broker answered; start `vltava cluster`, or pass bootstrap.servers=HOST:PORT")?;
+        reached.with_context(|| {
+            let address = self.settings().take("bootstrap.servers").unwrap_or_default();
+            format!(
+                "no broker answered at {address}; if your cluster is running, name another of its brokers with \
+                 bootstrap.servers=HOST:PORT (`vltava cluster` has broker 2 at localhost:9093); if not, start it"
+            )
+        })?;
         Ok(admin)
     }
 }

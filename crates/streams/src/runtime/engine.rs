@@ -278,6 +278,7 @@ impl Engine {
     async fn process(&mut self) -> Result<()> {
         let now = clock::now().0;
         self.tasks.iter_mut().for_each(|task| task.now = now);
+        self.inputs.on_wall_clock(&self.tasks);
         for group in 0..self.inputs.groups() {
             while let Some((input, record)) = self.inputs.next(group, &self.plan) {
                 let index = input.task;

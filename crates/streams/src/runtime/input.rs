@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerRecord, Offset, TopicPartition};
 
@@ -11,14 +12,20 @@ use crate::topology::SourceId;
 
 /// Beyond this, the newest arrival absorbs the next one, which only makes records wait longer.
 const MAX_ARRIVALS: usize = 64;
+/// A partition that waits for another one is paused at either of these.
+const MAX_QUEUED_RECORDS: usize = 1_000;
+const MAX_QUEUED_BYTES: usize = 1 << 20;
 
 pub(super) struct Input {
     pub(super) partition: TopicPartition,
     pub(super) source: SourceId,
     pub(super) task: usize,
     pub(super) queue: VecDeque<ConsumerRecord>,
-    /// Present if the topology writes to the topic.
+    queued_bytes: usize,
+    /// Present if the topology writes to the topic, and the order of its records matters.
     pub(super) own_writes: Option<OwnWrites>,
+    /// See [`Task::max_event_time`](crate::task::Task::max_event_time).
+    pub(super) max_event_time: i64,
     /// The event time of the first queued record, once it was needed.
     head_time: Option<i64>,
     /// The event time of the record that emptied the queue, if the sub-topology feeds windows or joins.
@@ -59,19 +66,32 @@ struct Arrival {
 
 impl Input {
     pub(super) fn new(plan: &Plan, partition: TopicPartition, source: SourceId, task: usize) -> Self {
+        let reader = plan.subtopology_of(source);
+        let is_ordered = plan.uses_event_time(reader) || plan.feeds_event_time(reader);
         Self {
-            own_writes: plan.writers(source).next().map(|_| OwnWrites::new(partition.partition)),
+            own_writes: plan.writers(source).next().filter(|_| is_ordered).map(|_| OwnWrites::new(partition.partition)),
             is_repartition: plan.is_repartition(source),
             partition,
             source,
             task,
             queue: VecDeque::new(),
+            queued_bytes: 0,
+            max_event_time: i64::MAX,
             head_time: None,
             last_time: i64::MIN,
             progress: None,
             last_fetched_at: None,
             arrivals: VecDeque::new(),
         }
+    }
+
+    pub(super) fn push(&mut self, record: ConsumerRecord) {
+        self.queued_bytes += payload_bytes(&record);
+        self.queue.push_back(record);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        MAX_QUEUED_RECORDS <= self.queue.len() || MAX_QUEUED_BYTES <= self.queued_bytes
     }
 
     /// Called after the records of a poll are queued.
@@ -94,9 +114,14 @@ impl Input {
         self.own_writes.iter_mut().for_each(OwnWrites::on_position_reset);
     }
 
+    /// A record that is too far ahead comes first, like one without a valid time. Otherwise it would hold its partition
+    /// back until all others are empty, and make the records behind it late.
     pub(super) fn head_time(&mut self, plan: &Plan) -> Option<i64> {
         let head = self.queue.front()?;
-        Some(*self.head_time.get_or_insert_with(|| (plan.sources[self.source].event_time)(head)))
+        Some(*self.head_time.get_or_insert_with(|| {
+            let time = (plan.sources[self.source].event_time)(head);
+            if time <= self.max_event_time { time } else { -1 }
+        }))
     }
 
     /// When a fetch first showed that the next record exists.
@@ -116,7 +141,9 @@ impl Input {
             self.last_time = self.head_time(plan)?;
         }
         self.head_time = None;
-        self.queue.pop_front()
+        let record = self.queue.pop_front()?;
+        self.queued_bytes -= payload_bytes(&record);
+        Some(record)
     }
 
     /// The bound of an empty input on the inputs that are merged with it. `None` if its next record can have any time.
@@ -193,6 +220,10 @@ impl Bound {
         };
         self.coming.is_none_or(is_after) && self.empty_at.is_none_or(|empty_at| present_at <= Some(empty_at))
     }
+}
+
+fn payload_bytes(record: &ConsumerRecord) -> usize {
+    record.key.as_ref().map_or(0, Bytes::len) + record.value.as_ref().map_or(0, Bytes::len)
 }
 
 fn either<T>(one: Option<T>, other: Option<T>, both: impl FnOnce(T, T) -> T) -> Option<T> {

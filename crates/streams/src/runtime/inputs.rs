@@ -19,11 +19,8 @@ use vltava_client::{Consumer, ConsumerRecord, Offset, TopicPartition};
 use super::input::{Bound, Input, Progress};
 use super::own_writes::{Acknowledged, Earliest};
 use crate::plan::Plan;
-use crate::task::Output;
+use crate::task::{Output, Task};
 use crate::topology::StoreId;
-
-/// A partition that waits for another one is paused beyond this.
-const MAX_QUEUED_RECORDS: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct Inputs {
@@ -32,7 +29,7 @@ pub(super) struct Inputs {
     groups: Vec<(usize, Vec<usize>)>,
     /// By sub-topology.
     stages: Vec<Stage>,
-    /// By topic and partition. Empty for a topic that is no input.
+    /// By topic and partition. Empty for a topic that has no input with [`Input::own_writes`].
     by_topic: Vec<Vec<Option<usize>>>,
     /// Whether a record has waited for a loop since the last poll.
     waits_for_loop: bool,
@@ -66,7 +63,7 @@ impl Inputs {
     ) -> (Self, Vec<(usize, i32)>) {
         let (mut inputs, mut tasks) = (Vec::new(), Vec::new());
         let unassigned = |topic| vec![None; partition_counts.get(topic).map_or(0, |count| *count as usize)];
-        let mut by_topic: Vec<_> = plan.topics.iter().map(unassigned).collect();
+        let mut by_topic: Vec<Vec<_>> = plan.topics.iter().map(unassigned).collect();
         for partition in assignment {
             let Some(source) = plan.source_of(&partition.topic) else { continue };
             let id = (plan.subtopology_of(source), partition.partition);
@@ -74,11 +71,13 @@ impl Inputs {
                 tasks.push(id);
                 tasks.len() - 1
             });
+            let input = Input::new(plan, partition.clone(), source, task);
             if let Some(slot) = by_topic[plan.sources[source].topic].get_mut(partition.partition as usize) {
-                *slot = Some(inputs.len());
+                *slot = input.own_writes.is_some().then_some(inputs.len());
             }
-            inputs.push(Input::new(plan, partition.clone(), source, task));
+            inputs.push(input);
         }
+        by_topic.iter_mut().filter(|partitions| partitions.iter().all(Option::is_none)).for_each(Vec::clear);
         let stages: Vec<_> = (0..plan.subtopologies.len()).map(|stage| Stage::new(plan, stage, &inputs)).collect();
         let mut groups = BTreeMap::<_, Vec<usize>>::new();
         for (index, input) in inputs.iter().enumerate() {
@@ -116,11 +115,16 @@ impl Inputs {
             if !is_its(&self.inputs[last]) {
                 last = self.inputs.iter().position(is_its).expect("only assigned partitions are delivered");
             }
-            self.inputs[last].queue.push_back(record);
+            self.inputs[last].push(record);
         }
         self.inputs.iter_mut().for_each(|input| input.on_poll(progress(&input.partition)));
         self.stages.iter_mut().for_each(|stage| stage.upstream_bound = None);
         (self.waits_for_loop, self.polled_at) = (false, Some(now));
+    }
+
+    /// Called when the tasks' clocks are set.
+    pub(super) fn on_wall_clock(&mut self, tasks: &[Task]) {
+        self.inputs.iter_mut().for_each(|input| input.max_event_time = tasks[input.task].max_event_time());
     }
 
     /// Notes an output record. If this instance will read it, returns where to report its acknowledgement.
@@ -166,11 +170,11 @@ impl Inputs {
     }
 
     pub(super) fn apply_backpressure(&self, consumer: &mut Consumer) {
-        for Input { partition, queue, .. } in &self.inputs {
-            if queue.len() < MAX_QUEUED_RECORDS {
-                consumer.resume(partition)
+        for input in &self.inputs {
+            if input.is_full() {
+                consumer.pause(&input.partition)
             } else {
-                consumer.pause(partition)
+                consumer.resume(&input.partition)
             };
         }
     }

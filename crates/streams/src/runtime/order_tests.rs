@@ -13,13 +13,13 @@ use vltava_client::{ConsumerRecord, Offset, RecordMetadata, TimestampMs, TopicPa
 use vltava_protocol::batch::TimestampType;
 use vltava_types::LeaderEpoch;
 
-use super::input::Progress;
+use super::input::{Input, Progress};
 use super::inputs::Inputs;
 use super::own_writes::Acknowledged;
 use crate::config::Processing;
 use crate::plan::Plan;
 use crate::task::{Output, Task};
-use crate::{Bytes, JoinWindows, SessionWindows, Settings, Stream, TestDriver, TimeWindows, Topology};
+use crate::{Bytes, ErrorAction, JoinWindows, SessionWindows, Settings, Stream, TestDriver, TimeWindows, Topology};
 
 const PARTITIONS: i32 = 3;
 const KEYS: u32 = 6;
@@ -136,6 +136,7 @@ impl Model {
             }
         }
         self.inputs.add(records, self.now, |partition| self.partitions[partition].progress);
+        self.inputs.on_wall_clock(&self.tasks);
         for group in 0..self.inputs.groups() {
             while let Some((input, record)) = self.inputs.next(group, &self.plan) {
                 let task = &mut self.tasks[input.task];
@@ -171,6 +172,40 @@ fn steady_input_does_not_starve_a_record_from_the_future() {
         let mut queued = model.inputs.iter().flat_map(|input| &input.queue);
         assert!(queued.all(|record| record.timestamp.0 < 1_000_000), "shape {shape}, topic {topic}");
     }
+}
+
+#[test]
+fn a_record_that_is_too_far_ahead_makes_no_other_record_late() {
+    for shape in 0..SHAPES {
+        let topology = topology(shape);
+        topology.on_error(|_| ErrorAction::Skip);
+        let mut model = Model::new(&topology);
+        model.plan.topic_limits.iter_mut().for_each(|limits| limits.max_ahead_ms = 10_000);
+        model.tasks.iter_mut().for_each(|task| task.strictest_topic = model.plan.strictest_topic(task.subtopology));
+        model.produce(("a", 0, 0, 10_001));
+        (0..120).for_each(|time| model.produce(("a", time % KEYS, time / KEYS % KEYS, time.into())));
+        assert!((0..1000).any(|_| {
+            model.turn(u32::MAX, u32::MAX, 20);
+            model.is_idle()
+        }));
+        let total = |count: fn(&Task) -> u64| model.tasks.iter().map(count).sum::<u64>();
+        assert_eq!((total(|task| task.skipped.count), total(|task| task.late.count)), (1, 0), "shape {shape}");
+    }
+}
+
+#[test]
+fn a_few_large_records_that_wait_pause_their_partition() {
+    let mut model = Model::new(&topology(0));
+    for _ in 0..2 {
+        let (key, value) = (Some(Bytes::from_static(&[0; 4])), Some(vec![0; 600_000].into()));
+        model.send("b", Output { topic: 0, partition: None, time: Some(0), key, value, headers: Vec::new() }, None);
+    }
+    model.plan.error_handler = Some(Box::new(|_| ErrorAction::Skip));
+    // Only the partitions of `b` are fetched.
+    model.turn(0, 0b111 << PARTITIONS, 20);
+    assert!(model.inputs.iter().any(Input::is_full));
+    model.turn(u32::MAX, u32::MAX, 20);
+    assert!(!model.inputs.iter().any(Input::is_full));
 }
 
 proptest! {
