@@ -33,9 +33,10 @@ impl Epochs {
         self.starts.push((epoch, base_offset));
     }
 
-    /// The epoch of the last record below `offset`, which is not above the position.
+    /// An epoch that reaches `offset`, which is not above the position: that of the record there if it was fetched, and
+    /// otherwise that of the record before. Compaction may have left a gap between the two.
     pub fn before(&self, offset: Offset) -> LeaderEpoch {
-        let read = self.starts.iter().rev().find(|(_, start)| *start < offset).map(|(epoch, _)| *epoch);
+        let read = self.starts.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch);
         let committed = self.committed.filter(|(committed, _)| *committed == offset).map(|(_, epoch)| epoch);
         read.or(committed).unwrap_or(LeaderEpoch::NONE)
     }
@@ -49,5 +50,18 @@ impl Epochs {
         self.starts.retain(|(_, start)| *start < offset && offset < position);
         self.committed = None;
         offset
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_after_a_compacted_range_has_the_epoch_of_its_own_record() {
+        let mut epochs = Epochs::default();
+        epochs.observe(LeaderEpoch(1), Offset(0));
+        epochs.observe(LeaderEpoch(2), Offset(50));
+        assert_eq!([10, 50, 51].map(|offset| epochs.before(Offset(offset))), [1, 2, 2].map(LeaderEpoch));
     }
 }
