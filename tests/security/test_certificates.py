@@ -201,3 +201,14 @@ def test_stores_that_java_reads(tmp_path, nodes, authority, java):
         assert "ssl.key.password is wrong" in our_client_error(tmp_path, f"127.0.0.1:{port}", wrong)
     trusted = {"ssl.truststore.location": tmp_path / "PKCS12", "ssl.truststore.password": PASSWORD}
     assert our_client_error(tmp_path, f"127.0.0.1:{ports['ber']}", trusted) is None
+
+
+def test_a_key_store_that_serves_as_a_trust_store_does_not_trust_its_issuers(tmp_path, nodes):
+    authority = certificates.Authority(tmp_path)
+    owner, store = authority.issue("owner"), tmp_path / "store.p12"
+    openssl("pkcs12", "-export", "-certpbe", "NONE", "-inkey", owner.key, "-in", owner.certificate,
+            "-certfile", authority.certificate, "-passout", f"pass:{PASSWORD}", "-out", store)
+    settings = owner.settings() | {"ssl.truststore.location": str(store), "ssl.client.auth": "required"}
+    ports = start(tmp_path, nodes, {"locked": settings, "open": settings | {"ssl.truststore.password": PASSWORD}})
+    for port in ports.values():
+        assert [is_admitted(port, identity) for identity in (owner, authority.issue("other"))] == [True, False]

@@ -81,3 +81,13 @@ def test_wrong_arguments_write_nothing(tmp_path, arguments, cause):
     done = storage(broker, "format", "-t", CLUSTER_ID, *arguments)
     assert done.returncode == 1 and cause in done.stderr and "h0rse" not in done.stderr
     assert not broker.data.exists()
+
+
+def test_a_start_script_may_format_again(tmp_path):
+    user = f"{SCRAM}=[name=carol,password=listed]"
+    (broker,) = Cluster(tmp_path, 1, vltava_scram_initial_users=user).brokers
+    assert storage(broker, "format", "-t", "first", "-S", user).returncode == 0
+    (broker.data / "__cluster_metadata-0").mkdir()
+    again = storage(broker, "format", "-t", "second", "-S", user)
+    assert again.returncode == 0 and "keep cluster id first" in again.stdout
+    assert storage(broker, "format", "-t", "first", "-S", user.replace("listed", "other")).returncode == 1

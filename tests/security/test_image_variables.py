@@ -114,6 +114,21 @@ def test_a_missing_jaas_file_matters_only_if_a_listener_needs_it(tmp_path):
     assert check(variables | bitnami).returncode == 0
 
 
+def test_a_named_jaas_file_wins_over_bitnamis_users(tmp_path):
+    file = tmp_path / "jaas.conf"
+    variables = SASL_LISTENER | {"KAFKA_OPTS": f"{FILE_OPTION}={file}", "KAFKA_CLIENT_PASSWORDS": "secret"}
+    assert "plain.sasl.jaas.config" in check(variables).stdout
+    file.write_text(f'KafkaServer {{ {PLAIN} required user_alice="secret"; }};')
+    done = check(variables)
+    assert done.returncode == 0 and "plain.sasl.jaas.config" not in done.stdout
+
+
+def test_the_check_warns_of_unsigned_tokens():
+    done = check(SASL_LISTENER | {"KAFKA_SASL_ENABLED_MECHANISMS": "OAUTHBEARER",
+                                  "KAFKA_VLTAVA_SASL_OAUTHBEARER_ALLOW_UNSIGNED_TOKENS": "true"})
+    assert done.returncode == 0 and "anyone can log in" in done.stderr, done.stderr
+
+
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-512"])
 def test_bitnamis_users_log_in_to_a_cluster_whose_nodes_log_in_too(tmp_path, nodes, mechanism):
     cluster = Cluster(tmp_path, brokers=2, separate_controller=mechanism != "PLAIN")

@@ -193,7 +193,8 @@ fn check_prefix(reader: &mut Reader, config: &ConfigDef, name: &str) {
     if !bound.chain(controller_listener_names(reader)).any(|known| known.eq_ignore_ascii_case(listener)) {
         reader.warning(format!("{name} has no effect: this node has no listener {}", listener.to_ascii_uppercase()));
     } else if !is_sasl && (mechanism.is_some() || !config.name.starts_with("ssl.")) {
-        if ["authorizer.class.name", "allow.everyone.if.no.acl.found", "ssl.client.auth"].contains(&config.name) {
+        let restricts = ["authorizer.class.name", "allow.everyone.if.no.acl.found", "ssl.client.auth"];
+        if restricts.contains(&config.name) || config.name.starts_with("vltava.") {
             reader.problem(format!("{name} is a security setting that Vltava does not enforce with that prefix"));
         } else {
             reader.warning(format!("{name} has no effect with that prefix, as in Kafka"));

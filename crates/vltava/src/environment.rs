@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_cli::{properties, text_file};
+use vltava_metadata::configs::broker_config;
 
 use crate::settings::bitnami;
 
@@ -38,8 +39,7 @@ pub fn properties(variables: impl Iterator<Item = (String, String)>) -> BTreeMap
         } else if variable == "KAFKA_KRAFT_CLUSTER_ID" {
             prefixed.insert("cluster.id".to_owned(), value);
         } else if let Some(name) = variable.strip_prefix("KAFKA_CFG_") {
-            let name = property_name(name).replace(".sasl.ssl.", ".sasl_ssl.");
-            prefixed.insert(name.replace(".sasl.plaintext.", ".sasl_plaintext."), property_value(value));
+            prefixed.insert(bitnami_property_name(name), property_value(value));
         } else if let Some(name) = variable.strip_prefix("KAFKA_")
             && !NOT_PROPERTIES.contains(&variable.as_str())
             && !bitnami::is_variable(&variable)
@@ -56,10 +56,21 @@ fn property_name(variable: &str) -> String {
     variable.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
+fn bitnami_property_name(variable: &str) -> String {
+    let name = property_name(variable);
+    match name.strip_prefix("listener.name.sasl.") {
+        // `ssl.client.auth` and the like belong to a listener called `SASL`.
+        Some(rest) if broker_config(rest).is_none() && (rest.starts_with("ssl.") || rest.starts_with("plaintext.")) => {
+            format!("listener.name.sasl_{rest}")
+        }
+        _ => name,
+    }
+}
+
 /// The images write each variable into a properties file, so a backslash continues a line or begins an escape.
 ///
 /// Two things that Java would lose are kept: the lines after a plain line break, as in PEM text, and a backslash before
-/// a dot or before a letter or digit that is no escape, as in the pattern `\w+\.com`.
+/// a character that no properties file escapes, as in the pattern `\w+\.com` or the name `CN=Doe\, J`.
 fn property_value(value: String) -> String {
     if !value.contains('\\') {
         return value;
@@ -72,7 +83,7 @@ fn property_value(value: String) -> String {
             '\n' => line.push_str(r"\n"),
             '\\' => {
                 let escaped = characters.next();
-                let is_kept = |next: char| next == '.' || (next.is_alphanumeric() && !"fnrtu".contains(next));
+                let is_kept = |next: char| !next.is_whitespace() && !r#"fnrtu\"'=:;#!"#.contains(next);
                 line.push_str(if escaped.is_some_and(is_kept) { r"\\" } else { r"\" });
                 line.extend(escaped);
             }
@@ -133,6 +144,19 @@ mod tests {
     }
 
     #[test]
+    fn bitnamis_names_tell_the_listeners_sasl_and_sasl_ssl_apart() {
+        check(
+            &[
+                ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_CLIENT_AUTH", "a"),
+                ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH", "b"),
+                ("KAFKA_TLS_CLIENT_AUTH", "no property"),
+                ("KAFKA_TLS_UNKNOWN", "c"),
+            ],
+            expect!["listener.name.sasl.ssl.client.auth=a\nlistener.name.sasl_ssl.ssl.client.auth=b\ntls.unknown=c"],
+        );
+    }
+
+    #[test]
     fn values_have_the_escapes_of_a_properties_file() {
         for (value, expected) in [
             ("a \\\n  b \\\r\n\tc;\n", "a b c;\n"),
@@ -140,6 +164,7 @@ mod tests {
             ("BEGIN\\n\\\nkey\nEND\\u0021\\", "BEGIN\nkey\nEND!"),
             (r"^(\w+)\.com/\1", r"^(\w+)\.com/\1"),
             (r"C:\users", r"C:\users"),
+            (r"CN=Doe\, J\+\|\/\(\$", r"CN=Doe\, J\+\|\/\(\$"),
         ] {
             assert_eq!(property_value(value.to_owned()), expected);
         }

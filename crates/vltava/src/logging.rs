@@ -105,6 +105,12 @@ pub fn print(text: impl Display) {
     main_log::write(format!("{text}\n").into());
 }
 
+/// Prints the warnings that `work` logs, in a command that has no log.
+pub fn printing_warnings<T>(work: impl FnOnce() -> T) -> T {
+    let format = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).without_time().with_target(false);
+    tracing::subscriber::with_default(format.with_ansi(false).with_writer(|| EventWriter).finish(), work)
+}
+
 /// Waits for the queued lines, within a limit. Call it before the process ends.
 pub fn flush() {
     // The audit log first, because it falls back to the main log.

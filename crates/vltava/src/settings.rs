@@ -48,8 +48,8 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
     providers::resolve(&mut properties)?;
     let variables = variables().collect();
     let variables = bitnami::Variables(&variables);
-    bitnami::tls::fill_in(&mut properties, &variables)?;
-    let mut warnings = data_directory::choose(&mut properties, image_log_dir)?;
+    let mut warnings = Vec::from_iter(bitnami::tls::fill_in(&mut properties, &variables)?);
+    warnings.extend(data_directory::choose(&mut properties, image_log_dir)?);
     if std::env::var_os(IMAGE_SETTINGS).is_some() {
         let is_confluent_style = std::env::var_os("KAFKA_ZOOKEEPER_CONNECT").is_some();
         warnings.extend(image_listeners::fill_in(&mut properties, is_confluent_style));
@@ -79,7 +79,7 @@ pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
     let warn = |warning: &String| crate::logging::print(format_args!("warning: {warning}"));
     let ReadConfig { config, warnings } = read(arguments)?;
     warnings.iter().for_each(warn);
-    Security::load(&config)?.warnings().iter().for_each(warn);
+    crate::logging::printing_warnings(|| Security::load(&config))?.warnings().iter().for_each(warn);
     let mut text = String::from("# Broker settings\n");
     for (name, value) in &config.properties {
         if let Some(definition) = broker_config(name) {

@@ -64,6 +64,7 @@ fn security_settings_stop_the_start_without_showing_their_values() {
         "authorizer.class.name",
         "create.topic.policy.class.name",
         "listener.name.plaintext.authorizer.class.name",
+        "listener.name.plaintext.vltava.node.principals",
         "ssl.trustmanager.algorithm",
         "principal.builder.class",
     ] {

@@ -14,7 +14,6 @@ use tokio_rustls::TlsAcceptor;
 use super::mapping::MappingRules;
 use super::reload::{Reloading, Stores};
 use super::settings::{Settings, value};
-use super::trust::Trust;
 use super::verifier::ClientVerifier;
 use super::{
     CertificateInfo, ConfigError, HandshakeError, Lookup, NoMatchingRule, ServerStream, certificate, host_name,
@@ -155,11 +154,21 @@ fn server_config(settings: &Settings, stores: &Stores, client_auth: ClientAuth) 
     let identity = stores.identity.clone().ok_or_else(|| {
         ConfigError("TLS needs ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".into())
     })?;
-    let verifier = if client_auth == ClientAuth::None {
-        WebPkiClientVerifier::no_client_auth()
-    } else {
-        let trust = stores.trust.clone().map_or_else(default_trust, Ok)?;
-        Arc::new(ClientVerifier::new(trust, client_auth == ClientAuth::Required))
+    // Kafka falls back to the JVM's roots. Then anyone with a certificate from a public authority could log in.
+    let verifier = match (client_auth, stores.trust.clone()) {
+        (ClientAuth::None, _) => WebPkiClientVerifier::no_client_auth(),
+        (_, Some(trust)) => Arc::new(ClientVerifier::new(trust, client_auth == ClientAuth::Required)),
+        (ClientAuth::Requested, None) => {
+            tracing::warn!("ssl.client.auth=requested has no effect without ssl.truststore.location");
+            WebPkiClientVerifier::no_client_auth()
+        }
+        (ClientAuth::Required, None) => {
+            return Err(ConfigError(
+                "ssl.client.auth needs ssl.truststore.location or ssl.truststore.certificates; the system's roots do \
+                 not identify clients unless you name their file there"
+                    .into(),
+            ));
+        }
     };
     let mut config = ServerConfig::builder_with_provider(Arc::clone(&settings.provider))
         .with_protocol_versions(&settings.versions)
@@ -171,15 +180,4 @@ fn server_config(settings: &Settings, stores: &Stores, client_auth: ClientAuth) 
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
-}
-
-/// Without a trust store, Kafka uses the JVM's.
-fn default_trust() -> Result<Arc<Trust>, ConfigError> {
-    tracing::warn!(
-        "ssl.client.auth is set without ssl.truststore.location: anyone with a certificate from one of the system's \
-         authorities can connect under its subject"
-    );
-    Trust::system().ok_or_else(|| {
-        ConfigError("ssl.client.auth needs ssl.truststore.location or ssl.truststore.certificates".into())
-    })
 }

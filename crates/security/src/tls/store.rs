@@ -53,11 +53,15 @@ pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<Chain, String
     let certificates: Chain = match Store::decode(bytes, password, None)? {
         Store::Pem(pem) => pem.certificates()?,
         Store::Certificate(certificate) => vec![certificate],
-        // OpenSSL does not mark certificates as trusted, as keytool does.
-        Store::Pkcs12(archive) => (archive.certs.iter())
-            .filter(|bag| archive.keys.is_empty() || bag.trusted || bag.local_key_id.is_some())
-            .map(|bag| bag.cert.as_der().to_vec().into())
-            .collect(),
+        Store::Pkcs12(archive) => {
+            // OpenSSL does not mark certificates as trusted, as keytool does. A key's issuers are never trusted, even if
+            // the key could not be decrypted and only its certificate shows that it is there.
+            let has_key = !archive.keys.is_empty() || archive.certs.iter().any(|bag| bag.local_key_id.is_some());
+            (archive.certs.iter())
+                .filter(|bag| !has_key || bag.trusted || bag.local_key_id.is_some())
+                .map(|bag| bag.cert.as_der().to_vec().into())
+                .collect()
+        }
         Store::Jks(entries) => (entries.iter())
             .filter_map(|entry| match entry {
                 jks::Entry::TrustedCertificate(entry) => Some(&entry.certificate),

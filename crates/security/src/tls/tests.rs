@@ -93,6 +93,14 @@ async fn client_auth_decides_who_gets_in_and_as_whom() {
 }
 
 #[tokio::test]
+async fn without_a_trust_store_a_requested_certificate_identifies_nobody() {
+    let fixture = Fixture::new();
+    let acceptor = fixture.acceptor(&[("ssl.truststore.certificates", ""), ("ssl.client.auth", "requested")]);
+    let alice = fixture.connector(&identity(&fixture.authority.issue("alice", &[]).unwrap()));
+    assert_eq!(check(&acceptor, &alice, "localhost").await, "User:ANONYMOUS");
+}
+
+#[tokio::test]
 async fn without_the_name_check_the_chain_is_still_checked() {
     let fixture = Fixture::new();
     let acceptor = fixture.acceptor(&[]);
@@ -172,6 +180,7 @@ fn wrong_settings_name_their_cause_and_no_secret() {
         (&[("ssl.truststore.certificates", "text")], "not in PEM, PKCS12 or JKS format"),
         (&[("ssl.truststore.certificates", ""), ("ssl.truststore.location", key)], "takes a path"),
         (&[("ssl.truststore.certificates", ""), ("ssl.truststore.location", "absent")], "absent: No such file"),
+        (&[("ssl.truststore.certificates", ""), ("ssl.client.auth", "required")], "needs ssl.truststore.location"),
         (&[("ssl.client.auth", "yes")], "use required, requested or none"),
         (&[("ssl.enabled.protocols", "TLSv1")], "must list TLSv1.2 or TLSv1.3"),
         (&[("ssl.cipher.suites", "AES128-SHA")], "choose from TLS_AES_256_GCM_SHA384"),

@@ -12,8 +12,8 @@ use vltava_cli::text_file;
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
-/// Each may also be given as `<name>_FILE`. Variables that begin with `KAFKA_TLS_` are Bitnami's too.
-const VARIABLES: [&str; 11] = [
+/// Each may also be given as `<name>_FILE`. `KAFKA_TLS_[<listener>_]CLIENT_AUTH` is Bitnami's too.
+const VARIABLES: [&str; 13] = [
     "KAFKA_CERTIFICATE_PASSWORD",
     "KAFKA_CLIENT_LISTENER_NAME",
     "KAFKA_CLIENT_PASSWORDS",
@@ -25,6 +25,8 @@ const VARIABLES: [&str; 11] = [
     "KAFKA_INTER_BROKER_USER",
     "KAFKA_MOUNTED_CONF_DIR",
     "KAFKA_SKIP_KRAFT_STORAGE_INIT",
+    "KAFKA_TLS_TRUSTSTORE_FILE",
+    "KAFKA_TLS_TYPE",
 ];
 
 /// The environment of the process.
@@ -32,7 +34,9 @@ pub struct Variables<'a>(pub &'a BTreeMap<String, String>);
 
 /// Whether the variable belongs to this module, and so names no property.
 pub fn is_variable(name: &str) -> bool {
-    name.starts_with("KAFKA_TLS_") || VARIABLES.contains(&name.strip_suffix("_FILE").unwrap_or(name))
+    let is_known =
+        |name: &str| VARIABLES.contains(&name) || (name.starts_with("KAFKA_TLS_") && name.ends_with("_CLIENT_AUTH"));
+    is_known(name) || name.strip_suffix("_FILE").is_some_and(is_known)
 }
 
 impl Variables<'_> {

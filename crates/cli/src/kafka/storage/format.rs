@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use vltava_host::fs;
-use vltava_security::sasl::scram::InitialUser;
+use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_types::Uuid;
 
 use super::GRAMMAR;
@@ -25,7 +25,7 @@ pub(super) fn run(
     let in_use = directories.iter().find(|path| has(path, "meta.properties") || has(path, "__cluster_metadata-0"));
     let earlier = directories.iter().find(|path| has(path, formatted::FILE_NAME));
     if let Some(directory) = in_use.or(earlier.filter(|_| parsed.has("--ignore-formatted"))) {
-        if parsed.has("--add-scram") && !parsed.has("--ignore-formatted") {
+        if adds_unlisted_users(parsed, settings) && !parsed.has("--ignore-formatted") {
             return Err(Failure::Message(format!(
                 "Log directory {} is already formatted, so --add-scram has no effect. Add users with kafka-configs, or \
                  use --ignore-formatted to ignore this directory.",
@@ -33,6 +33,15 @@ pub(super) fn run(
             )));
         }
         console.line("All of the log directories are already formatted.")?;
+        if let Ok(Some(Formatted { cluster_id, .. })) = Formatted::find(&directories)
+            && cluster_id != wanted.cluster_id
+            && !directories.iter().any(|path| has(path, "meta.properties"))
+        {
+            console.line(format!(
+                "They keep cluster id {cluster_id}. If this node could not join its cluster, set cluster.id={}.",
+                wanted.cluster_id
+            ))?;
+        }
         return Ok(0);
     }
     for directory in &directories {
@@ -48,6 +57,13 @@ pub(super) fn run(
             .line("--release-version and --feature have no effect: a new cluster starts with all features enabled.")?;
     }
     Ok(0)
+}
+
+/// An entry that the node's settings list too is stored without this tool, so a start script may repeat it.
+fn adds_unlisted_users(parsed: &Parsed, settings: &BTreeMap<String, String>) -> bool {
+    let listed = settings.get(INITIAL_USERS).and_then(|list| InitialUser::parse_list(list).ok()).unwrap_or_default();
+    let are_listed = |users: Vec<InitialUser>| users.iter().all(|user| listed.contains(user));
+    !parsed.values("--add-scram").all(|argument| InitialUser::parse_argument(argument).is_ok_and(are_listed))
 }
 
 fn arguments(parsed: &Parsed, settings: &BTreeMap<String, String>) -> Result<Formatted, Failure> {

@@ -198,10 +198,11 @@ impl Issuer {
     }
 }
 
-/// Whether the configuration names Kafka's unsecured validator or its options. Kafka also uses it when nothing is said.
+/// Whether the configuration names Kafka's unsecured validator or its options. `unsecuredLogin` options do not count:
+/// Kafka needs one beside a real validator too, so a misspelled key set URL would open the listener to anybody.
 fn asks_for_unsigned_tokens(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> bool {
     let mut modules = jaas.into_iter().flat_map(|jaas| jaas.modules(OAUTHBEARER_MODULE));
-    modules.any(|module| module.options_with_prefix("unsecured").next().is_some())
+    modules.any(|module| module.options_with_prefix("unsecuredValidator").next().is_some())
         || settings.get_specific(HANDLER_CLASS).is_some_and(|class| class.value.ends_with(UNSECURED_HANDLER))
 }
 

@@ -18,9 +18,11 @@ fn a_listener_offers_the_mechanisms_that_it_has() {
 }
 
 #[tokio::test]
-async fn kafkas_unsecured_options_allow_unsigned_tokens_unless_a_setting_contradicts_them() {
+async fn the_unsecured_validators_options_allow_unsigned_tokens_unless_a_setting_contradicts_them() {
     let entry = format!("sasl.jaas.config={OAUTH}.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=bob;");
     let lines = format!("sasl.enabled.mechanisms=OAUTHBEARER\nlistener.name.client.oauthbearer.{entry}");
+    assert!(server(&lines).is_err());
+    let lines = lines.replace(';', " unsecuredValidatorPrincipalClaimName=sub;");
     let client = client(&format!("sasl.mechanism=OAUTHBEARER\nsasl.username=for-librdkafka\n{entry}")).unwrap();
     assert_eq!(log_in(&client, &server(&lines).unwrap(), ScramUsers::NONE).await, Ok("User:bob".to_owned()));
     for contradiction in [

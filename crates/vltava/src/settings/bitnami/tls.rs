@@ -11,10 +11,10 @@ use super::{MAX_FILE_BYTES, Variables, set_default};
 const MOUNTED_DIRECTORY: &str = "/bitnami/kafka/config";
 const INSTALLED_DIRECTORY: &str = "/opt/bitnami/kafka/config";
 
-/// Adds the `ssl.*` settings that are unset.
-pub fn fill_in(properties: &mut BTreeMap<String, String>, variables: &Variables<'_>) -> anyhow::Result<()> {
+/// Adds the `ssl.*` settings that are unset. Returns a warning.
+pub fn fill_in(properties: &mut BTreeMap<String, String>, variables: &Variables<'_>) -> anyhow::Result<Option<String>> {
     if !variables.are_written_for_bitnami() {
-        return Ok(());
+        return Ok(None);
     }
     for (variable, mode) in variables.0.iter().filter(|(_, mode)| !mode.is_empty()) {
         if let Some(listener) = variable.strip_prefix("KAFKA_TLS_").and_then(|rest| rest.strip_suffix("_CLIENT_AUTH")) {
@@ -36,6 +36,9 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, variables: &Variables<
     };
     let extension = if is_pem { "pem" } else { "jks" };
     let key_store = find(&format!("keystore.{extension}"));
+    let warning = key_store.as_ref().filter(|_| !has_any(properties, ["ssl.client.auth"])).map(|file| {
+        format!("ssl.client.auth defaults to required, as in Bitnami's image, because {file} exists; set it to choose")
+    });
     if key_store.is_some() {
         // Unlike Kafka, this image demands client certificates by default.
         set_default(properties, "ssl.client.auth", "required");
@@ -62,7 +65,7 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, variables: &Variables<
             set_default(properties, "ssl.truststore.password", &password);
         }
     }
-    Ok(())
+    Ok(warning)
 }
 
 fn has_any<const N: usize>(properties: &BTreeMap<String, String>, names: [&str; N]) -> bool {

@@ -49,9 +49,12 @@ pub fn additions(config: &BrokerConfig, variables: &Variables<'_>) -> anyhow::Re
     if !has_users && listeners.iter().all(|(listener, _)| config.listener_setting(listener, MECHANISMS).is_some()) {
         return Ok(additions);
     }
-    let mut scram_users = BTreeMap::new();
+    let (mut scram_users, file) = (BTreeMap::new(), JaasFile::of_server());
     for (listener, role) in listeners {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
+        let sections = [format!("{}.KafkaServer", listener.to_lowercase()), "KafkaServer".to_owned()];
+        let is_in_file =
+            JaasFile::mounted().is_some() || sections.iter().any(|name| file.sections().contains_key(name));
         let mechanisms = mechanisms(config, &listener, role);
         if config.listener_setting(&listener, MECHANISMS) != Some(mechanisms) {
             set_default(&mut additions.properties, &format!("{prefix}.{MECHANISMS}"), mechanisms);
@@ -66,20 +69,20 @@ pub fn additions(config: &BrokerConfig, variables: &Variables<'_>) -> anyhow::Re
                 stored.extend(login.filter(|_| is_own).map(|(name, password)| (name.clone(), password.clone())));
             }
             let name = format!("{}.sasl.jaas.config", mechanism.to_lowercase());
-            let is_given = config.prefixed_setting(&listener, &name).is_some() || JaasFile::mounted().is_some();
+            let is_given = config.prefixed_setting(&listener, &name).is_some() || is_in_file;
             if has_users && !is_given && (is_scram || mechanism == "PLAIN") {
                 additions.properties.insert(format!("{prefix}.{name}"), jaas_entry(is_scram, login, &accepted));
             }
         }
         let is_needed = role == Role::Controller || (role == Role::InterBroker && config.peer.name == listener);
-        if has_users && is_needed && login.is_none() && !config.is_alone() {
+        if has_users && is_needed && !is_in_file && login.is_none() && !config.is_alone() {
             let variable = if role == Role::Controller { "CONTROLLER" } else { "INTER_BROKER" };
             additions.warnings.push(format!(
                 "Vltava has no default password: set KAFKA_{variable}_PASSWORD for logins between nodes on {listener}"
             ));
         }
     }
-    if !has_users && JaasFile::mounted().is_none() {
+    if !has_users && file.sections().is_empty() {
         let warning = "Vltava has no default user: to declare users, set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS";
         additions.warnings.push(warning.to_owned());
     }
