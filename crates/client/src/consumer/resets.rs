@@ -1,10 +1,12 @@
 //! Reports of positions that the log no longer has.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use vltava_types::Offset;
+use vltava_types::{Offset, TopicId};
 
-use super::{Consumer, TopicPartition};
+use super::{ConsumeError, Consumer, TopicPartition};
+use crate::ClusterView;
 
 /// A consumer could not continue at its position. See [`Consumer::take_position_resets`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,16 @@ impl Consumer {
     /// The positions that were lost since the last call: the newest of each partition. Each was also logged.
     pub fn take_position_resets(&mut self) -> Vec<PositionReset> {
         self.positions.take_resets()
+    }
+
+    /// Asks a broker for the ids of the assigned topics that exist. A topic that was deleted and created again has a new
+    /// one. Nothing else shows that if its new log has already passed the consumer's position.
+    pub async fn topic_ids(&mut self) -> Result<BTreeMap<String, TopicId>, ConsumeError> {
+        let mut topics: Vec<_> = self.assignment().map(|partition| partition.topic.clone()).collect();
+        topics.dedup();
+        let mut view = ClusterView::default();
+        view.update(&self.network.metadata(Some(&topics), false).await?);
+        Ok(view.topics().map(|(name, topic)| (name.to_owned(), topic.id)).collect())
     }
 }
 

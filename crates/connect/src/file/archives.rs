@@ -9,7 +9,7 @@ use glob::Pattern;
 use vltava_host::fs;
 
 use super::content::Compression;
-use super::offset::{Position, modified};
+use super::offset::{Position, created, modified};
 use super::reader::{Identity, Reader, identity, unless_absent};
 use crate::FileAccess;
 
@@ -28,6 +28,7 @@ pub(super) struct Archive {
     pub(super) path: PathBuf,
     pub(super) identity: Identity,
     pub(super) modified: i64,
+    pub(super) created: Option<u64>,
     pub(super) compression: Compression,
     naming: Naming,
 }
@@ -123,8 +124,8 @@ impl Scope {
                     continue;
                 }
                 if let Some(metadata) = unless_absent(fs::metadata(&path), &path)?.filter(fs::Metadata::is_file) {
-                    let (identity, modified) = (identity(&metadata), modified(&metadata));
-                    archives.push(Archive { path, identity, modified, compression, naming });
+                    let (identity, modified, created) = (identity(&metadata), modified(&metadata), created(&metadata));
+                    archives.push(Archive { path, identity, modified, created, compression, naming });
                 }
                 ensure!(archives.len() <= MAX_ARCHIVES, "{name} has more than {MAX_ARCHIVES} rotated files");
             }

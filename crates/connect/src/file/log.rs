@@ -290,7 +290,7 @@ impl Log {
         let current = index_of(turn.scope, &archives, self.current(), Some(position))?;
         let previous = index_of(turn.scope, &archives, self.previous.as_ref(), self.offset.previous)?;
         let Successors { unread, is_complete } = successors(&archives, position, current, previous);
-        let readable = unread.iter().position(|archive| archive.compression != Compression::Other);
+        let readable = unread.iter().position(|archive| self.obstacle(archive).is_none());
         let skipped = &unread[..readable.unwrap_or(unread.len())];
         let archive = readable.map(|index| unread[index]);
 
@@ -332,9 +332,9 @@ impl Log {
             // A file that is missing at start-up may be on a volume that is mounted later.
             return Ok(!is_taken && (is_lost || is_complete || turn.scope.is_literal(name)));
         };
-        turn.gaps.extend(skipped.iter().map(|archive| {
-            format!("{} is not read, since only gzip and zstd can be decompressed", archive.path.display())
-        }));
+        for archive in skipped {
+            turn.gaps.extend(self.obstacle(archive).map(|obstacle| format!("{} {obstacle}", archive.path.display())));
+        }
         let finished = std::mem::replace(&mut self.state, state);
         if position.position > 0 {
             self.offset.previous = finished_at.map(|time| Position { modified: Some(time), ..position });
@@ -344,11 +344,22 @@ impl Log {
         if let Some(reader) = self.current().filter(|_| inode != position.inode || position.position > 0) {
             tracing::info!("reading {} from byte 0", reader.path.display());
         }
-        self.offset.current = Position { position: 0, inode, checksum: None, modified: Some(time) };
+        self.offset.current = Position { inode, modified: Some(time), ..Position::default() };
         let is_live = matches!(self.state, State::Live(_));
-        (self.offset.created, self.offset.closed) = (live_created.filter(|_| is_live), false);
+        (self.offset.created, self.offset.closed) = (if is_live { live_created } else { self.offset.created }, false);
         self.watched_at = is_live.then_some(turn.now);
         Ok(true)
+    }
+
+    /// Why an archive that was modified after the current file cannot be its successor.
+    fn obstacle(&self, archive: &Archive) -> Option<&'static str> {
+        if archive.created.zip(self.offset.created).is_some_and(|(own, current)| own < current) {
+            return Some(
+                "was modified after the source had finished it: its new lines are not read; make its writer reopen the log",
+            );
+        }
+        (archive.compression == Compression::Other)
+            .then_some("is not read, since only gzip and zstd can be decompressed")
     }
 
     fn archives(&self, scope: &Scope) -> anyhow::Result<Vec<Archive>> {

@@ -18,8 +18,8 @@ pub(super) struct Offset {
     /// In the file before the current one, to which a writer may still append.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) previous: Option<Position>,
-    /// The current file's creation time in microseconds, where the file system has one. At position 0 only this tells the file
-    /// from another that has reused its inode.
+    /// The creation time of the last file that was opened under the log's own name, in microseconds, where the file system has
+    /// one. Files that were created earlier are finished. At position 0 only this tells the file from one that reuses its inode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) created: Option<u64>,
     /// The current file was read to its end or reported as lost, and had no successor.
@@ -36,6 +36,9 @@ pub(super) struct Position {
     pub(super) inode: Option<u64>,
     /// Of the bytes just before the position.
     pub(super) checksum: Option<u32>,
+    /// The checksum of the file's first bytes, once it has that many. Lines of a fixed width can all end alike.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) head: Option<u32>,
     /// The file's modification time in microseconds. Rotated files that are newer are unread. At position 0, so are those of
     /// exactly this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,6 +56,11 @@ impl Position {
     pub(super) fn is_continued_by(&self, bytes: &[u8]) -> bool {
         let checked = bytes.get(..self.checked_range().1);
         checked.is_some_and(|bytes| self.checksum.is_none_or(|sum| sum == crc32c::crc32c(bytes)))
+    }
+
+    /// Whether a file with this checksum of its first bytes can be the one that was read.
+    pub(super) fn has_head(&self, head: Option<u32>) -> bool {
+        self.position == 0 || self.head.is_none() || self.head == head
     }
 
     /// The position after `bytes`, which were read from `start`.

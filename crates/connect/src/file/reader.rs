@@ -25,6 +25,8 @@ pub(super) struct Reader {
     content: Content,
     /// The length and modification time at which there was nothing to read.
     exhausted: Option<(u64, i64)>,
+    /// Kept for a compressed file, whose decoder would have to start again.
+    head: Option<u32>,
     /// Invalid UTF-8 is reported once for each file.
     pub(super) has_invalid_text: bool,
 }
@@ -95,6 +97,7 @@ impl Reader {
             path: path.to_owned(),
             content: Content::new(file, compression),
             exhausted: None,
+            head: None,
             has_invalid_text: false,
         }))
     }
@@ -115,6 +118,9 @@ impl Reader {
 
     /// Whether the bytes before the position are those that were read.
     pub(super) fn holds(&mut self, position: Position) -> anyhow::Result<bool> {
+        if !position.has_head(self.head()?) {
+            return Ok(false);
+        }
         let mut bytes = [0; CHECKED_BYTES];
         let length = self.read_at(&mut bytes, position.checked_range().0)?;
         Ok(position.is_continued_by(&bytes[..length]))
@@ -133,6 +139,11 @@ impl Reader {
         if self.exhausted == state && !is_final {
             return Ok(Read::Nothing);
         }
+        let head = self.head()?;
+        if !position.has_head(head) {
+            return Ok(Read::Truncated);
+        }
+        let position = Position { head, ..position };
         let (mut start, mut from) = position.checked_range();
         let mut length = self.fill(buffer, READ_BYTES, start)?;
         if !position.is_continued_by(&buffer[..length]) {
@@ -188,6 +199,15 @@ impl Reader {
             }
             at = start + length as u64 - 1;
         }
+    }
+
+    /// The checksum of the first bytes, unless the file is shorter.
+    fn head(&mut self) -> anyhow::Result<Option<u32>> {
+        if self.head.is_none() || !self.is_compressed() {
+            let mut bytes = [0; CHECKED_BYTES];
+            self.head = (self.read_at(&mut bytes, 0)? == CHECKED_BYTES).then(|| crc32c::crc32c(&bytes));
+        }
+        Ok(self.head)
     }
 
     fn fill(&mut self, buffer: &mut Vec<u8>, size: usize, start: u64) -> anyhow::Result<usize> {

@@ -5,9 +5,10 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 
 use super::reader::MAX_LINE_BYTES;
-use crate::{Position, Record, SourceBatch};
+use crate::{Offsets, Position, Record, SourceBatch};
 
 const MAX_QUEUED_LINES: usize = 16;
 
@@ -31,20 +32,40 @@ pub(super) fn poll(limit: usize, record: impl Fn(String) -> Record) -> io::Resul
             empty.insert(receiver)
         }
     };
-    let (mut batch, mut bytes) = (SourceBatch::default(), 0);
+    let (mut batch, mut bytes, mut first) = (SourceBatch::default(), 0, None);
     for (number, line) in std::iter::from_fn(|| receiver.recv_timeout(LINGER).ok()).take(limit) {
+        first.get_or_insert(number);
         match line {
             Ok(text) => {
                 bytes += text.len();
                 batch.records.push(record(text));
             }
-            Err(cause) => batch.reject(Position::new(format!("line {number} of the standard input"), None), cause),
+            // If it stops the task, the next lines stay in the queue for the restart.
+            Err(cause) => {
+                batch.reject(position(number), cause);
+                break;
+            }
         }
         if bytes >= SourceBatch::MAX_BYTES {
             break;
         }
     }
+    if let Some(first) = first {
+        batch.offsets = no_offset();
+        batch.set_positions(move |index| position(first + index as u64));
+    }
     Ok(batch)
+}
+
+fn position(number: u64) -> Position {
+    Position::new(format!("line {number} of the standard input"), Some(no_offset()))
+}
+
+/// Stores nothing. The worker flushes and commits records only with a change of offsets.
+fn no_offset() -> Offsets {
+    let mut offsets = Offsets::default();
+    offsets.insert(json!({"filename": null}), Value::Null);
+    offsets
 }
 
 fn read(sender: &SyncSender<Line>) {

@@ -310,3 +310,35 @@ fn an_offset_of_format_version_2_finds_the_files_in_between() {
     story.expect("2|3|4", true);
     assert_eq!(story.gaps, [""; 0]);
 }
+
+#[test]
+fn files_whose_lines_end_alike_are_told_apart() {
+    let line = |number: u8| format!("{number:<400}");
+    check("a", |story, restarts| {
+        story.append("a", line(1) + "\n");
+        story.expect(&line(1), restarts);
+        story.append("a.1", line(1) + "\n");
+        fs::write(story.path("a"), "").unwrap();
+        story.append("a", line(2) + "\n");
+        story.expect(&line(2), restarts);
+    });
+}
+
+#[test]
+fn a_writer_that_never_reopens_causes_a_gap_and_no_repeats() {
+    let mut story = Story::new("a");
+    for number in 1..=3 {
+        story.append("a", format!("{number}\n"));
+        story.expect(&number.to_string(), true);
+        story.rename("a", &format!("a-2026010{number}"));
+    }
+    // The files may have been created within one tick of the file system's clock.
+    let name = partition(story.path("a").to_str().unwrap());
+    let mut offset = story.offsets.get(&name).unwrap().clone();
+    offset["created"] = json!(offset["created"].as_u64().unwrap() + 1);
+    story.offsets.insert(name, offset);
+    story.append("a-20260101", "late\n");
+    story.append("a", "4\n");
+    story.expect("4", true);
+    story.expect_gap("a-20260101 was modified");
+}

@@ -3,6 +3,7 @@
 //! The source lists its `tables`, finds the `horizon` up to which each is complete, and reads it through a `cursor`.
 //! The sink plans a `statement` for each record, and checks its `parameters` against the columns of the `destination`.
 
+mod blind_spots;
 mod calendar;
 mod columns;
 mod connection;

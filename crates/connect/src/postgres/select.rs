@@ -43,6 +43,7 @@ pub(super) struct Order {
     /// SQL expressions.
     timestamp: Option<String>,
     incrementing: Option<String>,
+    requires_not_null: bool,
     suffix: String,
 }
 
@@ -113,6 +114,7 @@ impl Mode {
             timestamp_columns: timestamp_columns.to_vec(),
             timestamp,
             incrementing: incrementing_column.as_ref().map(column).transpose()?,
+            requires_not_null: self.requires_not_null,
             suffix: self.suffix.clone(),
         })
     }
@@ -153,6 +155,14 @@ impl Order {
         let id = self.incrementing.as_ref().filter(|_| self.timestamp.is_none())?;
         let condition = after.map(|after| format!(" WHERE {id} > {after}")).unwrap_or_default();
         Some(format!("SELECT max({id})::text FROM {relation} s{condition}"))
+    }
+
+    /// Selects one row that has no place, unless such rows are allowed.
+    pub(super) fn select_null_row(&self, relation: &str) -> Option<String> {
+        let tests: Vec<_> =
+            self.timestamp.iter().chain(&self.incrementing).map(|key| format!("{key} IS NULL")).collect();
+        (self.requires_not_null && !self.is_bulk())
+            .then(|| format!("SELECT 1 FROM {relation} s WHERE {} LIMIT 1", tests.join(" OR ")))
     }
 
     /// Selects `columns` of the rows after a place, in order. Each row ends with the two columns of its own place.

@@ -350,13 +350,19 @@ impl Options {
         // Data exceptions, integrity violations, a view's check option, limits such as the size of an index entry, and
         // exceptions that a trigger raises.
         const RECORD_CLASSES: [&str; 5] = ["22", "23", "44", "54", "P0"];
+        // The connection, conflicts, resources, locks, cancellations and the operating system.
+        const SERVER_CLASSES: [&str; 6] = ["08", "40", "53", "55", "57", "58"];
         let Some(refusal) = error.as_db_error() else {
             return anyhow::Error::from(error).context("cannot write to the database").into();
         };
         let code = refusal.code().code();
         let message = if self.hides_messages { "an error" } else { refusal.message() };
         let cause = |advice: &str| anyhow!("the database answered: {message} (SQLSTATE {code}){advice}");
+        // A type's parser and a trigger's `RAISE` may use any code.
+        let is_from_value = refusal.where_().is_some_and(|context| context.contains("portal parameter $"))
+            || refusal.routine() == Some("exec_stmt_raise");
         let is_record_error = match *refusal.code() {
+            _ if is_from_value && !SERVER_CLASSES.iter().any(|class| code.starts_with(class)) => true,
             SqlState::INVALID_SCHEMA_NAME => return cause(&format!("; create the schema{DOTTED_TOPIC_ADVICE}")).into(),
             SqlState::UNDEFINED_COLUMN | SqlState::DUPLICATE_COLUMN | SqlState::GENERATED_ALWAYS => true,
             // A row security policy refuses one row; a missing grant refuses all.

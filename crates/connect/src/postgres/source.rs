@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type as Sql;
 
+use super::blind_spots;
 use super::columns::{self, Mapping};
 use super::connection::{self, Database};
 use super::cursor::{Cursor, Limits};
@@ -22,6 +23,9 @@ const MAX_IDLE_WAIT: Duration = Duration::from_millis(500);
 
 /// Rows that wait for a transaction or for the delay need not wait for the next poll too.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often to look for [`blind_spots`], which can take a scan of the whole query.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The day on which daylight saving time ends has 25 hours.
 const LONGEST_DAY_MICROS: i64 = 25 * 3_600_000_000;
@@ -74,6 +78,7 @@ struct TableState {
     horizon: Horizon,
     /// The greatest id at the previous poll.
     greatest_id: Option<i64>,
+    inspected_at: Option<Instant>,
     /// Messages that are not repeated.
     reported: HashSet<String>,
 }
@@ -230,6 +235,16 @@ impl Reader {
         let statement = client.prepare(&format!("SELECT * FROM {} s", table.relation)).await?;
         let attributes = attributes(client, &table).await?;
         let order = self.mode.order(&table, &attributes)?;
+        let state = self.state(&table);
+        if state.inspected_at.is_none_or(|at| at.elapsed() >= INSPECTION_INTERVAL) {
+            state.inspected_at = Some(Instant::now());
+            if let Some(gap) = blind_spots::null_rows(client, &table, &order).await? {
+                state.once(gap, |gap| batch.report_gap(gap));
+            }
+            if let Some(warning) = blind_spots::other_zone(client, &table, &order, statement.columns()).await? {
+                state.once(warning, |warning| tracing::warn!("{warning}"));
+            }
+        }
         let after = self.start(client, &table, &order, batch).await?;
         let Some(horizon) = self.horizon(client, &table, &order, after, batch).await? else { return Ok(None) };
         let mut limits = Limits { batch_rows: self.batch_rows, horizon, min_unit_micros: 1 };

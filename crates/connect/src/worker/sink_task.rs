@@ -1,12 +1,12 @@
 //! Consumes a sink's topics, and commits the offsets of the records that the sink has flushed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vltava_client::consumer::PositionReset;
-use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, TopicPartition};
-use vltava_types::Offset;
+use vltava_client::consumer::{PositionReset, ResetCause};
+use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
+use vltava_types::{Offset, TopicId};
 
 use super::dead_letters::{self, DeadLetterOptions, DeadLetters, Stage};
 use super::pipeline::Stages;
@@ -32,6 +32,8 @@ struct SinkTask<'a> {
     consumer: Consumer,
     dead_letters: Option<DeadLetters>,
     committed: BTreeMap<TopicPartition, Offset>,
+    /// The topic to which each position belongs.
+    topic_ids: BTreeMap<TopicPartition, TopicId>,
 }
 
 /// The task cannot continue, and the polled records from `index` on are not done.
@@ -89,7 +91,8 @@ pub(super) async fn run(
         Subscription::Topics(topics) => consumer.subscribe(topics)?,
         Subscription::Pattern(pattern) => consumer.subscribe_matching(move |topic| pattern.is_match(topic))?,
     }
-    let mut task = SinkTask { context, sink, stages, consumer, dead_letters, committed: BTreeMap::new() };
+    let (committed, topic_ids) = Default::default();
+    let mut task = SinkTask { context, sink, stages, consumer, dead_letters, committed, topic_ids };
     let outcome = task.copy().await;
     let closed = task.consumer.close().await;
     outcome.and(closed.map_err(Into::into))
@@ -106,6 +109,10 @@ impl SinkTask<'_> {
             };
             for reset in self.consumer.take_position_resets() {
                 self.context.on_gap(describe(&reset));
+                // A new topic that is shorter can also look truncated, and the consumer then goes only to its end.
+                if reset.to < reset.from && (reset.cause == ResetCause::OutOfRange || reset.to == Offset(0)) {
+                    self.topic_ids.remove(&reset.partition);
+                }
             }
             let is_due = match event {
                 ConsumerEvent::Records(records) if !records.is_empty() => {
@@ -121,7 +128,14 @@ impl SinkTask<'_> {
                     committed_at.elapsed() >= self.context.worker.config.flush_interval
                 }
                 ConsumerEvent::Records(_) | ConsumerEvent::Revoked(_) => true,
-                ConsumerEvent::Assigned(_) | ConsumerEvent::Lost(_) => false,
+                ConsumerEvent::Assigned(partitions) => {
+                    for partition in &partitions {
+                        self.topic_ids.remove(partition);
+                    }
+                    self.rewind_new_topics().await;
+                    false
+                }
+                ConsumerEvent::Lost(_) => false,
             };
             if is_due {
                 self.commit(&[]).await?;
@@ -221,6 +235,8 @@ impl SinkTask<'_> {
         if offsets == self.committed {
             return Ok(());
         }
+        let rewound = self.rewind_new_topics().await;
+        offsets.retain(|partition, _| !rewound.contains(&partition.topic));
         let flushed = self.sink.flush().await;
         self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
         flushed?;
@@ -233,6 +249,28 @@ impl SinkTask<'_> {
             Err(error) => self.context.on_error(format!("cannot commit offsets: {error}")),
         }
         Ok(())
+    }
+
+    /// Goes back to the start of the topics that were deleted and created again, and returns their names.
+    async fn rewind_new_topics(&mut self) -> BTreeSet<String> {
+        // If no broker answers, the commit fails too and says so.
+        let current = self.consumer.topic_ids().await.unwrap_or_default();
+        let known = std::mem::take(&mut self.topic_ids);
+        let mut rewound = BTreeSet::new();
+        for partition in self.consumer.assignment().cloned().collect::<Vec<_>>() {
+            let (old, new) = (known.get(&partition), current.get(&partition.topic));
+            if old.zip(new).is_some_and(|(old, new)| old != new) {
+                self.consumer.seek(partition.clone(), Start::Earliest);
+                self.committed.remove(&partition);
+                rewound.insert(partition.topic.clone());
+            }
+            self.topic_ids.extend(new.or(old).map(|id| (partition, *id)));
+        }
+        for topic in &rewound {
+            self.context
+                .on_gap(format!("topic {topic} was deleted and created again, so the sink reads it from its start"));
+        }
+        rewound
     }
 }
 

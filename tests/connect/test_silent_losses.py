@@ -1,0 +1,66 @@
+"""Records that nothing refuses, and that a task could still leave out without a word."""
+
+import signal
+import subprocess
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+from records import consume, expect_text, file_sink, produce
+from test_errors import TEXT, wait_for_task
+from test_postgres import PLAIN_JSON, encoded, expect_rows, sink, source
+
+from harness.connect import TIMEOUT, write_properties
+from harness.processes import wait_for
+
+
+@pytest.mark.parametrize("old", [1, 3], ids=["longer", "shorter"])
+def test_a_sink_reads_a_recreated_topic_from_its_start(make_worker, cluster, tmp_path, name, old):
+    name = f"{name[:30]}-{old}"
+    out, admin = tmp_path / "out", AdminClient({"bootstrap.servers": cluster.bootstrap})
+    produce(cluster, name, [(None, b"old")] * old)
+    worker = make_worker({"consumer.session.timeout.ms": 300_000}).start(file_sink(name, out) | TEXT)
+    expect_text(out, "old\n" * old)
+    worker.process.send_signal(signal.SIGSTOP)
+    admin.delete_topics([name])[name].result(TIMEOUT)
+    wait_for("the deletion", lambda: not cluster.topic(name), TIMEOUT)
+    admin.create_topics([NewTopic(name, 1, 1)])[name].result(TIMEOUT)
+    produce(cluster, name, [(None, b"first"), (None, b"second")])
+    worker.process.send_signal(signal.SIGCONT)
+    wait_for("all new records", lambda: out.read_text().endswith("first\nsecond\n"), TIMEOUT)
+
+
+@pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
+def test_the_standard_input_is_committed(make_worker, cluster, name, exactly_once):
+    """The lines linger in the producer, so only a commit sends them."""
+    name = f"{name[:20]}-{exactly_once}"
+    settings = {"exactly.once.source.support": exactly_once, "offset.storage.topic": f"{name}-offsets"}
+    worker = make_worker(settings | TEXT | {"producer.linger.ms": 600_000, "producer.delivery.timeout.ms": 900_000})
+    parts = {"worker": worker.settings, "source": {"name": name, "connector.class": "FileStreamSource", "topic": name}}
+    files = [str(write_properties(worker.directory / f"{part}.properties", each)) for part, each in parts.items()]
+    with subprocess.Popen(worker.command(files), stdin=subprocess.PIPE) as process:
+        try:
+            process.stdin.write(b"1\n2\n3\n\xff\n")
+            process.stdin.close()
+            assert [record.value() for record in consume(cluster, name, 3)] == [b"1", b"2", b"3"]
+            assert "line 4 of the standard input" in worker.wait_for_failure(name)["trace"]
+        finally:
+            process.terminate()
+
+
+def test_a_source_names_the_rows_that_it_can_miss(make_worker, database, name):
+    database.sql(f"CREATE TABLE {name} (at timestamp(0)); INSERT INTO {name} VALUES ('2020-01-01'), (NULL)")
+    query = {"table_whitelist": "", "query": f"SELECT * FROM {name}", "topic_prefix": name}
+    worker = make_worker().start(source(database, name, mode="timestamp", timestamp_column_name="at", **query))
+    assert "column is null" in wait_for_task(worker, f"{name}-source", records=1, gaps=1)["last_gap"]["message"]
+    wait_for("the warning", lambda: "set db.timezone=America/New_York" in worker.log_text(), TIMEOUT)
+
+
+def test_any_error_code_of_a_value_is_tolerated(make_worker, cluster, database, name):
+    database.sql(f"""CREATE TABLE {name}_copy (id int, relation regclass);
+        CREATE FUNCTION {name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE SQLSTATE '45000'; END $$;
+        CREATE TRIGGER t BEFORE INSERT ON {name}_copy FOR EACH ROW WHEN (new.id < 0) EXECUTE FUNCTION {name}()""")
+    values = [{"id": 1}, {"id": 2, "relation": "absent"}, {"id": -3}, {"id": 4}]
+    produce(cluster, name, encoded((None, value) for value in values))
+    worker = make_worker(PLAIN_JSON).start(sink(database, name, errors_tolerance="all"))
+    expect_rows(database, f"SELECT id FROM {name}_copy ORDER BY id", "1\n4")
+    wait_for_task(worker, f"{name}-sink", skipped_records=2)
