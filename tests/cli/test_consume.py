@@ -181,3 +181,13 @@ def test_every_command_takes_a_time_without_milliseconds(readers):
 ])
 def test_mistakes_get_advice(readers, line, code, advice):
     assert advice in readers.ours(f"plain {line}", code=code)
+
+
+@pytest.mark.parametrize("line", [
+    "consume plain --from", "consume plain --until", "groups reset g --topic plain --to",
+    "streams reset g --input-topic plain --to",
+])
+def test_a_timestamp_in_the_place_of_an_offset_gets_a_warning(readers, line):
+    shell = Shell(readers.bootstrap)
+    assert f"a Unix time is written @{START}" in shell.run(f"{line} {START}").stderr
+    assert "warning" not in shell.run(f"{line} 50").stderr

@@ -60,3 +60,16 @@ def test_help_lists_kafkas_tools(machine):
     assert {"kafka-topics", "kafka-console-consumer"} <= tools and "kafka-share-groups" not in tools
     assert machine.run("vltava help kafka-topics", code=None) == machine.run("vltava kafka-topics --help", code=None)
     machine.run("vltava completions bash | grep -c kafka-topics")
+
+
+def test_a_broker_at_the_default_address_comes_before_a_cluster_on_other_ports(machine):
+    machine.install_built_binary()
+    machine.start("vltava cluster --brokers 1 --base-port 7000")
+    machine.run("vltava topics create local --timeout 60")
+    listed = machine.run("""
+        vltava serve --override vltava.http.listener=127.0.0.1:7100 2> serve.log &
+        trap 'kill $!; wait' EXIT
+        until vltava health --ready --address 127.0.0.1:7100; do sleep 0.2; done
+        vltava topics create default -b localhost:9092 --timeout 60 2> create.log
+        vltava topics list --timeout 60""")
+    assert "\ndefault " in listed and "\nlocal " not in listed

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{self as acl, Operation};
-use vltava_metadata::configs::{ConfigEntry, ConfigSource, ConfigType};
+use vltava_metadata::configs::{ConfigEntry, ConfigSource, ConfigType, broker_config};
 use vltava_metadata::controller::ControllerError;
 use vltava_metadata::{ConfigImage, ConfigResource};
 use vltava_protocol::make;
@@ -24,6 +24,9 @@ const CLIENT_METRICS_SOURCE: i8 = 7;
 
 /// Charged for each config that is resolved but not asked for, which bounds the time of a request with keys.
 const OMITTED_CONFIG_BYTES: usize = 128;
+
+/// The console shows this, and `vltava configs set` warns if a config's documentation begins with its first three words.
+const NO_EFFECT: &str = "Has no effect in Vltava.";
 
 pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
     (Operation::DescribeConfigs, acl::ResourceType::Topic),
@@ -67,6 +70,13 @@ fn describe_resource(
     let count = entries.len();
     let keys: BTreeSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
     entries.retain(|entry| keys.is_empty() || keys.contains(entry.name.as_str()));
+    if request.include_documentation && resource.resource_type == ResourceType::Broker.code() {
+        for entry in entries.iter_mut().filter(|entry| entry.documentation.is_empty()) {
+            if broker_config(&entry.name).is_some_and(|config| !config.is_honoured) {
+                entry.documentation = NO_EFFECT;
+            }
+        }
+    }
     let mut configs: Vec<_> = entries.into_iter().map(|entry| describe(context, request, entry)).collect();
     configs.shrink_to_fit();
     if resource.resource_type == ResourceType::ClientMetrics.code() {

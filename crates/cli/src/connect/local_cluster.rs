@@ -115,10 +115,13 @@ pub fn broker_directory(data_dir: &Path, node_id: usize) -> PathBuf {
 
 /// The brokers of a command that was given none.
 pub(crate) fn default_bootstrap() -> String {
-    // The first broker of a cluster on the default ports names the others. Whatever listens there needs no probes.
-    let elsewhere = std::iter::once_with(LocalCluster::on_default_ports)
-        .filter(|_| !probe::accepts_connections(DEFAULT_BOOTSTRAP_SERVER));
-    let cluster = LocalCluster::find_among(LocalCluster::in_this_directory().into_iter().chain(elsewhere));
+    let here = LocalCluster::in_this_directory();
+    // Whatever listens at the default address is meant, even beside a local cluster on other ports.
+    let cluster = if probe::accepts_connections(DEFAULT_BOOTSTRAP_SERVER) {
+        LocalCluster::find_among(here.filter(|cluster| is_subset(DEFAULT_BOOTSTRAP_SERVER, &cluster.bootstrap())))
+    } else {
+        LocalCluster::find_among(here.into_iter().chain([LocalCluster::on_default_ports()]))
+    };
     cluster.map_or_else(|| DEFAULT_BOOTSTRAP_SERVER.to_owned(), |cluster| cluster.bootstrap())
 }
 

@@ -28,8 +28,8 @@ const MAX_QUORUM_WAIT: Duration = Duration::from_secs(6);
 /// Where the cluster is, and how to show what it says.
 #[derive(Debug, Args)]
 pub struct Common {
-    /// Brokers to begin with, host:port, separated by commas [default: those of --command-config, of a running
-    /// `vltava cluster`, or localhost:9092].
+    /// Brokers to begin with, host:port, separated by commas [default: those of --command-config, localhost:9092,
+    /// or those of a running `vltava cluster`].
     #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
     #[arg(alias = "broker-list")]
     bootstrap_server: Option<String>,

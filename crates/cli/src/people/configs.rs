@@ -4,12 +4,20 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
+use vltava_protocol::make;
+use vltava_protocol::messages::DescribeConfigsRequest;
+use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::report::Report;
 use super::{Common, Outcome, cannot, pair};
 use crate::console::Console;
 use crate::kafka::source_name;
+
+const DESCRIBE_CONFIGS_VERSION: i16 = 4;
+
+/// How a broker's documentation of a config begins if it ignores the config.
+const NO_EFFECT: &str = "Has no effect";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -80,6 +88,26 @@ impl Entity {
     async fn alter(&self, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {
         admin.alter_configs(self.broker(), self.resource_type(), self.name(), changes).await
     }
+
+    /// Those of the changed configs that the broker stores and ignores. The response to a change cannot say so.
+    async fn ignored(&self, changes: &[ConfigChange], admin: &mut Admin) -> Vec<String> {
+        let resource = make!(DescribeConfigsResource {
+            resource_type: self.resource_type() as i8,
+            resource_name: self.name().into(),
+            configuration_keys: Some(changes.iter().map(|change| change.name.as_str().into()).collect()),
+        });
+        let request = make!(DescribeConfigsRequest { resources: vec![resource], include_documentation: true });
+        let response = match self.broker() {
+            Some(broker) => admin.client().call_broker(broker, DESCRIBE_CONFIGS_VERSION, &request).await,
+            None => admin.client().call_any(DESCRIBE_CONFIGS_VERSION, &request).await,
+        };
+        // The change is made, so a failure here only costs the warning.
+        let configs = response.into_iter().flat_map(|response| response.results).flat_map(|result| result.configs);
+        configs
+            .filter(|config| config.documentation.as_ref().is_some_and(|text| text.as_str().starts_with(NO_EFFECT)))
+            .map(|config| config.name.to_string())
+            .collect()
+    }
 }
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
@@ -100,8 +128,14 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Set { common, entity, configs } => {
             let set = |(name, value)| ConfigChange { name, value: Some(value) };
             let changes: Vec<ConfigChange> = configs.into_iter().map(set).collect();
-            let outcome = entity.alter(&changes, &mut common.admin(console).await?).await;
-            outcome.map_err(cannot(format!("set configs of {}", entity.entity)))?;
+            let mut admin = common.admin(console).await?;
+            entity.alter(&changes, &mut admin).await.map_err(cannot(format!("set configs of {}", entity.entity)))?;
+            if entity.kind == Kind::Broker {
+                let ignored = tokio::time::timeout(common.limit(), entity.ignored(&changes, &mut admin)).await;
+                for name in ignored.unwrap_or_default() {
+                    console.complain(format_args!("warning: {name} is stored, but has no effect in Vltava"))?;
+                }
+            }
             Ok(console.complain(format_args!("set {} of {}", list(&changes), entity.entity))?)
         }
         Command::Unset { common, entity, names } => {

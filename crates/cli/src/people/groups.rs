@@ -121,6 +121,9 @@ async fn reset(
     };
     anyhow::ensure!(!partitions.is_empty(), "{group} has no offsets; name topics with --topic");
     let new = offsets_at(&mut admin, group, &partitions, to).await?;
+    if let Some(warning) = to.warning(new.values().copied()) {
+        console.complain(warning)?;
+    }
     if execute {
         admin.commit_offsets(group, &new).await.map_err(what())?;
     }

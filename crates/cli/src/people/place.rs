@@ -19,6 +19,19 @@ pub enum Place {
 impl Place {
     pub(super) const EARLIEST: Self = Self::Time(EARLIEST);
     pub(super) const LATEST: Self = Self::Time(LATEST);
+
+    /// A warning if this is an offset beyond all `ends`. That is often a timestamp without its `@`.
+    pub(super) fn warning(self, mut ends: impl Iterator<Item = i64>) -> Option<String> {
+        let Self::Offset(offset) = self else { return None };
+        let advice =
+            if self.resembles_unix_time() { format!("; a Unix time is written @{offset}") } else { String::new() };
+        ends.all(|end| end < offset)
+            .then(|| format!("warning: offset {offset} is past the end of every partition{advice}"))
+    }
+
+    pub(super) fn resembles_unix_time(self) -> bool {
+        matches!(self, Self::Offset(offset) if unix_time(&format!("@{offset}")).is_some())
+    }
 }
 
 pub(super) fn place(text: &str) -> Result<Place, String> {
@@ -29,6 +42,7 @@ fn parse(text: &str, now_ms: i64) -> Option<Place> {
     match (text, text.parse::<i64>()) {
         ("earliest" | "beginning", _) => Some(Place::EARLIEST),
         ("latest" | "end", _) => Some(Place::LATEST),
+        ("now", _) => Some(Place::Time(now_ms)),
         (_, Ok(offset)) => (offset >= 0).then_some(Place::Offset(offset)),
         _ => {
             let time = parse_iso_8601(text).or_else(|| parse_datetime(text)).or_else(|| unix_time(text));
@@ -83,6 +97,7 @@ mod tests {
             ("2025-01-31", -34_200_000),
             ("@1738315800", 0),
             ("@1738315800001", 1),
+            ("now", 0),
             ("15m", -900_000),
             ("-1h30m", -5_400_000),
             ("2 days ago", -172_800_000),

@@ -51,6 +51,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let reset = Reset::plan(&mut admin, &id, (!input_topics.is_empty()).then_some(&input_topics), to).await?;
     let is_empty = reset.offsets.is_empty() && reset.internal_topics.is_empty();
     anyhow::ensure!(!is_empty, "{id} has no offsets and no internal topics; is that its application.id?");
+    if let Some(warning) = to.warning(reset.offsets.values().copied()).filter(|_| !reset.offsets.is_empty()) {
+        console.complain(warning)?;
+    }
     if execute {
         reset.execute(&mut admin, &id).await?;
     }

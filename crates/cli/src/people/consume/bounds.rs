@@ -36,6 +36,12 @@ pub async fn look_up(
 
     let searcher = &mut searcher(arguments)?;
     let mut ends = positions(searcher, partitions, Start::Latest, timer).await?;
+    // An `--until` beyond the end is otherwise ordinary.
+    for place in [from].into_iter().chain(until.filter(|until| until.resembles_unix_time())) {
+        if let Some(warning) = place.warning(ends.values().map(|end| end.0)) {
+            console.complain(warning)?;
+        }
+    }
     match until {
         Some(Place::Offset(until)) => ends.values_mut().for_each(|end| *end = Offset(until).min(*end)),
         Some(Place::EARLIEST) => ends.values_mut().for_each(|end| *end = Offset(0)),
@@ -54,9 +60,6 @@ pub async fn look_up(
         (None, Place::LATEST) => ends.clone(),
         (None, Place::Time(from)) => lower(list_offsets(admin, partitions, from, timer).await?, ends.clone()),
         (None, Place::Offset(from)) => {
-            if until.is_none() && ends.values().all(|end| *end < Offset(from)) {
-                console.complain(format_args!("warning: offset {from} is past the end of every partition"))?;
-            }
             let starts = partitions.iter().map(|partition| (partition.clone(), Offset(from))).collect();
             // A fetch beyond the high watermark would be reset to the earliest offset.
             if arguments.follow { lower(list_offsets(admin, partitions, LATEST, timer).await?, starts) } else { starts }
