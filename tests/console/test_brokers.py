@@ -24,6 +24,7 @@ def test_another_brokers_configs_are_shown_and_changed(page, make_cluster):
     expect(row(page, "node.id").get_by_role("button")).to_have_count(0)
     expect(row(page, "ssl.key.password")).to_contain_text(["ssl.key.password", "hidden", "static"])
     assert "not-for-pages" not in page.content()
+    expect(row(page, "num.io.threads").first).to_have_text("num.io.threads no effect")
 
     page.get_by_label("Filter configs").fill("log.retention.bytes")
     form, shown = page.get_by_role("dialog"), row(page, "log.retention.bytes")

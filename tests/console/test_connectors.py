@@ -133,3 +133,28 @@ def test_clear_passwords_stay_out_of_the_page_and_long_numbers_stay_exact(make_c
             ("POST", "/connect/connectors/db/tasks/3/restart", ""),
         ]
         server.shutdown()
+
+
+def test_gaps_and_skipped_records_are_shown_as_text(page, make_cluster):
+    message = "<b>offsets 3 to 9</b> were deleted"
+    task = {"id": 0, "state": "RUNNING", "skipped_records": 1234, "gaps": 1,
+            "last_gap": {"time_ms": 1_769_860_800_000, "message": message}}
+    status = {"name": "db", "connector": {"state": "RUNNING"}, "tasks": [task]}
+    answers = {"/connectors?expand=status": {"db": {"status": status}}, "/connectors/db/status": status}
+
+    class Worker(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(answers[self.path]).encode())
+
+    with ThreadingHTTPServer(("127.0.0.1", free_ports(1)[0]), Worker) as server:
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        cluster = make_cluster(vltava_console_connect_url=f"http://127.0.0.1:{server.server_port}").start()
+        visit(page, cluster.brokers[0], "connect")
+        expect(page.locator("tbody .badge.warn")).to_have_text(["1 gap", "1,234 skipped records"])
+        page.get_by_role("link", name="db", exact=True).click()
+        expect(page.locator('td[data-label="Skipped records"]')).to_have_text("1,234")
+        expect(page.locator('td[data-label="Gaps"]')).to_have_text("1")
+        expect(page.locator('td[data-label="Last gap"]')).to_contain_text(message)
+        server.shutdown()

@@ -88,3 +88,21 @@ def test_a_refused_record_has_the_brokers_reason(page, cluster, broker):
     large = {"topic": "keyed", "key": "aw==", "value": "AAAA" * 100, "headers": []}
     status, text = request(broker, "/api/produce", large)
     assert status == 400 and "200" in text and text.endswith("(MESSAGE_TOO_LARGE)"), text
+
+
+def test_a_headers_name_may_contain_dots(cluster, broker):
+    create_topic(cluster, "dotted")
+    headers = [("a.b.c", "1"), ("a.b", '{"c": 1}'), ("a", '{"b": {"c": 1}}'), ("a.bc", "1"), ("a.b.c.d", "1"),
+               ("ab.c", "1"), ("a.b.c", "2")]
+    produce(cluster, "dotted", [{"value": "", "headers": [header]} for header in headers])
+    [page] = read_pages(broker, **{"topic": "dotted", "from": "oldest", "filter": "headers.a.b.c = 1"})
+    assert [record["offset"] for record in page] == ["0", "1", "2"]
+
+
+def test_a_cursor_beyond_the_end_of_the_log_is_refused(cluster, broker):
+    create_topic(cluster, "shorter")
+    produce(cluster, "shorter", [{"value": "only"}])
+    for origin in ("oldest", "newest"):
+        query = {"topic": "shorter", "from": origin, "limit": 50, "cursor": [[0, "0", "100"]]}
+        status, text = request(broker, "/api/records", query)
+        assert status == 409 and "truncated or created again" in text

@@ -43,7 +43,9 @@ export function configsTab(view, { load, change, resets, fields }) {
     const all = (configs ??= (await load()).configs);
     const wanted = (view.parameters.q ?? "").trim().toLowerCase();
     return h("div.card.configs", table(all.filter((config) => config.name.includes(wanted)), {
-      Name: ({ name, documentation }) => h("span", { title: documentation }, name),
+      Name: ({ name, documentation }) => [
+        h("span", { title: documentation }, name), documentation?.startsWith("Has no effect") && [" ", badge("no effect")],
+      ],
       Value: ({ value, sensitive }) => (sensitive ? h("em.muted", "hidden") : value ? h("code", value) : null),
       Source: ({ source }) => badge(source, source in resets && "accent"),
       "#": (config) => h("span.row.actions",

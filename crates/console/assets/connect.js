@@ -3,7 +3,7 @@
 import { h, render } from "./dom.js";
 import { sentence } from "./format.js";
 import { changeButton, dialog, failure, field, heading, href, select, stateBadge, table, toast } from "./widgets.js";
-import { ask, formatConfig, lastError, lastProgress, liveFromWorker, parseConfig } from "./worker.js";
+import { ask, formatConfig, lastError, lastProgress, liveFromWorker, lossBadges, parseConfig } from "./worker.js";
 
 export function connectPage(view) {
   const actions = h("div.row");
@@ -19,7 +19,8 @@ export function connectPage(view) {
       Connector: ({ name }) => h("a.name", { href: href("connector", { name }) }, name),
       Type: ({ type }) => type,
       State: ({ connector }) => stateBadge(connector.state),
-      Tasks: ({ tasks }) => (tasks.length ? tasks.map((task) => h("div.row", `Task ${task.id}`, stateBadge(task.state))) : null),
+      Tasks: ({ tasks }) =>
+        (tasks.length ? tasks.map((task) => [h("div.row", `Task ${task.id}`, stateBadge(task.state)), lossBadges(task)]) : null),
       "Last progress": ({ tasks }) => lastProgress(tasks),
       "Last error": ({ connector, tasks }) => [connector, ...tasks].map(lastError).find(Boolean),
     }, "The worker has no connectors."))];

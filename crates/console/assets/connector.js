@@ -6,7 +6,7 @@ import { indented, isJson, layOut } from "./payload.js";
 import {
   changeButton, checkbox, dialog, field, heading, href, stateBadge, table, tabs, tile, toast, topicLink,
 } from "./widgets.js";
-import { ask, formatConfig, lastError, lastProgress, liveFromWorker, parseConfig } from "./worker.js";
+import { ask, formatConfig, lastError, lastGap, lastProgress, liveFromWorker, parseConfig } from "./worker.js";
 
 export function connectorPage(view) {
   const name = (view.parameters.name ??= "");
@@ -96,6 +96,12 @@ function tasksTab(view) {
       Worker: (task) => task.worker_id,
       "Last progress": (task) => lastProgress([task]),
       "Last error": lastError,
+      // Kafka's worker reports none of these.
+      ...(status.tasks.some(({ gaps }) => gaps != null) && {
+        "#Skipped records": ({ skipped_records }) => count(skipped_records),
+        "#Gaps": ({ gaps }) => count(gaps),
+        "Last gap": lastGap,
+      }),
       "#": ({ id }) => h("span.row.actions",
         may_change && changeButton("Restart", () => restart(id), { "aria-label": `Restart task ${id}` })),
     }, "The connector has no tasks."));

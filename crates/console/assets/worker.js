@@ -2,9 +2,9 @@
 
 import { post } from "./api.js";
 import { h } from "./dom.js";
-import { duration, time } from "./format.js";
+import { duration, plural, time } from "./format.js";
 import { isJson, tokenize } from "./payload.js";
-import { button, dialog, field, live } from "./widgets.js";
+import { badge, button, dialog, field, live } from "./widgets.js";
 
 /** The console's status for a worker that refused the login. */
 const NEEDS_LOGIN = 428;
@@ -32,6 +32,16 @@ export function lastProgress(tasks) {
 export function lastError({ trace, last_error }) {
   const text = trace ?? (last_error && `${time(last_error.time_ms)}: ${last_error.message}`);
   return text && h("pre.trace", { tabindex: 0 }, text);
+}
+
+export function lastGap({ last_gap }) {
+  return last_gap && h("pre.trace", { tabindex: 0 }, `${time(last_gap.time_ms)}: ${last_gap.message}`);
+}
+
+/** A task that has lost or skipped data stays RUNNING, so its state alone would say that all is well. */
+export function lossBadges({ gaps, skipped_records }) {
+  const losses = [[gaps, "gap"], [skipped_records, "skipped record"]].filter(([number]) => number > 0);
+  return losses.length > 0 && h("div.badges", losses.map(([number, noun]) => badge(plural(number, noun), "warn")));
 }
 
 export const formatConfig = (config) => JSON.stringify(config, null, 2);

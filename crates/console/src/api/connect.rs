@@ -90,13 +90,16 @@ struct Instance {
     state: String,
     worker_id: Option<String>,
     trace: Option<String>,
-    /// This and the next are reported by `vltava connect` only.
+    /// This and the following are reported by `vltava connect` only.
     last_progress_ms: Option<i64>,
-    last_error: Option<LastError>,
+    last_error: Option<Event>,
+    skipped_records: Option<u64>,
+    gaps: Option<u64>,
+    last_gap: Option<Event>,
 }
 
 #[derive(Deserialize, Serialize)]
-struct LastError {
+struct Event {
     time_ms: i64,
     message: String,
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
@@ -150,7 +151,19 @@ async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(Ranges, Option<Lo
     if let Some(cursor) = &wanted.cursor {
         let known = cursor.iter().filter(|(partition, ..)| partitions.binary_search(partition).is_ok());
         let ranges = known.map(|(partition, start, end)| (*partition, Range { start: start.0.max(0), end: end.0 }));
-        return Ok((ranges.collect(), None));
+        let ranges: Ranges = ranges.collect();
+        if wanted.from != Origin::Tail {
+            // The read would wait for offsets that are gone.
+            let ends = cluster.offsets(&layout, LATEST, false).await;
+            let is_gone =
+                |partition, range: &Range| lookup(&ends, &wanted.topic, partition).is_some_and(|end| end < range.end);
+            if let Some((partition, _)) = ranges.iter().find(|(partition, range)| is_gone(**partition, range)) {
+                let message =
+                    format!("partition {partition} was truncated or created again since the first page: press Read");
+                return Err(Error::new(StatusCode::CONFLICT, message));
+            }
+        }
+        return Ok((ranges, None));
     }
     let offsets = |timestamp| cluster.offsets(&layout, timestamp, wanted.read_committed);
     let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));

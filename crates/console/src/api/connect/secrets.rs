@@ -14,11 +14,14 @@ const HIDDEN: &str = "[hidden]";
 
 static SECRET_NAME: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"passw|passphrase|secret|token|credential|jaas|user\.info|authorization|keyfile|(store|api|private|access|account)[._]?key",
+        r"passw|passphrase|[._-]pass$|pwd|secret|token|credential|jaas|user\.info|authorization|keyfile|(store|api|private|access|account)[._-]?key",
     )
 });
-static SECRET_IN_VALUE: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"(password|pwd|secret|token)\s*=|://[^:/@?]*:[^?]*@|authorization\s*:"));
+static SECRET_IN_VALUE: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(
+        r"(password|pwd|secret|token|(api|access|account)[_-]?key)\s*=|://[^:/@?]*:[^?]*@|jdbc:oracle:\w+:[^/@]+/.+@|(authorization|api-?key)\s*:",
+    )
+});
 static REFERENCE: LazyLock<Regex> = LazyLock::new(|| pattern(r"^\$\{[^}:]*:[^}]*\}$"));
 
 /// Hides the settings that the plugin declares as `passwords`, and those whose name or value suggests a secret.
@@ -67,11 +70,17 @@ mod tests {
             ("connection.uri", "mongodb://user:c@db/"),
             ("connection.url", "jdbc:sqlserver://db;password=d"),
             ("declared", "e"),
+            ("azure.connection.string", "Endpoint=sb://bus/;SharedAccessKey=f"),
+            ("database.url", "jdbc:oracle:thin:scott/g@db:1521/orcl"),
+            ("headers", "X-Api-Key: h"),
+            ("http.api-key", "i"),
+            ("redis.pass", "j"),
         ];
         let others = [
             ("key.converter", "String"),
             ("db.password", "${file:/run/db:password}"),
             ("url", "http://db:80/"),
+            ("oracle.url", "jdbc:oracle:thin:@//db:1521/orcl"),
             ("masked.url", "jdbc:postgresql://db/?password=[hidden]"),
         ];
         let current = config(&[&secrets[..], &others].concat());

@@ -28,7 +28,7 @@ pub enum Filter {
 pub enum Part {
     Key,
     Value,
-    /// Any header of this name.
+    /// Any header of this name, which the first members of the path may continue: names often contain dots.
     Header(String),
 }
 
@@ -61,20 +61,30 @@ impl Filter {
             Self::All(filters) => filters.iter().all(|filter| filter.matches(record)),
             Self::Not(filter) => !filter.matches(record),
             Self::Condition { part, path, test } => {
-                let holds = |bytes: Option<&[u8]>| match bytes {
+                let holds = |bytes: Option<&[u8]>, path: &[Step]| match bytes {
                     Some(bytes) => test.holds_at(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes), path),
                     None => path.is_empty() && test.holds(None),
                 };
                 match part {
-                    Part::Key => holds(record.key.as_deref()),
-                    Part::Value => holds(record.value.as_deref()),
-                    Part::Header(name) => {
-                        record.headers.iter().any(|header| header.key == *name && holds(header.value.as_deref()))
-                    }
+                    Part::Key => holds(record.key.as_deref(), path),
+                    Part::Value => holds(record.value.as_deref(), path),
+                    Part::Header(name) => record.headers.iter().any(|header| {
+                        path_within(&header.key, name, path).is_some_and(|path| holds(header.value.as_deref(), path))
+                    }),
                 }
             }
         }
     }
+}
+
+/// What is left of `path` after the name of a header, or `None` if `first` and `path` do not begin with that name.
+fn path_within<'a>(header: &[u8], first: &str, mut path: &'a [Step]) -> Option<&'a [Step]> {
+    let mut rest = header.strip_prefix(first.as_bytes())?;
+    while !rest.is_empty() {
+        let (Step::Member(name), after) = path.split_first()? else { return None };
+        (rest, path) = (rest.strip_prefix(b".")?.strip_prefix(name.as_bytes())?, after);
+    }
+    Some(path)
 }
 
 impl Test {
