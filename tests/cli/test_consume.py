@@ -106,7 +106,8 @@ def test_times_select_what_they_select_in_kcat(readers, topic, isolation):
     for first, last in ((0, 3600), (9, 32), (40, 44)):
         start, end = (datetime.fromtimestamp(START // 1000 + second, UTC) for second in (first, last))
         expected = readers.kcat_places(f"{topic} -o s@{START + first * 1000} -o e@{START + last * 1000}", isolation)
-        assert any(expected)
+        # Compaction has removed the records of the last range.
+        assert any(expected) != ((topic, first) == ("compacted", 40))
         assert readers.our_places(f"{topic} --from {start:%FT%T} --until {end.isoformat()}", isolation) == expected
     assert readers.our_places(f"{topic} --from 2200-01-01", isolation) == [[], []]
 
