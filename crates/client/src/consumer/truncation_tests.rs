@@ -130,7 +130,7 @@ fn the_next_owner_detects_a_truncation_by_the_committed_epoch() {
     fetch(&mut first, &[0, 0, 2, 2]).unwrap();
     first.take_up_to(4);
     let epoch = |offset| first.with_epochs([(partition(), Offset(offset))])[&partition()].leader_epoch.0;
-    assert_eq!([0, 2, 3, 4, 5].map(epoch), [-1, 0, 2, 2, -1]);
+    assert_eq!([0, 2, 3, 4, 5].map(epoch), [0, 2, 2, 2, -1]);
 
     let mut next = consumer(OffsetReset::Latest, Start::Committed);
     let asked = next.positions.take_committed_lookups();
