@@ -83,11 +83,12 @@ impl Suite {
         Self::Security,
         Self::Cli,
         Self::Differential,
+        // Long before chaos, whose new network interfaces make Chromium abort its requests.
+        Self::Console,
         Self::Connect,
         Self::Readme,
         Self::Java,
         Self::FranzGo,
-        Self::Console,
         Self::Deploy,
         Self::Confluent,
         Self::KafkaPython,
