@@ -1,16 +1,17 @@
-//! The simulator's disk: what a file system keeps in memory, what it has put on the platter, and what of the difference
-//! is there after the power was lost. It promises what POSIX does and nothing that a common file system does besides.
+//! The simulated disk. It tracks what a file system holds in memory and what is durable, and decides how much of the
+//! difference survives a power loss. It gives the guarantees of POSIX, and none of the extra ones of common file
+//! systems.
 //!
-//! - A write is on the platter after the file was synced. Until then a crash loses any subset of the writes since the
-//!   last sync; what it keeps of one may be torn at sectors, or be a length without the bytes.
-//! - A name is on the platter after its directory was synced. Until then a crash loses any subset of the directory's
-//!   changes: a file may have its new name without its contents, a later removal may outlast an earlier one. Only a rename
-//!   is atomic by itself. Syncing a file does not sync its name.
-//! - A failed sync drops the writes that it was to put on the platter, and the next one succeeds (as Linux does). They are
-//!   seen nevertheless, until somebody has the cache dropped.
+//! - A write is durable after its file is synced. Until then, a crash loses any subset of the writes since the last
+//!   sync. A write may also be torn at sector boundaries, or extend the file without storing the data.
+//! - A directory entry is durable after its directory is synced. Until then, a crash loses any subset of the
+//!   directory's changes: a file may have its new name but not its contents, and a later removal may survive while an
+//!   earlier one does not. Only a rename is atomic. Syncing a file does not sync its directory entry.
+//! - As on Linux, a failed sync discards the pending writes and the next sync succeeds. Reads still return the
+//!   discarded data until the page cache is dropped.
 //!
-//! Nothing here is random but by the disk's own seed. A path belongs to the disk that is mounted above it, and every
-//! simulated broker has a mount point of its own. Mounts are per thread, as a simulation is.
+//! All randomness comes from the disk's own seed. A path belongs to the disk with the nearest mount point above it, and
+//! each simulated broker has its own mount point. Mounts are thread-local, because a simulation runs on one thread.
 
 mod api;
 mod crash;
@@ -40,40 +41,40 @@ thread_local! {
     static MOUNTS: RefCell<BTreeMap<PathBuf, SimDisk>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// A handle on a disk, for whoever runs the simulation.
+/// The simulator's handle on a disk.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// What a disk does wrong, from now on.
+/// The faults to inject. Operations are counted from one, starting when the faults are set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The n-th change from now on, counting from one, does not end: the power fails during it.
+    /// The power fails during the n-th change.
     pub power_fails_at: Option<u64>,
-    /// The n-th write of data from now on, counting from one, fails, and puts some of its bytes into the file.
+    /// The n-th data write fails after writing a random prefix of its bytes.
     pub write_fails_at: Option<u64>,
-    /// The n-th sync of a file or a directory from now on, counting from one, fails. The later ones succeed.
+    /// The n-th sync of a file or directory fails. Later syncs succeed.
     pub sync_fails_at: Option<u64>,
-    /// Every sync fails from the n-th one on, counting from one.
+    /// The n-th sync and all later syncs fail.
     pub syncs_fail_from: Option<u64>,
     /// A sync succeeds and does nothing, as on a drive with a volatile cache that ignores flushes.
     pub syncs_lie: bool,
 }
 
-/// What was asked of a disk so far.
+/// The number of operations on a disk so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Writes, changes of directories, syncs.
+    /// Writes, directory changes and syncs.
     pub changes: u64,
     pub syncs: u64,
 }
 
 impl SimDisk {
-    /// The capacity of a disk that never gets full. Only on smaller ones is it counted what they hold.
+    /// The capacity of a disk that never fills up. Writes are checked against the used space only on smaller disks.
     pub const UNLIMITED: u64 = 1 << 40;
 
-    /// Mounts an empty disk, in place of one that is mounted there.
+    /// Mounts an empty disk, replacing any disk at that mount point.
     #[must_use]
     pub fn mount(at: impl Into<PathBuf>, seed: u64) -> Self {
         let disk = Self { state: Arc::new(Mutex::new(State::new(seed))) };
@@ -81,12 +82,12 @@ impl SimDisk {
         disk
     }
 
-    /// Forgets all disks of this thread.
+    /// Unmounts all disks of this thread.
     pub fn unmount_all() {
         MOUNTS.with_borrow_mut(BTreeMap::clear);
     }
 
-    /// What the disk holds at most, in bytes of files. Writes beyond fail with [`io::ErrorKind::StorageFull`].
+    /// Limits the total size of all files. Writes beyond the limit fail with [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: u64) {
         self.lock().capacity = bytes;
     }
@@ -100,8 +101,8 @@ impl SimDisk {
         self.lock().counts
     }
 
-    /// Power loss: what was not synced is lost, in part or as a whole. Every use of the disk fails from here on, through
-    /// paths and through files that are open. Does nothing without power.
+    /// Loses some or all of the unsynced changes. Every later operation fails, by path or through an open file. Does
+    /// nothing if the power is already off.
     pub fn lose_power(&self) {
         self.lock().lose_power();
     }
@@ -112,13 +113,13 @@ impl SimDisk {
         !self.lock().has_power
     }
 
-    /// Whether a sync has failed since the power came, or the last process ended.
+    /// Whether a sync has failed since the power was restored or the last process ended.
     #[must_use]
     pub fn has_failed_a_sync(&self) -> bool {
         self.lock().has_failed_a_sync
     }
 
-    /// The disk works again, without faults. Files that were open before stay dead.
+    /// Restores the power and clears all faults. Files that were opened before the power loss stay unusable.
     pub fn restore_power(&self) {
         let mut state = self.lock();
         if !state.has_power {
@@ -128,22 +129,23 @@ impl SimDisk {
         state.faults = Faults::default();
     }
 
-    /// The process ends and the machine goes on: everything stays, and files that are open are dead.
+    /// Simulates the end of the process while the machine keeps running. All data is kept, and open files become
+    /// unusable.
     pub fn end_process(&self) {
         let mut state = self.lock();
-        state.boot += 1;
+        state.generation += 1;
         state.has_failed_a_sync = false;
     }
 
-    /// An empty disk in the place of this one, as after a replacement.
+    /// Replaces this disk with an empty one.
     pub fn wipe(&self) {
         let mut state = self.lock();
-        state.boot += 1;
+        state.generation += 1;
         state.unsynced.clear();
         state.nodes = BTreeMap::from([(ROOT, Node::Directory(Directory::default()))]);
     }
 
-    /// Changes a bit of a file, in memory and on the platter, as a medium does that decays.
+    /// Flips one bit of a file, both in the page cache and on disk.
     pub fn flip_bit(&self, path: &Path, position: u64, bit: u8) -> io::Result<()> {
         let mut state = self.lock();
         let node = state.find(&relative(path)?)?;
@@ -157,9 +159,9 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Changes a bit of a file on the platter only: it is seen when the file is read from there again, because the power was
-    /// lost or the cache was dropped. Returns whether there is such a bit, and none of the file waits to be written.
-    pub fn decay_bit(&self, path: &Path, position: u64, bit: u8) -> io::Result<bool> {
+    /// Simulates bit rot: flips one bit of a file on disk only. Reads see it after a power loss or after the page cache
+    /// is dropped. Returns false, and flips nothing, if the position is not on disk or the file has unsynced changes.
+    pub fn flip_bit_on_disk(&self, path: &Path, position: u64, bit: u8) -> io::Result<bool> {
         let mut state = self.lock();
         let node = state.find(&relative(path)?)?;
         let file = state.file_mut(node)?;
@@ -170,7 +172,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no operation of the disk panics")
+        self.state.lock().expect("no disk operation panics")
     }
 }
 
@@ -182,13 +184,13 @@ const ROOT: NodeId = 0;
 struct State {
     nodes: BTreeMap<NodeId, Node>,
     next_node: NodeId,
-    /// Changes of directories that were not synced, in order.
+    /// The unsynced directory changes, in order.
     unsynced: Vec<EntryChange>,
     capacity: u64,
     has_power: bool,
     has_failed_a_sync: bool,
-    /// Files that were opened in an earlier one are dead.
-    boot: u64,
+    /// Incremented whenever the process ends. A file that was opened in an earlier generation is unusable.
+    generation: u64,
     faults: Faults,
     counts: Counts,
     sync_sites: SyncSites,
@@ -203,15 +205,15 @@ enum Node {
 
 #[derive(Debug, Default)]
 struct FileNode {
-    /// What a process sees.
+    /// What reads return.
     contents: Vec<u8>,
-    /// What is on the platter.
+    /// What is on disk.
     durable: Vec<u8>,
-    /// What leads from there to here, unless a sync has failed.
+    /// The changes that turn `durable` into `contents`, except those that a failed sync discarded.
     unsynced: Vec<DataChange>,
     /// Since the Unix epoch.
     modified: Duration,
-    names: u32,
+    links: u32,
     handles: u32,
 }
 
@@ -228,8 +230,8 @@ impl FileNode {
         }
     }
 
-    /// What is not waiting to be written is read from the platter again. The length stays what it was, and what the
-    /// platter lacks of it reads as zeros.
+    /// Rebuilds the contents from the durable data and the unsynced changes. The length is kept, and any part that
+    /// never reached the disk reads as zeros.
     fn drop_cache(&mut self) {
         let mut contents = self.durable.clone();
         self.unsynced.iter().for_each(|change| change.apply(&mut contents));
@@ -250,7 +252,7 @@ struct Directory {
     durable: BTreeMap<String, NodeId>,
 }
 
-/// A change of one directory, or of two.
+/// A change to the entries of one directory, or of two for a rename.
 #[derive(Clone, Debug)]
 enum EntryChange {
     Link { directory: NodeId, name: String, node: NodeId },
@@ -259,7 +261,7 @@ enum EntryChange {
 }
 
 impl EntryChange {
-    fn is_about(&self, node: NodeId) -> bool {
+    fn refers_to(&self, node: NodeId) -> bool {
         let (Self::Link { node: about, .. } | Self::Unlink { node: about, .. } | Self::Rename { node: about, .. }) =
             self;
         *about == node
@@ -273,7 +275,7 @@ impl EntryChange {
     }
 }
 
-/// What a change may do.
+/// The kind of a change, which determines the faults that can affect it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Entry,
@@ -290,7 +292,7 @@ impl State {
             capacity: SimDisk::UNLIMITED,
             has_power: true,
             has_failed_a_sync: false,
-            boot: 0,
+            generation: 0,
             faults: Faults::default(),
             counts: Counts::default(),
             sync_sites: SyncSites::default(),
@@ -302,8 +304,8 @@ impl State {
         if self.has_power { Ok(()) } else { Err(io_error("the disk has no power")) }
     }
 
-    /// Counts a change, and makes it fail if it is to. A power failure comes when the change has been made in memory:
-    /// see [`State::end_change`].
+    /// Counts a change and fails it if a fault is due. A power failure is injected later, after the change has been
+    /// made in memory: see [`State::end_change`].
     fn begin_change(&mut self, kind: Kind) -> io::Result<()> {
         self.check_power()?;
         self.counts.changes += 1;
@@ -323,7 +325,7 @@ impl State {
         if fails { Err(io_error("the disk failed")) } else { Ok(()) }
     }
 
-    /// Whether the power fails before the change is on the platter.
+    /// Injects a power failure, if one is due, before the change becomes durable.
     fn end_change(&mut self) -> io::Result<()> {
         if is_due(&mut self.faults.power_fails_at) {
             self.lose_power();
@@ -333,7 +335,7 @@ impl State {
     }
 
     /// Bytes that may still be written.
-    fn room(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         if self.capacity >= SimDisk::UNLIMITED {
             self.capacity
         } else {
@@ -343,7 +345,7 @@ impl State {
 
     fn used_bytes(&self) -> u64 {
         let sizes = self.nodes.values().map(|node| match node {
-            Node::File(file) if file.names > 0 || file.handles > 0 => file.contents.len() as u64,
+            Node::File(file) if file.links > 0 || file.handles > 0 => file.contents.len() as u64,
             _ => 0,
         });
         sizes.sum()
@@ -356,7 +358,7 @@ impl State {
         })
     }
 
-    /// The directory that holds the path's last name, and that name.
+    /// Returns the parent directory and the last component of the path.
     fn find_parent<'a>(&self, path: &'a [String]) -> io::Result<(NodeId, &'a str)> {
         let (name, parent) = path.split_last().ok_or_else(|| invalid("a disk's root has no name"))?;
         let parent = self.find(parent)?;
@@ -399,27 +401,27 @@ impl State {
         }
     }
 
-    fn change_names(&mut self, node: NodeId, change: impl FnOnce(u32) -> u32) {
+    fn change_links(&mut self, node: NodeId, change: impl FnOnce(u32) -> u32) {
         if let Some(Node::File(file)) = self.nodes.get_mut(&node) {
-            file.names = change(file.names);
+            file.links = change(file.links);
         }
     }
 
-    /// Makes a change of directories visible, and remembers that it is not on the platter.
+    /// Makes a directory change visible and records it as unsynced.
     fn change_entries(&mut self, change: EntryChange) -> io::Result<()> {
         match &change {
             EntryChange::Link { directory, name, node } => {
                 self.directory_mut(*directory)?.entries.insert(name.clone(), *node);
-                self.change_names(*node, |names| names + 1);
+                self.change_links(*node, |links| links + 1);
             }
             EntryChange::Unlink { directory, name, node } => {
                 self.directory_mut(*directory)?.entries.remove(name);
-                self.change_names(*node, |names| names - 1);
+                self.change_links(*node, |links| links - 1);
             }
             EntryChange::Rename { from, to, node } => {
                 self.directory_mut(from.0)?.entries.remove(&from.1);
                 if let Some(replaced) = self.directory_mut(to.0)?.entries.insert(to.1.clone(), *node) {
-                    self.change_names(replaced, |names| names - 1);
+                    self.change_links(replaced, |links| links - 1);
                 }
             }
         }
@@ -427,7 +429,7 @@ impl State {
         Ok(())
     }
 
-    /// Puts a file's contents on the platter. `caller` and `name` tell which sync it is.
+    /// Makes a file's contents durable. `caller` and `name` identify the sync site.
     fn sync_file(&mut self, node: NodeId, caller: &'static Location<'static>, name: &str) -> io::Result<()> {
         if let Err(error) = self.begin_change(Kind::Sync) {
             if self.has_power {
@@ -436,13 +438,13 @@ impl State {
             return Err(error);
         }
         self.end_change()?;
-        if !self.sync_sites.leaves_out(caller, name) && !self.faults.syncs_lie {
+        if !self.sync_sites.is_disabled(caller, name) && !self.faults.syncs_lie {
             self.file_mut(node)?.make_durable();
         }
         Ok(())
     }
 
-    /// Puts everything on the platter. If it fails, that may be any file's fault.
+    /// Makes all files and directories durable. A failure may discard the pending writes of any file.
     fn sync_everything(&mut self, caller: &'static Location<'static>) -> io::Result<()> {
         let files: Vec<NodeId> =
             self.nodes.iter().filter_map(|(id, node)| node.is_dirty_file().then_some(*id)).collect();
@@ -453,42 +455,42 @@ impl State {
             return Err(error);
         }
         self.end_change()?;
-        if !self.sync_sites.leaves_out(caller, "everything") && !self.faults.syncs_lie {
+        if !self.sync_sites.is_disabled(caller, "everything") && !self.faults.syncs_lie {
             for file in files {
                 self.file_mut(file)?.make_durable();
             }
             let changes = std::mem::take(&mut self.unsynced);
             let gone: Vec<NodeId> = changes.iter().filter_map(|change| self.make_durable(change)).collect();
-            gone.into_iter().for_each(|node| self.forget_if_gone(node));
+            gone.into_iter().for_each(|node| self.free_if_unreferenced(node));
         }
         Ok(())
     }
 
-    /// Puts a directory's entries on the platter.
+    /// Makes a directory's entries durable.
     fn sync_directory(&mut self, node: NodeId, caller: &'static Location<'static>) -> io::Result<()> {
         self.begin_change(Kind::Sync)?;
         self.end_change()?;
-        if !self.sync_sites.leaves_out(caller, "directory") && !self.faults.syncs_lie {
+        if !self.sync_sites.is_disabled(caller, "directory") && !self.faults.syncs_lie {
             let (synced, rest) =
                 std::mem::take(&mut self.unsynced).into_iter().partition(|change| change.touches(node));
             self.unsynced = rest;
             let synced: Vec<EntryChange> = synced;
             let gone: Vec<NodeId> = synced.iter().filter_map(|change| self.make_durable(change)).collect();
-            gone.into_iter().for_each(|node| self.forget_if_gone(node));
+            gone.into_iter().for_each(|node| self.free_if_unreferenced(node));
         }
         Ok(())
     }
 
-    /// Frees a file that nobody has open, and that has no name and will have none after a crash.
-    fn forget_if_gone(&mut self, node: NodeId) {
-        let is_gone = matches!(self.nodes.get(&node), Some(Node::File(file)) if file.names == 0 && file.handles == 0);
-        // A name that it had elsewhere may still be on the platter.
-        if is_gone && !self.unsynced.iter().any(|change| change.is_about(node)) {
+    /// Frees a file that is not open, has no link, and cannot regain one in a crash.
+    fn free_if_unreferenced(&mut self, node: NodeId) {
+        let is_gone = matches!(self.nodes.get(&node), Some(Node::File(file)) if file.links == 0 && file.handles == 0);
+        // An unsynced change may have removed a link that is still on disk.
+        if is_gone && !self.unsynced.iter().any(|change| change.refers_to(node)) {
             self.nodes.remove(&node);
         }
     }
 
-    /// Returns the file that has lost a name by it, if any.
+    /// Makes a directory change durable. Returns the file that lost a link through it, if any.
     fn make_durable(&mut self, change: &EntryChange) -> Option<NodeId> {
         let mut remove = |directory: NodeId, name: &str, node: NodeId| {
             if let Ok(directory) = self.directory_mut(directory)
@@ -530,7 +532,7 @@ fn overwrite(bytes: &mut Vec<u8>, position: usize, written: &[u8]) {
     bytes[position..end].copy_from_slice(written);
 }
 
-/// Counts down to a fault.
+/// Decrements a fault's countdown and returns whether the fault is due.
 fn is_due(countdown: &mut Option<u64>) -> bool {
     match countdown {
         None => false,
@@ -545,7 +547,7 @@ fn is_due(countdown: &mut Option<u64>) -> bool {
     }
 }
 
-/// The disk that a path belongs to, and the path's names below its mount point.
+/// Returns the disk that holds a path, and the path's components below the mount point.
 fn locate(path: &Path) -> io::Result<(SimDisk, Vec<String>)> {
     let disk = MOUNTS.with_borrow(|mounts| {
         let mount = path.ancestors().find_map(|ancestor| mounts.get(ancestor));
@@ -554,7 +556,7 @@ fn locate(path: &Path) -> io::Result<(SimDisk, Vec<String>)> {
     Ok((disk, relative(path)?))
 }
 
-/// The names of a path below its mount point, or below the root if there is none.
+/// The components of a path below its mount point, or below the root if it has none.
 fn relative(path: &Path) -> io::Result<Vec<String>> {
     let mount = MOUNTS.with_borrow(|mounts| {
         path.ancestors().find(|ancestor| mounts.contains_key(*ancestor)).map(Path::to_owned).unwrap_or_default()
@@ -564,8 +566,10 @@ fn relative(path: &Path) -> io::Result<Vec<String>> {
         .components()
         .filter(|component| !matches!(component, Component::RootDir | Component::CurDir))
         .map(|component| match component {
-            Component::Normal(name) => name.to_str().map(ToOwned::to_owned).ok_or_else(|| invalid("a name is no text")),
-            _ => Err(invalid("a path leads upwards")),
+            Component::Normal(name) => {
+                name.to_str().map(ToOwned::to_owned).ok_or_else(|| invalid("the path is not UTF-8"))
+            }
+            _ => Err(invalid("the path contains `..`")),
         })
         .collect()
 }

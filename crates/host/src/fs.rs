@@ -1,5 +1,5 @@
-//! Files, with the names and meanings of `std::fs`, and what durability needs on top. In the simulator's build, what syncs
-//! tells the disk for whom (`track_caller`).
+//! File access: the API of `std::fs`, plus the operations that durability needs. In the simulator's build, functions
+//! that sync are `#[track_caller]`, so that the disk can identify each sync site.
 
 #[cfg(not(vltava_sim))]
 pub use seam::{read, remove_file, rename, write};
@@ -17,12 +17,14 @@ pub use crate::disk::{
     read_to_string, remove_dir, remove_dir_all, remove_file, rename, write,
 };
 
+#[expect(deprecated, reason = "keeps the old name at its old path")]
+pub use crate::compat::are_too_many_open;
+
 use std::io;
 use std::io::Write as _;
 use std::path::Path;
 
-/// An open directory. Whoever opens it before changing its entries can make the change durable, however many files are open by
-/// then.
+/// An open directory. Open it before changing its entries, so that the sync cannot fail for lack of file descriptors.
 #[derive(Debug)]
 pub struct Directory {
     #[cfg(not(vltava_sim))]
@@ -50,13 +52,13 @@ impl Directory {
     }
 }
 
-/// As [`Directory::sync`].
+/// Opens a directory and calls [`Directory::sync`].
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn sync_dir(path: &Path) -> io::Result<()> {
     Directory::open(path)?.sync()
 }
 
-/// Removes a file, if it is there. Durable after [`sync_dir`].
+/// Removes a file if it exists. Durable after [`sync_dir`].
 pub fn remove_if_present(path: &Path) -> io::Result<()> {
     match remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -64,7 +66,7 @@ pub fn remove_if_present(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a directory and those above it that are missing, all durable on return. What is there already is left as it is.
+/// Creates a directory and its missing parents, all durable on return. Existing directories are not synced.
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn create_dir_all_durably(path: &Path) -> io::Result<()> {
     if metadata(path).is_ok_and(|metadata| metadata.is_dir()) {
@@ -78,10 +80,11 @@ pub fn create_dir_all_durably(path: &Path) -> io::Result<()> {
     sync_dir(parent.unwrap_or(Path::new(".")))
 }
 
-/// Replaces a file's contents so that a crash at any point leaves either the old or the new contents, and the new
-/// ones are durable on return: temporary file, fsync, rename, directory fsync. An error of the kinds
-/// [`io::ErrorKind::StorageFull`] and [`io::ErrorKind::QuotaExceeded`], or of too many open files ([`are_too_many_open`]), means
-/// that the old contents stand.
+/// Replaces a file's contents atomically: writes a temporary file, fsyncs it, renames it and fsyncs the directory. A
+/// crash at any point leaves either the old or the new contents, and the new contents are durable on return.
+///
+/// The old contents are still in place if the error is [`io::ErrorKind::StorageFull`], [`io::ErrorKind::QuotaExceeded`]
+/// or too many open files ([`is_too_many_open_files`]).
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     let directory = path.parent().ok_or_else(|| io::Error::other("a file to replace must have a directory"))?;
@@ -90,11 +93,11 @@ pub fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     temporary.push(".tmp");
     let temporary = Path::new(&temporary);
     if let Err(error) = write_durably(temporary, contents).and_then(|()| rename(temporary, path)) {
-        // What is left of it would take the room that others need; the next attempt does without it, too.
+        // A leftover temporary file would waste disk space, and the next attempt does not need it.
         let _ = remove_file(temporary);
         return Err(error);
     }
-    // The new contents stand already, durable or not: never an error that says the opposite.
+    // The new contents are already in place, so hide any error kind that would promise the old contents.
     directory.sync().map_err(io::Error::other)
 }
 
@@ -105,7 +108,7 @@ fn write_durably(path: &Path, contents: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Has the operating system forget what it keeps of a part of a file in memory, except what is not on disk yet.
+/// Drops a range of a file from the page cache. Dirty pages are kept.
 pub fn drop_from_cache(file: &File, position: u64, bytes: u64) -> io::Result<()> {
     #[cfg(not(vltava_sim))]
     if let Some(bytes) = std::num::NonZeroU64::new(bytes) {
@@ -116,7 +119,7 @@ pub fn drop_from_cache(file: &File, position: u64, bytes: u64) -> io::Result<()>
     Ok(())
 }
 
-/// Creates or replaces a file of so many bytes whose contents do not matter, with room on the disk for all of them.
+/// Creates or replaces a file of the given size and reserves disk space for all of it. Its contents are unspecified.
 pub fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     #[cfg(not(vltava_sim))]
     {
@@ -129,8 +132,8 @@ pub fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Makes everything on the file system that holds `path` durable, whoever wrote it, which for many files is far quicker
-/// than one after the other. Returns false where that is not to be had.
+/// Makes all writes to the file system that holds `path` durable, including those of other processes. This is much
+/// faster than syncing many files one by one. Returns false if the platform does not support it.
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn sync_file_system(path: &Path) -> io::Result<bool> {
     #[cfg(not(vltava_sim))]
@@ -144,7 +147,7 @@ pub fn sync_file_system(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// How large a file system is.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
     pub total_bytes: u64,
@@ -167,16 +170,16 @@ pub fn space(path: &Path) -> io::Result<Space> {
     }
 }
 
-/// Whether a region of a file can probably be read without waiting for the disk: the system is asked about some of its
-/// bytes. Simulated files always can.
+/// Whether a range of a file can probably be read without blocking. Only a sample of its bytes is checked against the
+/// page cache. Always true for simulated files.
 #[must_use]
 pub fn is_in_memory(file: &File, position: u64, length: usize) -> bool {
-    /// As far as Linux reads ahead by default.
+    /// Linux's default read-ahead.
     #[cfg(not(vltava_sim))]
     const STRIDE: usize = 128 << 10;
     #[cfg(not(vltava_sim))]
     {
-        // A file system that cannot tell is read as if it could.
+        // If the file system does not support the check, assume that the data is cached.
         let is_cached = |offset: usize| {
             crate::os::read_cached(file, &mut [0], position + offset as u64) != Err(rustix::io::Errno::AGAIN)
         };
@@ -195,19 +198,19 @@ thread_local! {
     static MAY_WAIT: std::cell::Cell<bool> = const { std::cell::Cell::new(true) };
 }
 
-/// Does `work` on a thread that others need. [`read_exact_at`] does not wait for the disk meanwhile: it fails with
-/// [`io::ErrorKind::WouldBlock`] if not all bytes are in memory. Simulated files always are. Whoever would open a file asks
-/// [`may_wait`].
+/// Runs `work`, which must not block this thread on the disk. Within it, [`read_exact_at`] fails with
+/// [`io::ErrorKind::WouldBlock`] unless all bytes are cached, as those of simulated files always are. Code that opens a
+/// file must check [`may_wait`] first.
 pub fn without_waiting<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(not(vltava_sim))]
-    let _until_done = {
+    let _guard = {
         MAY_WAIT.set(false);
-        MayWaitAgain
+        NonBlockingGuard
     };
     work()
 }
 
-/// Whether this thread may wait for a disk: not within [`without_waiting`].
+/// Whether this thread may block on a disk. False within [`without_waiting`].
 #[must_use]
 pub fn may_wait() -> bool {
     #[cfg(not(vltava_sim))]
@@ -220,25 +223,25 @@ pub fn may_wait() -> bool {
     }
 }
 
-/// Dropped by a panic as well, after which the thread goes on with other tasks.
+/// Allows blocking again when dropped. This also covers a panic, after which the thread runs other tasks.
 #[cfg(not(vltava_sim))]
-struct MayWaitAgain;
+struct NonBlockingGuard;
 
 #[cfg(not(vltava_sim))]
-impl Drop for MayWaitAgain {
+impl Drop for NonBlockingGuard {
     fn drop(&mut self) {
         MAY_WAIT.set(true);
     }
 }
 
-/// As [`FileExt::read_exact_at`], except within [`without_waiting`].
+/// Like [`FileExt::read_exact_at`], but does not block within [`without_waiting`].
 pub fn read_exact_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<()> {
     #[cfg(not(vltava_sim))]
     if !MAY_WAIT.get() {
         match crate::os::read_cached(file, buffer, position) {
             Ok(count) if count == buffer.len() => return Ok(()),
             Ok(_) | Err(rustix::io::Errno::AGAIN) => return Err(io::ErrorKind::WouldBlock.into()),
-            // A file system that cannot tell is read as if it could.
+            // If the file system does not support non-blocking reads, fall back to a normal read.
             Err(_) => {}
         }
     }
@@ -255,15 +258,15 @@ pub fn max_open_files() -> usize {
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 
-/// Whether a file could not be opened because too many are, in this process or on this machine. That says nothing about the
-/// disk, and others will be closed.
+/// Whether the process or the machine ran out of file descriptors. This is temporary and does not indicate a disk
+/// failure.
 #[must_use]
-pub fn are_too_many_open(error: &io::Error) -> bool {
+pub fn is_too_many_open_files(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Asks for as many open files as the system lets this process have. Returns how many that are.
+/// Raises the limit on open files as far as the system allows, and returns the new limit.
 #[cfg(not(vltava_sim))]
 pub fn raise_max_open_files() -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -272,15 +275,16 @@ pub fn raise_max_open_files() -> usize {
     // macOS reports no hard limit, but may refuse a soft limit above its OPEN_MAX.
     const OPEN_MAX: u64 = 10_240;
     if raise(limit.maximum).is_err() && limit.current.is_some_and(|current| current < OPEN_MAX) {
-        // Where this is refused, the limit stays what it is.
+        // If this fails too, the limit is unchanged.
         let _ = raise(Some(OPEN_MAX));
     }
     max_open_files()
 }
 
-/// The functions that clippy forbids elsewhere. It looks through re-exports, so that they need bodies here.
+/// Wrappers for the functions that `clippy.toml` forbids elsewhere. Re-exports would not do, because clippy resolves
+/// them.
 #[cfg(not(vltava_sim))]
-#[expect(clippy::disallowed_methods, reason = "this is the way to them")]
+#[expect(clippy::disallowed_methods, reason = "this is the seam")]
 mod seam {
     use std::io;
     use std::path::Path;

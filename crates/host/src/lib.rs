@@ -1,8 +1,8 @@
-//! What a broker asks of the machine it runs on: sockets, files, time, randomness and tasks.
+//! A broker's access to its machine: sockets, files, time, randomness and tasks.
 //!
-//! Every crate that the simulator runs reaches the outside only through here. A normal build uses tokio and the
-//! standard library directly, at no cost. A build with `--cfg vltava_sim` uses a simulated network, clock and disk
-//! instead, so that a whole cluster runs in one process on one thread, from a seed (ADR 2).
+//! Every crate that the simulator runs does its I/O through this crate. A normal build uses tokio and the standard
+//! library directly, at no cost. A build with `--cfg vltava_sim` uses a simulated network, clock and disk instead, so
+//! that a whole cluster runs in one process on one thread, from a seed (ADR 2).
 //!
 //! Timers (`tokio::time`) and channels (`tokio::sync`) need no seam: the simulator drives tokio's own clock.
 
@@ -10,6 +10,7 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod clock;
+mod compat;
 #[cfg(vltava_sim)]
 pub mod disk;
 pub mod fs;

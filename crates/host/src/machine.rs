@@ -1,8 +1,7 @@
-//! What simulated machines do wrong besides their disks and networks: a clock that is off, a process that stands still, a
-//! disk that is slow.
+//! Faults of a simulated machine: clock skew, process pauses and disk latency.
 //!
-//! A machine is known by the runtime that its process runs on. What stands still are the tasks spawned through
-//! [`crate::task`]; those that libraries spawn by themselves go on, so whoever pauses a machine cuts it off as well.
+//! A machine is identified by the runtime that its process runs on. A pause stops only the tasks spawned through
+//! [`crate::task`]. Tasks that libraries spawn keep running, so the caller must also partition a paused machine.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -15,11 +14,11 @@ use tokio::runtime::{Handle, Id};
 
 thread_local! {
     static MACHINES: RefCell<HashMap<Id, Machine>> = RefCell::default();
-    /// Whether any machine was ever disturbed: most runs need not ask which one they are on.
-    static IS_ANY_DISTURBED: Cell<bool> = const { Cell::new(false) };
+    /// Whether any machine has had a fault. Most runs have none and can skip the lookup of the current machine.
+    static HAS_ANY_FAULT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A handle on a machine, for whoever runs the simulation.
+/// The simulator's handle on a machine.
 #[derive(Clone, Default)]
 pub struct Machine {
     state: Rc<State>,
@@ -30,12 +29,12 @@ struct State {
     clock_offset_ms: Cell<i64>,
     disk_delay_ms: Cell<u64>,
     is_paused: Cell<bool>,
-    /// Of tasks that were to run meanwhile.
+    /// The tasks that were polled during the pause.
     wakers: RefCell<Vec<Waker>>,
 }
 
 impl Machine {
-    /// The current runtime runs on this machine from now on.
+    /// Assigns the current runtime to this machine.
     pub fn boot(&self) {
         MACHINES.with_borrow_mut(|machines| {
             machines.retain(|_, machine| !Rc::ptr_eq(&machine.state, &self.state));
@@ -46,40 +45,40 @@ impl Machine {
     /// Forgets all machines of this thread.
     pub fn forget_all() {
         MACHINES.with_borrow_mut(HashMap::clear);
-        IS_ANY_DISTURBED.set(false);
+        HAS_ANY_FAULT.set(false);
     }
 
-    /// Its wall clock is off by so much.
+    /// Skews the machine's wall clock.
     pub fn set_clock_offset_ms(&self, offset_ms: i64) {
-        IS_ANY_DISTURBED.set(true);
+        HAS_ANY_FAULT.set(true);
         self.state.clock_offset_ms.set(offset_ms);
     }
 
-    /// Whatever waits for its disk waits up to so much longer.
+    /// Adds up to `delay_ms` of latency to blocking work.
     pub fn set_disk_delay_ms(&self, delay_ms: u64) {
-        IS_ANY_DISTURBED.set(true);
+        HAS_ANY_FAULT.set(true);
         self.state.disk_delay_ms.set(delay_ms);
     }
 
-    /// Its process stands still, as after SIGSTOP, while time goes on.
+    /// Pauses the process, as SIGSTOP does. Time keeps advancing.
     pub fn pause(&self) {
-        IS_ANY_DISTURBED.set(true);
+        HAS_ANY_FAULT.set(true);
         self.state.is_paused.set(true);
     }
 
-    /// Its process goes on.
+    /// Resumes the process.
     pub fn resume(&self) {
         self.state.is_paused.set(false);
         self.state.wakers.take().into_iter().for_each(Waker::wake);
     }
 }
 
-fn current<R>(ask: impl FnOnce(&State) -> R) -> Option<R> {
-    if !IS_ANY_DISTURBED.get() {
+fn current<R>(read: impl FnOnce(&State) -> R) -> Option<R> {
+    if !HAS_ANY_FAULT.get() {
         return None;
     }
     let id = Handle::try_current().ok()?.id();
-    MACHINES.with_borrow(|machines| machines.get(&id).map(|machine| ask(&machine.state)))
+    MACHINES.with_borrow(|machines| machines.get(&id).map(|machine| read(&machine.state)))
 }
 
 pub(crate) fn clock_offset_ms() -> i64 {
@@ -90,7 +89,7 @@ pub(crate) fn disk_delay_ms() -> u64 {
     current(|machine| machine.disk_delay_ms.get()).unwrap_or(0)
 }
 
-/// A task that stands still while its machine does.
+/// A task that is not polled while its machine is paused.
 pub struct Pausable<F> {
     task: Pin<Box<F>>,
 }

@@ -61,8 +61,8 @@ pub async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((host, port)).await
 }
 
-/// A connection between two runtimes. A socket's readiness is reported by the runtime that registered it; one that
-/// is to be served where a busy runtime cannot delay it has to be registered anew.
+/// A connection that is moving between runtimes. A socket's readiness is reported by the runtime that registered it, so
+/// the socket must be registered again to be independent of a busy runtime.
 pub struct Detached {
     #[cfg(not(vltava_sim))]
     stream: std::net::TcpStream,
@@ -87,10 +87,10 @@ impl Detached {
     }
 }
 
-/// What takes bytes, and parts of files.
+/// A writer that can also send ranges of files.
 pub trait FileSink: AsyncWrite + Unpin + Send {
-    /// Sends some of `length` bytes of `file` from `position` on, and returns how many; 0 if the file ends there. Cancelling
-    /// it loses nothing that was counted. This one copies, as is right for a connection that encrypts.
+    /// Sends up to `length` bytes of `file` from `position`. Returns the number of bytes sent, or 0 at the end of the
+    /// file. Cancel safe. The default implementation copies through a buffer, which an encrypted connection requires.
     fn send_file(
         &mut self,
         file: &File,
@@ -106,13 +106,13 @@ pub trait FileSink: AsyncWrite + Unpin + Send {
     }
 }
 
-/// On a plain connection the bytes go from the page cache to the socket and never through this process. Pages that are
-/// not cached are read from the disk meanwhile, which blocks: see [`crate::fs::is_in_memory`].
+/// A plaintext connection sends directly from the page cache, without a copy in this process. The call blocks on the
+/// disk if pages are not cached: see [`crate::fs::is_in_memory`].
 #[cfg(not(vltava_sim))]
 impl FileSink for OwnedWriteHalf {
     async fn send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
         let stream: &TcpStream = self.as_ref();
-        // So that one fast client does not keep the thread for long.
+        // Keeps one fast client from monopolizing the thread.
         const MAX_AT_ONCE: usize = 1 << 20;
         let send = || crate::os::send_file(stream, file, position, length.min(MAX_AT_ONCE));
         stream.async_io(tokio::io::Interest::WRITABLE, send).await

@@ -1,12 +1,12 @@
-//! What the process's logging shares with the crates that do not know how lines are written.
+//! Logging state that is shared with the crates that do not depend on the log writer.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 
-/// Lines that standard error, or the log file in its place, did not take.
+/// Lines that could not be written to standard error or to the log file.
 pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
-/// Audit events that were over their rate limit, or that the audit log file did not take.
+/// Audit events that exceeded their rate limit or could not be written to the audit log.
 pub static DROPPED_AUDIT_LINES: AtomicU64 = AtomicU64::new(0);
 
 static FATAL_REPORTER: OnceLock<fn(&str)> = OnceLock::new();

@@ -32,7 +32,7 @@ mod simulated {
         static GENERATOR: Cell<Generator> = const { Cell::new(Generator::new(0)) };
     }
 
-    /// Starts this thread's generator anew. The simulator calls it once, before it creates hosts.
+    /// Reseeds this thread's generator. The simulator calls it once, before it creates hosts.
     pub fn seed(seed: u64) {
         GENERATOR.set(Generator::new(seed));
     }
@@ -45,8 +45,8 @@ mod simulated {
         GENERATOR.set(generator);
     }
 
-    /// SplitMix64 (Steele, Lea, Flood 2014): any seed, including 0, gives a full-period sequence. For whoever must not
-    /// disturb the thread's own generator, and for the choices of a test.
+    /// SplitMix64 (Steele, Lea, Flood 2014): any seed, including 0, gives a full-period sequence. Tests, and code that
+    /// must not advance the thread's generator, create their own.
     #[derive(Clone, Copy, Debug)]
     pub struct Generator(u64);
 
@@ -64,7 +64,7 @@ mod simulated {
             z ^ (z >> 31)
         }
 
-        /// A number below `end`, which is not 0. Even enough for small ends.
+        /// A number below `end`, which must not be 0. The modulo bias is negligible for a small `end`.
         pub const fn below(&mut self, end: u64) -> u64 {
             self.u64() % end
         }

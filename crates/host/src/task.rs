@@ -6,11 +6,14 @@ use std::sync::{Arc, Mutex};
 use tokio::runtime::{Handle, RuntimeFlavor};
 pub use tokio::task::JoinHandle;
 
-/// How long a simulated disk takes at most, about that of a good SSD's flush on a bad day.
+#[expect(deprecated, reason = "keeps the old name at its old path")]
+pub use crate::compat::vital;
+
+/// The maximum latency of a simulated disk, about that of a slow flush on a good SSD.
 #[cfg(vltava_sim)]
 const MAX_DISK_DELAY_MS: u64 = 4;
 
-/// Of so many pieces of blocking work, one is done at once and its outcome comes late.
+/// One in this many blocking jobs runs before its delay instead of after it.
 #[cfg(vltava_sim)]
 const LATE_OUTCOME_CHANCE: u64 = 3;
 
@@ -25,18 +28,18 @@ where
     tokio::spawn(task)
 }
 
-/// A task that the process cannot do without. If it panics, the process ends as in a crash, and does not go on half dead:
-/// nothing is closed in order, since the panic may have left it half changed, and the next start recovers.
+/// Marks a task that the process cannot run without. If the task panics, the process aborts instead of continuing half
+/// broken. There is no clean shutdown, because the panic may have left state inconsistent; the next start recovers.
 ///
-/// Other tasks that panic just end, and whoever joins them learns of it; so tests see their own panics. The simulator ends
-/// a run with any panic, as it is.
-pub fn vital<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
+/// A panic in any other task ends only that task and is reported when it is joined, so tests see their own panics. The
+/// simulator fails a run on any panic and needs no wrapper.
+pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
     #[cfg(not(vltava_sim))]
     {
         let mut task = Box::pin(task);
         std::future::poll_fn(move |context| {
             let poll = std::panic::AssertUnwindSafe(|| task.as_mut().poll(context));
-            std::panic::catch_unwind(poll).unwrap_or_else(|panic| end_process(name, &*panic))
+            std::panic::catch_unwind(poll).unwrap_or_else(|panic| abort_process(name, &*panic))
         })
     }
     #[cfg(vltava_sim)]
@@ -47,15 +50,17 @@ pub fn vital<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::
 }
 
 #[cfg(not(vltava_sim))]
-fn end_process(task: &str, panic: &(dyn std::any::Any + Send)) -> ! {
+fn abort_process(task: &str, panic: &(dyn std::any::Any + Send)) -> ! {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-    // What the panic itself has printed, a test harness may have kept.
-    crate::output::report_fatal(&format!("the process ends: its task {task:?} panicked: {}", text.unwrap_or_default()));
+    // Repeat the panic message, because a test harness may have captured the panic hook's output.
+    crate::output::report_fatal(&format!("aborting: critical task {task:?} panicked: {}", text.unwrap_or_default()));
     std::process::abort()
 }
 
-/// Runs work that may block on a disk away from the runtime's own threads; in place under the simulator, before or after a
-/// random moment: a crash can overtake the work there, and other tasks can overtake its outcome.
+/// Runs work that may block on a disk on a separate thread.
+///
+/// The simulator runs it inline, before or after a random delay. A crash can therefore happen before the work, and
+/// other tasks can run between the work and the delivery of its result.
 pub async fn blocking<T, F>(work: F) -> T
 where
     T: Send + 'static,
@@ -94,7 +99,7 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if has_workers { tokio::task::block_in_place(work) } else { work() }
 }
 
-/// Runs work that may block on each of `items`, `threads` at a time. Outcomes come in any order.
+/// Runs blocking work for each of `items`, on `threads` threads. Results are returned in any order.
 pub async fn blocking_each<T, R>(threads: usize, items: Vec<T>, work: impl Fn(T) -> R + Send + Sync + 'static) -> Vec<R>
 where
     T: Send + 'static,
@@ -106,7 +111,7 @@ where
         .map(|_| {
             let (items, work) = (Arc::clone(&items), Arc::clone(&work));
             spawn(blocking(move || {
-                // The lock is held by this expression only, and not while the item is worked on.
+                // The lock is released before the item is processed.
                 let next = || items.lock().expect("an iterator over values does not panic").next();
                 std::iter::from_fn(next).map(|item| work(item)).collect::<Vec<R>>()
             }))
@@ -182,7 +187,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::Command;
 
-    use super::{spawn, vital};
+    use super::{critical, spawn};
 
     const IS_CHILD: &str = "VLTAVA_TEST_IS_CHILD";
     const SIGABRT: i32 = 6;
@@ -191,20 +196,20 @@ mod tests {
         panic!("on purpose")
     }
 
-    /// Runs itself once more, as a process that may end.
+    /// Runs itself again in a child process, which aborts.
     #[tokio::test]
-    async fn a_panic_of_a_vital_task_ends_the_process_and_is_told() {
+    async fn a_critical_task_panic_is_reported_and_aborts_the_process() {
         if std::env::var_os(IS_CHILD).is_some() {
-            let _ = spawn(vital("doomed", panics())).await;
+            let _ = spawn(critical("doomed", panics())).await;
             return;
         }
         let child = Command::new(std::env::current_exe().expect("the test's own file"))
-            .args(["--exact", "task::tests::a_panic_of_a_vital_task_ends_the_process_and_is_told"])
+            .args(["--exact", "task::tests::a_critical_task_panic_is_reported_and_aborts_the_process"])
             .env(IS_CHILD, "1")
             .output()
-            .expect("it runs");
-        let told = String::from_utf8_lossy(&child.stderr);
-        assert_eq!(child.status.signal(), Some(SIGABRT), "{told}");
-        assert!(told.contains(r#"its task "doomed" panicked: on purpose"#), "{told}");
+            .expect("the child process starts");
+        let stderr = String::from_utf8_lossy(&child.stderr);
+        assert_eq!(child.status.signal(), Some(SIGABRT), "{stderr}");
+        assert!(stderr.contains(r#"critical task "doomed" panicked: on purpose"#), "{stderr}");
     }
 }

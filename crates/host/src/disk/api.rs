@@ -1,4 +1,4 @@
-//! The simulated disk with the names and meanings of `std::fs`.
+//! The API of `std::fs`, implemented on the simulated disk.
 
 use std::ffi::OsString;
 use std::io;
@@ -16,17 +16,17 @@ use super::{
 pub struct File {
     disk: SimDisk,
     node: NodeId,
-    /// As it was opened, to tell whose syncs are whose.
+    /// The name that the file was opened under. It identifies the file in a sync site.
     name: String,
-    boot: u64,
+    generation: u64,
     can_read: bool,
     can_write: bool,
     appends: bool,
-    /// Where [`io::Read`] and [`io::Write`] go on.
+    /// The cursor for [`io::Read`] and [`io::Write`].
     position: u64,
 }
 
-/// What is told about a file or directory.
+/// The metadata of a file or directory.
 #[derive(Clone, Debug)]
 pub struct Metadata {
     length: u64,
@@ -34,7 +34,7 @@ pub struct Metadata {
     modified: Duration,
 }
 
-#[allow(clippy::len_without_is_empty, reason = "as std's")]
+#[allow(clippy::len_without_is_empty, reason = "mirrors std::fs::Metadata")]
 impl Metadata {
     #[must_use]
     pub const fn len(&self) -> u64 {
@@ -56,7 +56,7 @@ impl Metadata {
     }
 }
 
-/// A name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug)]
 pub struct DirEntry {
     path: PathBuf,
@@ -153,10 +153,10 @@ impl OpenOptions {
         if let Ok(file) = state.file_mut(node) {
             file.handles += 1;
         }
-        let boot = state.boot;
+        let generation = state.generation;
         drop(state);
         let name = path.last().cloned().unwrap_or_default();
-        Ok(File { disk, node, name, boot, can_read: self.read, can_write, appends: self.append, position: 0 })
+        Ok(File { disk, node, name, generation, can_read: self.read, can_write, appends: self.append, position: 0 })
     }
 }
 
@@ -188,7 +188,7 @@ impl File {
         })
     }
 
-    /// The length is on the platter too: without it the data could not be found.
+    /// Also syncs the length, because the data cannot be read without it.
     #[track_caller]
     pub fn sync_data(&self) -> io::Result<()> {
         self.sync_all()
@@ -197,7 +197,7 @@ impl File {
     fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.lock();
         state.check_power()?;
-        if state.boot != self.boot {
+        if state.generation != self.generation {
             return Err(io::Error::other("the file was opened before the power was lost"));
         }
         work(&mut state)
@@ -231,15 +231,16 @@ impl FileExt for File {
         })
     }
 
-    /// Writes less than asked if the disk is nearly full.
+    /// Performs a short write if the disk is nearly full.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
         self.check_writable()?;
         let position = usize::try_from(offset).map_err(|_| invalid("the offset is too large"))?;
         self.with(|state| {
             let length = state.file(self.node)?.contents.len();
             let grows = (position + bytes.len()).saturating_sub(length) as u64;
-            let room = state.room();
-            let fits = bytes.len() - usize::try_from(grows.saturating_sub(room)).unwrap_or(usize::MAX).min(bytes.len());
+            let free_bytes = state.free_bytes();
+            let fits =
+                bytes.len() - usize::try_from(grows.saturating_sub(free_bytes)).unwrap_or(usize::MAX).min(bytes.len());
             if fits == 0 && !bytes.is_empty() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -313,7 +314,7 @@ fn describe(state: &State, node: NodeId) -> io::Result<Metadata> {
     }
 }
 
-/// Finds the path's disk and does the work there.
+/// Runs `work` on the disk that holds `path`.
 fn at<T>(path: &Path, work: impl FnOnce(&mut State, &[String]) -> io::Result<T>) -> io::Result<T> {
     let (disk, path) = locate(path)?;
     let mut state = disk.lock();
@@ -458,14 +459,14 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
     })
 }
 
-/// Makes everything on the disk durable that holds the path.
+/// Makes everything durable on the disk that holds `path`.
 #[track_caller]
 pub(crate) fn sync_file_system(path: &Path) -> io::Result<()> {
     let caller = Location::caller();
     at(path, |state, _| state.sync_everything(caller))
 }
 
-/// Forgets what is in memory of a file, all of it whatever was asked, except what is not on the platter yet.
+/// Drops the whole file from the page cache, whatever the range. Unsynced changes are kept.
 pub(crate) fn drop_from_cache(file: &File, _position: u64, _bytes: u64) -> io::Result<()> {
     file.with(|state| {
         state.file_mut(file.node)?.drop_cache();
@@ -473,17 +474,17 @@ pub(crate) fn drop_from_cache(file: &File, _position: u64, _bytes: u64) -> io::R
     })
 }
 
-/// Creates or replaces a file of so many bytes, or fails and has created an empty one.
+/// Creates or replaces a file of the given size. If the disk is too full, fails and leaves an empty file.
 pub(crate) fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let file = File::create(path)?;
     let length = usize::try_from(bytes).map_err(|_| invalid("the length is too large"))?;
-    file.with(|state| match state.room() < bytes {
+    file.with(|state| match state.free_bytes() < bytes {
         true => Err(io::ErrorKind::StorageFull.into()),
         false => set_length(state, file.node, length),
     })
 }
 
-/// Bytes in all, and bytes that may still be written.
+/// Returns the total and the available bytes.
 pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
     at(path, |state, _| Ok((state.capacity, state.capacity.saturating_sub(state.used_bytes()))))
 }

@@ -1,15 +1,15 @@
-//! What is left after the power was lost.
+//! Decides which unsynced changes survive a power loss or a failed sync.
 
 use std::collections::BTreeSet;
 
 use super::{DataChange, Node, NodeId, ROOT, State, overwrite};
 
-/// What survives of that which was not synced. Drawn anew for each crash.
+/// The probabilities with which unsynced changes survive. Each crash draws new ones.
 #[derive(Clone, Copy, Debug)]
 struct Survival {
-    /// Of 100 changes.
+    /// The percentage of changes that survive intact.
     percent: u64,
-    /// Of 100 writes that do not survive as they were, and not at all either.
+    /// The percentage of the remaining writes that are torn instead of lost.
     torn_percent: u64,
     sector: usize,
 }
@@ -20,7 +20,7 @@ impl State {
             return;
         }
         self.has_power = false;
-        self.boot += 1;
+        self.generation += 1;
         let survival = self.draw_survival();
         let unsynced = std::mem::take(&mut self.unsynced);
         for change in &unsynced {
@@ -28,16 +28,16 @@ impl State {
                 self.make_durable(change);
             }
         }
-        let reachable = self.reachable_from_platter();
+        let reachable = self.reachable_on_disk();
         self.nodes.retain(|node, _| reachable.contains(node));
         for node in reachable {
             self.restart_node(node, survival);
         }
-        self.count_names();
+        self.count_links();
     }
 
-    /// What a failed sync does: some of the writes are on the platter, and the file system has forgotten the others. The
-    /// process still sees them.
+    /// Simulates a failed sync: some pending writes reach the disk and the file system discards the rest. Reads still
+    /// return all of them.
     pub(super) fn drop_unsynced(&mut self, node: NodeId) -> std::io::Result<()> {
         let survival = self.draw_survival();
         let file = self.file_mut(node)?;
@@ -58,7 +58,7 @@ impl State {
         Survival { percent, torn_percent, sector }
     }
 
-    fn reachable_from_platter(&self) -> BTreeSet<NodeId> {
+    fn reachable_on_disk(&self) -> BTreeSet<NodeId> {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut rest = vec![ROOT];
         while let Some(node) = rest.pop() {
@@ -86,7 +86,7 @@ impl State {
         }
     }
 
-    fn count_names(&mut self) {
+    fn count_links(&mut self) {
         let named: Vec<NodeId> = self
             .nodes
             .values()
@@ -98,10 +98,10 @@ impl State {
             .collect();
         for node in self.nodes.values_mut() {
             if let Node::File(file) = node {
-                file.names = 0;
+                file.links = 0;
             }
         }
-        named.into_iter().for_each(|node| self.change_names(node, |names| names + 1));
+        named.into_iter().for_each(|node| self.change_links(node, |links| links + 1));
     }
 
     fn apply_some(&mut self, changes: &[DataChange], bytes: &mut Vec<u8>, survival: Survival) {
@@ -116,7 +116,7 @@ impl State {
         }
     }
 
-    /// Some sectors of a write, and perhaps a length that covers all of them.
+    /// Applies a random subset of a write's sectors. Half of the time, also extends the file to the end of the write.
     fn tear(&mut self, position: usize, written: &[u8], bytes: &mut Vec<u8>, sector: usize) {
         let end = position + written.len();
         if self.random.below(2) == 0 && bytes.len() < end {

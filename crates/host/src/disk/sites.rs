@@ -1,5 +1,5 @@
-//! Which syncs there are, and switching one of them off: whoever tests what a disk may lose wants to know that each of them
-//! would be missed.
+//! Records the call sites that sync, and disables one of them on request. Mutation tests use this to show that the
+//! crash tests notice each missing sync.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,45 +7,46 @@ use std::panic::Location;
 
 use super::SimDisk;
 
-/// A place in the code that syncs, and what it syncs there.
+/// A call site that syncs, and the kind of file that it syncs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SyncSite {
     file: &'static str,
     pub line: u32,
-    /// A file's name; what follows the offset in a segment's or the position in a snapshot's; or `directory`.
+    /// The file name, only its suffix for a segment or snapshot, `directory`, or `everything` for the whole file
+    /// system.
     pub what: String,
 }
 
-/// The syncs of a disk that is watched.
+/// The sync sites of one disk.
 #[derive(Debug, Default)]
 pub(super) struct SyncSites {
-    is_watched: bool,
+    is_recording: bool,
     seen: BTreeSet<SyncSite>,
-    left_out: Option<SyncSite>,
+    disabled: Option<SyncSite>,
 }
 
 impl SimDisk {
-    /// Has the disk take down who syncs.
-    pub fn watch_syncs(&self) {
-        self.lock().sync_sites.is_watched = true;
+    /// Starts recording sync sites.
+    pub fn record_sync_sites(&self) {
+        self.lock().sync_sites.is_recording = true;
     }
 
-    /// Who has synced since, as far as callers up to there are `#[track_caller]`.
+    /// The recorded sync sites. Each is the nearest caller that is not `#[track_caller]`.
     #[must_use]
     pub fn sync_sites(&self) -> BTreeSet<SyncSite> {
         self.lock().sync_sites.seen.clone()
     }
 
-    /// The syncs of this place do nothing from now on.
-    pub fn leave_out_syncs_of(&self, site: SyncSite) {
-        self.lock().sync_sites.left_out = Some(site);
+    /// Turns all later syncs from this site into no-ops.
+    pub fn disable_sync_site(&self, site: SyncSite) {
+        self.lock().sync_sites.disabled = Some(site);
     }
 }
 
 impl SyncSites {
-    /// Whether the sync does nothing.
-    pub fn leaves_out(&mut self, caller: &'static Location<'static>, name: &str) -> bool {
-        if !self.is_watched && self.left_out.is_none() {
+    /// Records the sync's site and returns whether that site is disabled.
+    pub fn is_disabled(&mut self, caller: &'static Location<'static>, name: &str) -> bool {
+        if !self.is_recording && self.disabled.is_none() {
             return false;
         }
         let what = match name.split_once('.') {
@@ -53,14 +54,14 @@ impl SyncSites {
             _ => name,
         };
         let site = SyncSite { file: caller.file(), line: caller.line(), what: what.to_owned() };
-        let is_left_out = self.left_out.as_ref() == Some(&site);
+        let is_disabled = self.disabled.as_ref() == Some(&site);
         self.seen.insert(site);
-        is_left_out
+        is_disabled
     }
 }
 
 impl SyncSite {
-    /// The source file, below the directory of the crates.
+    /// The source file, relative to `crates/`.
     #[must_use]
     pub fn path(&self) -> &'static str {
         let file = self.file.rsplit_once("crates/").map_or(self.file, |(_, file)| file);
@@ -69,7 +70,7 @@ impl SyncSite {
 }
 
 impl fmt::Display for SyncSite {
-    /// As `storage/src/log.rs:7 index`.
+    /// For example `storage/src/log.rs:7 index`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{} {}", self.path(), self.line, self.what)
     }

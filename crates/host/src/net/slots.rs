@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_unprotected_connection_makes_room() {
+    async fn the_oldest_unprotected_connection_is_evicted() {
         let mut slots = Slots::new(2);
         let (first, second) = (slots.take().await, slots.take().await);
         let protection = first.protect().unwrap();
