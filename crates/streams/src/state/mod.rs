@@ -3,6 +3,7 @@
 //! A change goes to the cache first, to the changelog topic at the next commit, and to the file at a checkpoint after
 //! that. The file therefore holds committed changes only, and stays valid through a crash or an aborted transaction.
 
+mod cache_key;
 mod database;
 mod store;
 #[cfg(test)]

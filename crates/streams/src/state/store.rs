@@ -9,6 +9,7 @@ use redb::ReadableTable as _;
 use smallvec::SmallVec;
 use vltava_types::TopicId;
 
+use super::cache_key::CacheKey;
 use super::database::Snapshot;
 use super::undo::UndoLog;
 use crate::codec::{encode_stored, split_time};
@@ -37,7 +38,7 @@ pub(crate) struct Store {
     /// The state at the last checkpoint.
     pub(super) saved: Option<Snapshot>,
     /// Every change since then.
-    cache: BTreeMap<Key, Entry>,
+    cache: BTreeMap<CacheKey, Entry>,
     /// The keys that changed since the last commit. May repeat keys, and name entries that are gone.
     unlogged: Vec<Key>,
     spilled_bytes: usize,
@@ -96,7 +97,7 @@ impl Store {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Value>> {
-        match self.cache.get(key) {
+        match CacheKey::find(&self.cache, key) {
             Some(entry) => Ok(entry.value.clone()),
             None => self.get_saved(key),
         }
@@ -110,7 +111,7 @@ impl Store {
         change: impl FnOnce(Option<&[u8]>, &mut Vec<u8>) -> Result<R>,
     ) -> Result<R> {
         buffer.clear();
-        if let Some(entry) = self.cache.get_mut(key) {
+        if let Some(entry) = CacheKey::find_mut(&mut self.cache, key) {
             let result = change(entry.value.as_deref(), buffer)?;
             let replaced = entry.replace(Some(buffer), &mut self.spilled_bytes);
             if std::mem::take(&mut entry.is_logged) {
@@ -146,6 +147,7 @@ impl Store {
     }
 
     /// Later changes of the entries and the stream time can be rolled back, until the next savepoint or commit.
+    #[inline]
     pub(crate) fn set_savepoint(&mut self) {
         self.undo.clear();
         (self.savepoint_stream_time, self.largest_change) = (self.stream_time, 0);
@@ -155,7 +157,7 @@ impl Store {
     pub(crate) fn roll_back(&mut self) {
         self.stream_time = self.savepoint_stream_time;
         while let Some((key, replaced)) = self.undo.pop() {
-            if let Some((key, entry)) = self.cache.remove_entry(key.as_slice()) {
+            if let Some((CacheKey(key), entry)) = self.cache.remove_entry(key.as_slice()) {
                 self.spilled_bytes -= spilled(&key) + entry.value.as_ref().map_or(0, spilled);
             }
             if let Some(Entry { value, is_new, .. }) = replaced {
@@ -183,7 +185,8 @@ impl Store {
         if end <= start {
             return Ok(());
         }
-        let mut cached = self.cache.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).peekable();
+        let cached = self.cache.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
+        let mut cached = cached.map(|(CacheKey(key), entry)| (key, entry)).peekable();
         if let Some(saved) = &self.saved {
             for pair in saved.range(start..end).map_err(Error::storage)? {
                 let (saved_key, saved_value) = pair.map_err(Error::storage)?;
@@ -216,6 +219,7 @@ impl Store {
     }
 
     /// Notes a record's event time, and returns the stream time.
+    #[inline]
     pub(crate) fn observe(&mut self, time: i64) -> i64 {
         self.idle_since = None;
         if self.stream_time < time {
@@ -331,7 +335,7 @@ impl Store {
             if !wants_value && !has_tombstones {
                 return None;
             }
-            let entry = self.cache.get_mut(keys[index].as_slice()).filter(|entry| !entry.is_logged)?;
+            let entry = CacheKey::find_mut(&mut self.cache, &keys[index]).filter(|entry| !entry.is_logged)?;
             has_tombstones |= entry.value.is_none();
             (entry.value.is_some() == wants_value).then(|| {
                 (entry.is_logged, entry.is_new) = (true, false);
@@ -343,7 +347,7 @@ impl Store {
 
     /// Applies a changelog record.
     pub(crate) fn restore(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let entry = self.cache.entry(Key::from_slice(key)).or_insert_with_key(|key| {
+        let entry = self.cache.entry(CacheKey(Key::from_slice(key))).or_insert_with_key(|CacheKey(key)| {
             self.spilled_bytes += spilled(key);
             Entry { value: None, is_logged: true, is_new: false }
         });
@@ -362,7 +366,7 @@ impl Store {
     pub(super) fn take_cache(&mut self) -> impl Iterator<Item = (Key, Option<Value>)> + use<> {
         assert!(!self.has_unlogged_changes(), "a checkpoint holds committed changes only");
         self.spilled_bytes = 0;
-        std::mem::take(&mut self.cache).into_iter().map(|(key, entry)| (key, entry.value))
+        std::mem::take(&mut self.cache).into_iter().map(|(CacheKey(key), entry)| (key, entry.value))
     }
 
     fn get_saved(&self, key: &[u8]) -> Result<Option<Value>> {
@@ -371,13 +375,13 @@ impl Store {
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>, is_absent: bool) {
-        let Some(entry) = self.cache.get_mut(key) else {
+        let Some(entry) = CacheKey::find_mut(&mut self.cache, key) else {
             self.add(key, value, is_absent);
             return self.note_change(key, value, None);
         };
         let replaced = entry.replace(value, &mut self.spilled_bytes);
         if value.is_none() && entry.is_new {
-            let (key, _) = self.cache.remove_entry(key).expect("it was just found");
+            let (CacheKey(key), _) = self.cache.remove_entry(key).expect("it was just found");
             self.spilled_bytes -= spilled(&key);
         } else if std::mem::take(&mut entry.is_logged) {
             self.mark_unlogged(key);
@@ -385,6 +389,7 @@ impl Store {
         self.note_change(key, value, Some(replaced));
     }
 
+    #[inline]
     fn note_change(&mut self, key: &[u8], value: Option<&[u8]>, replaced: Option<Entry>) {
         self.largest_change = self.largest_change.max(key.len() + value.map_or(0, <[u8]>::len));
         self.undo.push(key, replaced);
@@ -396,7 +401,7 @@ impl Store {
         self.mark_unlogged(key);
         let key = Key::from_slice(key);
         self.spilled_bytes += spilled(&key);
-        self.cache.insert(key, entry);
+        self.cache.insert(CacheKey(key), entry);
     }
 
     fn mark_unlogged(&mut self, key: &[u8]) {
@@ -425,6 +430,7 @@ pub(crate) fn key_prefix<K: Codec>(key: &K, out: &mut Vec<u8>) -> Result<()> {
 
 impl Entry {
     /// Returns the entry as it was.
+    #[inline]
     fn replace(&mut self, value: Option<&[u8]>, spilled_bytes: &mut usize) -> Self {
         *spilled_bytes -= self.value.as_ref().map_or(0, spilled);
         let value = std::mem::replace(&mut self.value, value.map(Value::from_slice));
