@@ -5,6 +5,7 @@
 
 mod cleaner_config;
 mod cold_reads;
+mod compat;
 pub mod controller;
 pub mod coordinator_log;
 mod dirty_set;
