@@ -1,7 +1,8 @@
-//! Whether a follower's log becomes a whole copy by fetching from its end.
+//! The leader's check that an out-of-sync follower can become a complete copy by fetching from its log end offset.
 //!
-//! Leader epochs tell where two logs part, and nothing of what one of them lacks before that. A disk that lied about its flushes,
-//! or was put back from a backup, may leave a log that looks sound by itself. Only the leader can tell (trap 26).
+//! Leader epochs show where two logs diverge, but not what one of them lacks before that point. A disk that lost
+//! flushed data or was restored from a backup can hold a log that looks valid by itself. Only a comparison with the
+//! leader detects this. A follower that fails the check resets its log and fetches it again.
 
 use std::collections::BTreeMap;
 
@@ -9,50 +10,55 @@ use vltava_types::{BrokerId, Offset};
 
 use crate::FollowerSubscription;
 
-/// Why a follower has to fetch everything again.
+/// Why a follower must reset its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Incomplete {
-    #[error("its log begins at {0}, and it does not know that it has deleted what lies below")]
+    #[error("its log starts at offset {0}, and its checkpoint does not show that the earlier records were deleted")]
     LacksBeginning(Offset),
-    /// It would keep for ever what those tombstones delete.
-    #[error("it once had everything below {0}, where compaction may have removed tombstones since")]
+    /// The follower would keep the records that those tombstones delete forever.
+    #[error("its log now ends below offset {0}, and compaction may have removed tombstones below that offset")]
     LacksDeletions(Offset),
 }
 
-/// What one replica holds the others against when it leads. Kept across leader epochs, but not across restarts.
+/// The compaction history that a leader checks subscriptions against. It survives leader epochs, but not restarts.
 #[derive(Clone, Debug, Default)]
 pub struct Completeness {
-    /// Tombstones below may be gone from this log.
-    forgotten_below: Offset,
-    /// The same, counted from when each of these followers began with an empty log: what went before deletes nothing that it has.
-    since_empty: BTreeMap<BrokerId, Offset>,
+    /// Compaction may have removed tombstones below this offset.
+    tombstones_removed_below: Offset,
+    /// The same offset for each follower that has subscribed with an empty log, counting only the passes since then.
+    /// Tombstones that were removed earlier cannot apply to any record that the follower has.
+    removed_below_by_follower: BTreeMap<BrokerId, Offset>,
 }
 
 impl Completeness {
-    /// Compaction is about to remove tombstones below this offset, up to which every replica has stored what was committed.
+    /// Records that compaction may now remove tombstones below `replicated_offset`. Every replica has flushed the
+    /// committed records below it.
     pub fn on_cleaning(&mut self, replicated_offset: Offset) {
-        for below in self.since_empty.values_mut().chain([&mut self.forgotten_below]) {
+        for below in self.removed_below_by_follower.values_mut().chain([&mut self.tombstones_removed_below]) {
             *below = replicated_offset.max(*below);
         }
     }
 
-    /// A follower that is not in sync subscribes to a log that begins at `log_start_offset`. A later start by itself
-    /// proves nothing: retention is each replica's own, and a new leader may have missed a DeleteRecords.
+    /// Checks the subscription of an out-of-sync follower. `log_start_offset` is the leader's.
+    ///
+    /// A higher log start offset on the follower is not a loss by itself. Each replica runs retention on its own, and a
+    /// new leader may have missed a DeleteRecords.
     pub fn on_subscribe(
         &mut self,
         subscription: &FollowerSubscription,
         log_start_offset: Offset,
     ) -> Result<(), Incomplete> {
         if subscription.fetch_offset <= log_start_offset {
-            self.since_empty.insert(subscription.follower, Offset(0));
+            self.removed_below_by_follower.insert(subscription.follower, Offset(0));
             return Ok(());
         }
         if log_start_offset < subscription.missing_below {
             return Err(Incomplete::LacksBeginning(subscription.missing_below));
         }
-        let forgotten_below = *self.since_empty.get(&subscription.follower).unwrap_or(&self.forgotten_below);
-        if subscription.fetch_offset < forgotten_below {
-            return Err(Incomplete::LacksDeletions(forgotten_below));
+        let tombstones_removed_below =
+            *self.removed_below_by_follower.get(&subscription.follower).unwrap_or(&self.tombstones_removed_below);
+        if subscription.fetch_offset < tombstones_removed_below {
+            return Err(Incomplete::LacksDeletions(tombstones_removed_below));
         }
         Ok(())
     }
@@ -66,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    fn holding(follower: i32, log: Range<i64>) -> FollowerSubscription {
+    fn subscription(follower: i32, log: Range<i64>) -> FollowerSubscription {
         FollowerSubscription {
             follower: BrokerId(follower),
             broker_epoch: BrokerEpoch(1),
@@ -81,27 +87,29 @@ mod tests {
     }
 
     #[test]
-    fn a_later_start_is_a_loss_only_where_nothing_is_deleted() {
+    fn higher_log_start_is_a_loss_only_if_the_follower_did_not_delete_the_records() {
         let check = |follower, start| Completeness::default().on_subscribe(follower, Offset(start));
-        let has_deleted = holding(2, 5..9);
-        let misses = FollowerSubscription { missing_below: Offset(5), ..holding(2, 0..9) };
+        let has_deleted = subscription(2, 5..9);
+        let has_lost = FollowerSubscription { missing_below: Offset(5), ..subscription(2, 0..9) };
         assert_eq!(check(&has_deleted, 0), Ok(()));
-        assert_eq!(check(&misses, 4), Err(Incomplete::LacksBeginning(Offset(5))));
-        assert_eq!(check(&misses, 5), Ok(()));
+        assert_eq!(check(&has_lost, 4), Err(Incomplete::LacksBeginning(Offset(5))));
+        assert_eq!(check(&has_lost, 5), Ok(()));
     }
 
     #[test]
-    fn a_follower_that_is_being_filled_goes_on_where_one_that_fell_back_may_not() {
-        let check = |known: &mut Completeness, follower, end| known.on_subscribe(&holding(follower, 0..end), Offset(0));
-        let mut known = Completeness::default();
-        known.on_cleaning(Offset(10));
-        known.on_cleaning(Offset(0));
-        assert_eq!(check(&mut known, 2, 10), Ok(()));
-        assert_eq!(check(&mut known, 2, 9), Err(Incomplete::LacksDeletions(Offset(10))));
-        assert_eq!(check(&mut known, 2, 0), Ok(()));
-        assert_eq!(check(&mut known, 2, 5), Ok(()));
-        assert_eq!(check(&mut known, 3, 5), Err(Incomplete::LacksDeletions(Offset(10))));
-        known.on_cleaning(Offset(7));
-        assert_eq!(check(&mut known, 2, 5), Err(Incomplete::LacksDeletions(Offset(7))));
+    fn follower_behind_removed_tombstones_is_rejected_unless_it_started_empty() {
+        let check = |completeness: &mut Completeness, follower, end| {
+            completeness.on_subscribe(&subscription(follower, 0..end), Offset(0))
+        };
+        let mut completeness = Completeness::default();
+        completeness.on_cleaning(Offset(10));
+        completeness.on_cleaning(Offset(0));
+        assert_eq!(check(&mut completeness, 2, 10), Ok(()));
+        assert_eq!(check(&mut completeness, 2, 9), Err(Incomplete::LacksDeletions(Offset(10))));
+        assert_eq!(check(&mut completeness, 2, 0), Ok(()));
+        assert_eq!(check(&mut completeness, 2, 5), Ok(()));
+        assert_eq!(check(&mut completeness, 3, 5), Err(Incomplete::LacksDeletions(Offset(10))));
+        completeness.on_cleaning(Offset(7));
+        assert_eq!(check(&mut completeness, 2, 5), Err(Incomplete::LacksDeletions(Offset(7))));
     }
 }

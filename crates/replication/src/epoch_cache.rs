@@ -1,4 +1,4 @@
-//! Which leader epoch wrote which part of the log (KIP-101, KIP-279).
+//! The leader epoch cache: the start offset of each leader epoch in a log (KIP-101, KIP-279).
 
 use vltava_types::{LeaderEpoch, Offset};
 
@@ -9,7 +9,7 @@ pub struct EpochEntry {
     pub start_offset: Offset,
 }
 
-/// Where the records of `epoch` end. The answer of OffsetsForLeaderEpoch and of a diverging fetch.
+/// The end offset of `epoch`, as returned by OffsetsForLeaderEpoch and to a diverging fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEndOffset {
     pub epoch: LeaderEpoch,
@@ -27,8 +27,8 @@ pub struct EpochCache {
 }
 
 impl EpochCache {
-    /// A cache with these entries, as read from a checkpoint. Entries that contradict a later one are dropped, since
-    /// the later one was written with more knowledge.
+    /// Builds a cache from checkpointed entries. An entry that conflicts with a later one is dropped, because the later
+    /// one is more recent.
     #[must_use]
     pub fn from_entries(entries: impl IntoIterator<Item = EpochEntry>) -> Self {
         let mut cache = Self::default();
@@ -44,7 +44,7 @@ impl EpochCache {
         &self.entries
     }
 
-    /// The epoch of the last record, or of the leadership that began at the log end.
+    /// The epoch of the last record, or a newer epoch that this replica started as leader at the log end offset.
     #[must_use]
     pub fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
@@ -59,7 +59,7 @@ impl EpochCache {
         {
             return false;
         }
-        // An older assignment that reaches into this one never got a record that survived.
+        // A conflicting entry has no records left in the log.
         self.entries.retain(|entry| entry.epoch < epoch && entry.start_offset < start_offset);
         self.entries.push(EpochEntry { epoch, start_offset });
         true
@@ -72,8 +72,7 @@ impl EpochCache {
         Some(self.entries[after.checked_sub(1)?].epoch)
     }
 
-    /// Whether a batch that begins at `base_offset` was written under another epoch than `epoch`, as far as is known. One without
-    /// an epoch says nothing.
+    /// Whether the cache assigns `base_offset` to an epoch other than `epoch`. False for a batch without an epoch.
     #[must_use]
     pub fn contradicts(&self, base_offset: Offset, epoch: LeaderEpoch) -> bool {
         epoch != LeaderEpoch::NONE && self.epoch_of(base_offset).is_some_and(|written| written != epoch)
@@ -86,11 +85,11 @@ impl EpochCache {
         Some(self.entries[index].start_offset)
     }
 
-    /// The largest epoch known that is not above `requested`, and where it ends (KIP-279). `None` if `requested` is
-    /// newer than everything known here or nothing is known.
+    /// The largest known epoch that is not above `requested`, and its end offset (KIP-279). `None` if the cache is
+    /// empty or `requested` is newer than all of its epochs.
     ///
-    /// If every known epoch is newer, the answer is `requested` itself, ending where the oldest known one starts:
-    /// whatever the asker has under it beyond that offset is not in this log.
+    /// If every known epoch is newer, the result is `requested` itself, ending at the start of the oldest known epoch.
+    /// This log has no record of the requested epoch beyond that offset.
     #[must_use]
     pub fn end_offset_for(&self, requested: LeaderEpoch, log_end_offset: Offset) -> Option<EpochEndOffset> {
         let latest = self.entries.last()?;
@@ -105,7 +104,7 @@ impl EpochCache {
         Some(EpochEndOffset { epoch, end_offset: self.entries[next].start_offset })
     }
 
-    /// Forgets what began at `end_offset` or later. Returns whether anything changed.
+    /// Removes the epochs that start at or after `end_offset`. Returns whether anything changed.
     pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let kept = self.entries.partition_point(|entry| entry.start_offset < end_offset);
         let changed = kept < self.entries.len();
@@ -113,20 +112,20 @@ impl EpochCache {
         changed
     }
 
-    /// Forgets what ended before `start_offset`; the epoch in force there then starts there. Returns whether anything
-    /// changed.
+    /// Removes the epochs that end before `start_offset`, and moves the start of the epoch that contains it to
+    /// `start_offset`. Returns whether anything changed.
     pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
-        let Some(in_force) = after.checked_sub(1) else { return false };
-        if in_force == 0 && self.entries[0].start_offset == start_offset {
+        let Some(containing) = after.checked_sub(1) else { return false };
+        if containing == 0 && self.entries[0].start_offset == start_offset {
             return false;
         }
-        self.entries.drain(..in_force);
+        self.entries.drain(..containing);
         self.entries[0].start_offset = start_offset;
         true
     }
 
-    /// Forgets everything, as when the log is emptied.
+    /// Removes all epochs, as when the log is reset.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
@@ -213,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_from_the_start_keeps_the_epoch_in_force() {
+    fn truncation_from_the_start_keeps_the_epoch_that_contains_the_offset() {
         let mut cache = cache("1@0 2@10 5@20");
         assert!(cache.truncate_from_start(Offset(15)));
         expect!["2@15 5@20"].assert_eq(&show(&cache));

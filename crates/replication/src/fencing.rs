@@ -1,20 +1,20 @@
-//! Requests carry the leader epoch that their sender believes in (KIP-320).
+//! Fences requests by the current leader epoch that they carry (KIP-320).
 
 use vltava_types::{ErrorCode, LeaderEpoch};
 
-/// Sender and receiver live in different leader epochs.
+/// The sender and the receiver have different leader epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FencingError {
     /// The sender has to refresh its metadata.
     #[error("leader epoch {requested} is older than {current}")]
     FencedLeaderEpoch { requested: LeaderEpoch, current: LeaderEpoch },
-    /// The receiver has yet to hear of the election; the sender may try again.
+    /// The receiver has not learned of the election yet. The sender may retry.
     #[error("leader epoch {requested} is newer than {current}")]
     UnknownLeaderEpoch { requested: LeaderEpoch, current: LeaderEpoch },
 }
 
 impl FencingError {
-    /// The error under Kafka's number.
+    /// The Kafka error code.
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {
@@ -24,7 +24,7 @@ impl FencingError {
     }
 }
 
-/// Refuses a request from another epoch, in both directions (trap 3). `None`, or -1 on the wire, does not ask.
+/// Rejects a request with an older or a newer leader epoch. `None`, or -1 on the wire, skips the check.
 pub fn check_leader_epoch(requested: Option<LeaderEpoch>, current: LeaderEpoch) -> Result<(), FencingError> {
     let Some(requested) = requested.filter(|epoch| *epoch != LeaderEpoch::NONE) else { return Ok(()) };
     match requested.cmp(&current) {

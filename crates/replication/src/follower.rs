@@ -1,41 +1,50 @@
-//! A follower's view of one partition: whom it follows and how far it has come.
+//! A follower's state of one partition: its leader, its offsets, and when it must truncate or reset its log.
+//!
+//! A follower never truncates to its own high watermark. That value lags the leader's, so the follower could drop
+//! committed records and then be elected (KIP-101). Instead it subscribes with its log end offset and last epoch, and
+//! the leader answers in one of three ways:
+//! - The logs match, and the leader sends batches.
+//! - The logs diverge. The follower truncates to where the leader's epoch ends, and subscribes again.
+//! - The position is out of range. The follower truncates, or resets its log if the two logs do not overlap.
+//!
+//! A reset deletes all records and starts an empty log, which the follower then fetches again.
 
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::leader::{FollowerSubscription, LogOffsets};
 
-/// What the owner of a [`FollowerState`] has to do next, in this order.
+/// An action that the owner of a [`FollowerState`] must execute. Several actions are executed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerAction {
-    /// Cut the log's end, report it by [`FollowerState::on_truncated`], and subscribe again.
+    /// Truncate the log to this offset, call [`FollowerState::on_truncated`], and subscribe again.
     TruncateTo(Offset),
-    /// Drop the whole log and begin an empty one at this offset, report it by [`FollowerState::on_restarted`], and
-    /// subscribe again: the leader no longer has what comes next here.
+    /// Reset the log: delete all records and start an empty log at this offset. Then call [`FollowerState::on_reset`]
+    /// and subscribe again. The leader cannot continue the local log.
     RestartAt(Offset),
-    /// Append the batches just received, and report it by [`FollowerState::on_appended`].
+    /// Append the received batches and call [`FollowerState::on_appended`].
     Append,
-    /// Records below are committed.
+    /// The records below this offset are committed.
     AdvanceHighWatermark(Offset),
-    /// Records below are gone on the leader (trap 19).
+    /// The leader has deleted the records below this offset. Delete them here too.
     AdvanceLogStart(Offset),
 }
 
-/// Why a message from a leader is dropped.
+/// Why a follower drops a message from a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaderMessageError {
-    /// From another leadership than the one followed: nothing in it may be used (trap 3).
-    #[error("message of leader epoch {found} while following {current}")]
+    /// The message belongs to another leader epoch, so nothing in it may be used (KIP-320).
+    #[error("the message has leader epoch {found}, but the current leader epoch is {current}")]
     OtherEpoch { current: LeaderEpoch, found: LeaderEpoch },
-    /// Batches do not continue the local log.
-    #[error("batches begin at {base_offset} where the log ends at {log_end_offset}")]
+    /// The batches overlap the local log.
+    #[error("the batches start at offset {base_offset}, below the log end offset {log_end_offset}")]
     NotContiguous { log_end_offset: Offset, base_offset: Offset },
 }
 
-/// A follower's view of one partition, for one leader epoch. Owns no file, socket or clock.
+/// A follower's state of one partition, for one leader epoch. Owns no file, socket or clock.
 ///
-/// Invariants: `log_start_offset <= high_watermark <= log_end_offset`; `durable_offset <= log_end_offset`. The high
-/// watermark goes back only by a truncation below it, which only an unclean election can cause.
+/// Invariants: `log_start_offset <= high_watermark <= log_end_offset`; `durable_offset <= log_end_offset`. A truncation
+/// goes below the high watermark only after an unclean election.
 #[derive(Clone, Debug)]
 pub struct FollowerState {
     broker_id: BrokerId,
@@ -46,8 +55,8 @@ pub struct FollowerState {
 }
 
 impl FollowerState {
-    /// Following begins. The log may hold a tail that the leader has not; it is never cut by guess, but by what the
-    /// leader answers to the first subscription (traps 1 and 4).
+    /// Starts following. The log may have a tail that the leader lacks. It is kept until the leader's response to the
+    /// first subscription says where to truncate (KIP-101).
     #[must_use]
     pub fn new(broker_id: BrokerId, leader: Option<BrokerId>, leader_epoch: LeaderEpoch, offsets: LogOffsets) -> Self {
         let state = Self { broker_id, leader, leader_epoch, offsets };
@@ -75,7 +84,7 @@ impl FollowerState {
         self.offsets.high_watermark
     }
 
-    /// What to ask of the leader. Below `durable_log_start` nothing is found here even after a crash.
+    /// Builds the subscription to send to the leader. `durable_log_start` is the checkpointed log start offset.
     #[must_use]
     pub fn subscription(
         &self,
@@ -97,9 +106,9 @@ impl FollowerState {
         }
     }
 
-    /// The leader's log parts from ours (KIP-279). One answer need not be enough: the caller truncates, subscribes
-    /// again with the epoch that is then last, and so on until the logs match. Every round removes an epoch or
-    /// ends, so this terminates.
+    /// Handles a diverging epoch from the leader (KIP-279). One round may not be enough: the caller truncates and
+    /// subscribes again with its new last epoch until the logs match. Each round removes an epoch or is the last one,
+    /// so this terminates.
     pub fn on_diverging(
         &self,
         leader_epoch: LeaderEpoch,
@@ -108,20 +117,21 @@ impl FollowerState {
     ) -> Result<FollowerAction, LeaderMessageError> {
         self.check_epoch(leader_epoch)?;
         let log_end_offset = self.offsets.log_end_offset;
-        let cut = match epochs.end_offset_for(diverging.epoch, log_end_offset) {
-            // The leader's epoch is known here too: the logs agree up to where it ends in both.
+        let truncation_offset = match epochs.end_offset_for(diverging.epoch, log_end_offset) {
+            // Both logs have this epoch. They match up to the lower of its two end offsets.
             Some(local) if local.epoch == diverging.epoch => local.end_offset.min(diverging.end_offset),
-            // It is not: what we hold under older epochs may agree, and what is newer does not.
+            // This log lacks the epoch. Its older epochs may match, and its newer ones cannot.
             Some(local) => local.end_offset,
             None => diverging.end_offset,
         };
-        if cut < self.offsets.log_start_offset {
-            return Ok(FollowerAction::RestartAt(cut));
+        if truncation_offset < self.offsets.log_start_offset {
+            return Ok(FollowerAction::RestartAt(truncation_offset));
         }
-        Ok(FollowerAction::TruncateTo(cut.min(log_end_offset)))
+        Ok(FollowerAction::TruncateTo(truncation_offset.min(log_end_offset)))
     }
 
-    /// The leader's log does not contain our end, or the leader has never heard of our last epoch.
+    /// Handles an out-of-range response: the leader's log does not contain this log's end offset, or the leader does
+    /// not know this log's last epoch.
     pub fn on_out_of_range(
         &self,
         leader_epoch: LeaderEpoch,
@@ -138,8 +148,9 @@ impl FollowerState {
         if leader_log_end_offset < self.offsets.log_end_offset {
             return Ok(FollowerAction::TruncateTo(leader_log_end_offset));
         }
-        // Our end lies within the leader's log. An epoch is not among what a batch's CRC covers: one that nobody knows is
-        // damaged, and goes with all that is said to be written under it. Cutting nothing would be asked again for ever.
+        // The log end offset is within the leader's log, so the leader does not know the last epoch. The batch CRC does
+        // not cover the epoch, so it must be corrupt: drop all records of that epoch. Without a truncation the follower
+        // would repeat the same subscription forever.
         match epochs.latest() {
             Some(latest) if latest.start_offset <= self.offsets.log_start_offset => {
                 Ok(FollowerAction::RestartAt(leader_log_start_offset))
@@ -149,7 +160,8 @@ impl FollowerState {
         }
     }
 
-    /// The leader sent batches from `base_offset` on. Compaction leaves gaps, so they may begin beyond our end.
+    /// Checks batches that start at `base_offset`. They may start after the log end offset, because compaction leaves
+    /// gaps.
     pub fn on_batches(
         &self,
         leader_epoch: LeaderEpoch,
@@ -161,21 +173,22 @@ impl FollowerState {
             return Ok(FollowerAction::Append);
         }
         if log_start_offset == log_end_offset {
-            // The leader's log starts within a batch, as after DeleteRecords, and so did our empty log.
+            // This log is empty and starts at the leader's log start offset, which DeleteRecords put inside a batch.
             return Ok(FollowerAction::RestartAt(base_offset));
         }
         Err(LeaderMessageError::NotContiguous { log_end_offset, base_offset })
     }
 
-    /// The batches that come next were written under `epoch`. Nothing older follows a record: if our last one seems to be newer,
-    /// its epoch is damaged, which no CRC covers, and whatever is said to be written under it is cut off (trap 26).
+    /// Returns a truncation if the next batches have an older `epoch` than the last local record. Epochs never decrease
+    /// within a log, so the local epoch is corrupt, which the batch CRC cannot detect. All records of that epoch are
+    /// dropped.
     #[must_use]
-    pub fn cut_before(&self, epoch: LeaderEpoch, epochs: &EpochCache) -> Option<FollowerAction> {
+    pub fn truncation_for_older_epoch(&self, epoch: LeaderEpoch, epochs: &EpochCache) -> Option<FollowerAction> {
         let last = epochs.epoch_of(self.offsets.log_end_offset.plus(-1)).filter(|last| epoch < *last)?;
         Some(FollowerAction::TruncateTo(epochs.start_offset_of(last)?))
     }
 
-    /// The leader told its high watermark and log start, with batches or alone (trap 17).
+    /// Applies the leader's high watermark and log start offset. The leader sends them with batches or alone.
     pub fn on_leader_offsets(
         &mut self,
         leader_epoch: LeaderEpoch,
@@ -189,7 +202,7 @@ impl FollowerState {
             self.offsets.high_watermark = high_watermark;
             actions.push(FollowerAction::AdvanceHighWatermark(high_watermark));
         }
-        // Retention here may have been quicker, and a start must never go back (trap 19).
+        // Local retention may be ahead of the leader's, and the log start offset must not decrease.
         let log_start_offset = leader_log_start_offset.min(self.offsets.high_watermark);
         if self.offsets.log_start_offset < log_start_offset && !mutation::is_off("trap-19") {
             self.offsets.log_start_offset = log_start_offset;
@@ -199,31 +212,31 @@ impl FollowerState {
         Ok(actions)
     }
 
-    /// The local log grew.
+    /// Records an append to the local log.
     pub fn on_appended(&mut self, log_end_offset: Offset) {
         assert!(self.offsets.log_end_offset <= log_end_offset, "an append never shrinks a log");
         self.offsets.log_end_offset = log_end_offset;
     }
 
-    /// The local log is on disk up to `durable_offset`.
+    /// Records that the local log is flushed up to `durable_offset`.
     pub fn on_flushed(&mut self, durable_offset: Offset) {
         self.offsets.durable_offset = self.offsets.durable_offset.max(durable_offset.min(self.offsets.log_end_offset));
     }
 
-    /// The log was cut. Returns whether committed records went, which only an unclean election can cause.
+    /// Records a truncation. Returns whether it removed committed records, which only an unclean election can cause.
     pub fn on_truncated(&mut self, log_end_offset: Offset) -> bool {
         let lost_committed = log_end_offset < self.offsets.high_watermark;
         self.offsets.log_end_offset = log_end_offset;
         self.offsets.durable_offset = self.offsets.durable_offset.min(log_end_offset);
         self.offsets.high_watermark = self.offsets.high_watermark.min(log_end_offset);
-        // A cut within the first batch takes the start down with it.
+        // Truncation removes whole batches, so it can end below a log start offset that was inside a batch.
         self.offsets.log_start_offset = self.offsets.log_start_offset.min(log_end_offset);
         self.check_invariants();
         lost_committed
     }
 
-    /// The log was replaced by an empty one.
-    pub fn on_restarted(&mut self, log_start_offset: Offset) {
+    /// Records that the log was replaced by an empty one.
+    pub fn on_reset(&mut self, log_start_offset: Offset) {
         self.offsets = LogOffsets {
             log_start_offset,
             high_watermark: log_start_offset,
@@ -232,7 +245,7 @@ impl FollowerState {
         };
     }
 
-    /// The log's start moved by retention of our own.
+    /// Records that local retention raised the log start offset.
     pub fn on_log_start_advanced(&mut self, log_start_offset: Offset) {
         self.offsets.log_start_offset = self.offsets.log_start_offset.max(log_start_offset);
         self.check_invariants();

@@ -1,19 +1,38 @@
-//! A leader's view of one partition: who is in sync, and how far everything is committed.
+//! The leader's state of one partition: the high watermark and the ISR.
+//!
+//! The invariant behind both is that every replica which the controller may elect without loss has every committed
+//! record.
+//!
+//! # High watermark
+//! The high watermark is the lowest acknowledged offset of the *maximal ISR*: the committed ISR plus the members of a
+//! pending ISR change. A replica's acknowledged offset is its flushed offset in `flush` mode, and its log end offset in
+//! `page-cache` mode.
+//!
+//! # ISR changes
+//! The leader only proposes changes (AlterPartition), one at a time. The controller accepts one if the partition epoch
+//! still matches, and the leader applies it when it arrives in a metadata image. Until then the controller may have
+//! either ISR, so the leader waits for the members of both (KIP-497).
+//!
+//! # Eligible leader replicas (ELR, KIP-966)
+//! The high watermark does not advance while the committed ISR is smaller than `min.insync.replicas`. A replica that
+//! leaves such an ISR therefore still has every committed record. The controller keeps it in the ELR, and can elect it
+//! if the ISR becomes empty. The controller maintains the ELR. The leader's part is to hold back the high watermark,
+//! and to make DeleteRecords wait for ELR members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use vltava_types::Durability;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, mutation};
 
-use crate::cut_off::CutOff;
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::fencing::{FencingError, check_leader_epoch};
+use crate::isolated::IsolatedBroker;
 
-/// The settings that bear on commitment.
+/// The settings that determine when a record is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicationConfig {
     pub durability: Durability,
-    /// `min.insync.replicas`. Never asks for more replicas than the partition has.
+    /// `min.insync.replicas`. The effective value is capped at [`PartitionAssignment::filled_replicas`].
     pub min_in_sync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub lag_time_max_ms: i64,
@@ -26,28 +45,28 @@ pub struct ReplicationConfig {
 pub struct LogOffsets {
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
-    /// Everything below is on disk.
+    /// All records below this offset are flushed.
     pub durable_offset: Offset,
     pub log_end_offset: Offset,
 }
 
-/// What the controller decided about a partition.
+/// The partition's state in the metadata image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionAssignment {
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
-    /// Who may be elected besides the ISR, without following this leader before: the ELR, and whoever is last known eligible
-    /// (KIP-966).
+    /// The replicas outside the ISR that the controller may elect even if they never follow this leader: the ELR and
+    /// the last known ELR (KIP-966).
     pub other_candidates: Vec<BrokerId>,
-    /// Replicas that a reassignment takes away as soon as they follow this leader.
+    /// The replicas that a reassignment removes as soon as they have subscribed to this leader.
     pub removing_replicas: Vec<BrokerId>,
-    /// How many replicas there are without those that are still being filled: `min.insync.replicas` asks for no more.
+    /// The number of replicas, without new ones that a reassignment is still filling. It caps `min.insync.replicas`.
     pub filled_replicas: usize,
 }
 
-/// What the controller says of a broker that hosts a replica.
+/// The registration of a broker that hosts a replica, from the metadata image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerStatus {
     pub broker_epoch: BrokerEpoch,
@@ -55,13 +74,14 @@ pub struct BrokerStatus {
     pub in_controlled_shutdown: bool,
 }
 
-/// What the owner of a [`LeaderState`] has to do next.
+/// An action that the owner of a [`LeaderState`] must execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderAction {
-    /// Complete produces and wake readers and followers: everything below is committed now.
+    /// All records below this offset are now committed. Complete the waiting produce requests, and wake readers and
+    /// followers.
     AdvanceHighWatermark(Offset),
-    /// Ask the controller. What it accepts comes into force with the image that brings it ([`LeaderState::on_image`]); report
-    /// any other answer by [`LeaderState::on_isr_rejected`].
+    /// Send this AlterPartition request. An accepted change is applied by [`LeaderState::on_image`]. Report any other
+    /// outcome to [`LeaderState::on_isr_rejected`].
     ProposeIsr(IsrProposal),
 }
 
@@ -69,7 +89,7 @@ pub enum LeaderAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
     pub leader_epoch: LeaderEpoch,
-    /// The compare-and-set key: the state that this proposal builds upon.
+    /// The compare-and-set key: the epoch of the partition state that this proposal changes.
     pub partition_epoch: PartitionEpoch,
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
 }
@@ -80,38 +100,42 @@ impl IsrProposal {
     }
 }
 
-/// A follower asks to be sent everything from `fetch_offset` on.
+/// A follower's request to receive all records from `fetch_offset` on. It corresponds to the first follower Fetch of a
+/// leader epoch in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerSubscription {
     pub follower: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// Counts the streams that the follower has opened since it was started: what is left in an earlier one comes late.
+    /// The number of the follower's stream, which increases while its process runs. It identifies delayed messages from
+    /// an earlier stream.
     pub stream: u64,
     pub leader_epoch: LeaderEpoch,
-    /// The follower's log end.
+    /// The follower's log end offset.
     pub fetch_offset: Offset,
     /// The epoch of the follower's last record, or [`LeaderEpoch::NONE`] if it has none.
     pub last_fetched_epoch: LeaderEpoch,
-    /// Everything below is on the follower's disk.
+    /// The follower has flushed all records below this offset.
     pub durable_offset: Offset,
-    /// What lies below is gone there, even after a crash.
+    /// The follower's checkpointed log start offset. Records below it stay deleted after a crash.
     pub log_start_offset: Offset,
-    /// Where its log begins, if it does not know that it has deleted what lies below; otherwise 0.
+    /// The follower's first offset if its log starts later than its checkpoint says, so that it may have lost the
+    /// records below. Otherwise 0.
     pub missing_below: Offset,
 }
 
 /// How a follower's log relates to the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchPosition {
-    /// The logs agree up to the fetch offset: send from there.
+    /// The logs match up to the fetch offset, and the leader sends from there.
     Matches,
-    /// The follower has records that the leader has not: it truncates and asks again (KIP-595's diverging epoch).
+    /// The follower has records that the leader lacks. It truncates and subscribes again (the diverging epoch of
+    /// KIP-595).
     Diverging(EpochEndOffset),
-    /// The fetch offset lies outside of the leader's log, and epochs do not tell where the logs part.
+    /// The fetch offset is outside the leader's log, or the leader does not know the follower's last epoch.
     OutOfRange { log_start_offset: Offset, log_end_offset: Offset },
 }
 
-/// Why a follower's message is refused.
+/// Why the leader rejects a follower's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FollowerError {
     #[error(transparent)]
@@ -120,18 +144,18 @@ pub enum FollowerError {
     NotAReplica(BrokerId),
     #[error("broker epoch {found} is older than {current}")]
     StaleBrokerEpoch { current: BrokerEpoch, found: BrokerEpoch },
-    #[error("broker {0} has subscribed in a later stream")]
+    #[error("broker {0} has already subscribed in a newer stream")]
     EarlierStream(BrokerId),
-    #[error("broker {0} was proposed for the ISR with records that it has lost since")]
+    #[error("broker {0} has lost records since it was proposed for the ISR")]
     Proposed(BrokerId),
     #[error("broker {0} acknowledged before it subscribed")]
     NotSubscribed(BrokerId),
-    #[error("acknowledged offsets are not below the log end {log_end_offset}")]
+    #[error("acknowledged offsets must satisfy durable offset <= log end offset <= {log_end_offset}")]
     AheadOfLeader { log_end_offset: Offset },
 }
 
 impl FollowerError {
-    /// The error under Kafka's number.
+    /// The Kafka error code.
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {
@@ -148,40 +172,40 @@ impl FollowerError {
 
 /// The committed ISR is smaller than `min.insync.replicas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{in_sync} replicas are in sync where {required} are required")]
+#[error("the ISR size {in_sync} is below the required minimum of {required}")]
 pub struct NotEnoughReplicas {
     pub in_sync: usize,
     pub required: usize,
 }
 
-/// The high watermark of a new leader may still lie behind what earlier leaders committed (KIP-207).
+/// A new leader's high watermark may still be lower than the previous leader's (KIP-207).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the high watermark has not yet reached the start of this leader epoch")]
 pub struct OffsetNotAvailable;
 
-/// Whether a produce with acks=all may be answered.
+/// The state of an acks=all produce request after its append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckState {
     Pending,
     Committed,
-    /// Committed, but the ISR has shrunk below the minimum since the append: the outcome may not last (trap 16).
+    /// Committed, but the ISR has since shrunk below `min.insync.replicas`, so the records may have too few copies.
     NotEnoughReplicas,
 }
 
-/// What a failed AlterPartition tells.
+/// What the leader does after a failed AlterPartition request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrRejection {
-    /// Certainly not applied: go back to the committed ISR.
+    /// The controller did not apply the change. The leader returns to the committed ISR.
     NotApplied,
-    /// The partition has moved on or is gone: the next image says how. Until then the proposal may have been applied
-    /// by an earlier attempt, and the maximal ISR stays in force.
+    /// The partition has changed or was deleted. An earlier attempt may have applied the proposal, so the leader keeps
+    /// using the maximal ISR until the next image.
     AwaitImage,
-    /// It is not known whether it was applied: send the same again.
+    /// The outcome is unknown. The leader sends the same proposal again.
     Retry,
 }
 
 impl IsrRejection {
-    /// What a code from the controller means; `None` is a call that got no answer.
+    /// Classifies the controller's error code. `None` means that no response arrived.
     #[must_use]
     pub const fn from_code(code: Option<ErrorCode>) -> Self {
         match code {
@@ -199,57 +223,58 @@ impl IsrRejection {
     }
 }
 
-/// A leader's view of one partition, for one leader epoch. Owns no file, socket or clock.
+/// The leader's state of one partition, for one leader epoch. Owns no file, socket or clock.
 ///
-/// Times are in milliseconds of any clock that never goes back.
+/// Times are milliseconds of any monotonic clock.
 ///
 /// Invariants: `log_start_offset <= high_watermark <= log_end_offset`; `durable_offset <= log_end_offset`; the high
-/// watermark never goes back; this broker is in the ISR.
+/// watermark never decreases; this broker is in the ISR.
 #[derive(Clone, Debug)]
 pub struct LeaderState {
     broker_id: BrokerId,
     assignment: PartitionAssignment,
-    /// The log end when this leadership began. A high watermark below it may lie behind what was committed (trap 5).
+    /// The log end offset at the election. Earlier leaders may have committed anything below it.
     leader_epoch_start_offset: Offset,
     config: ReplicationConfig,
     offsets: LogOffsets,
-    /// The ISR as the controller has it.
+    /// The committed ISR, from the last image.
     isr: BTreeSet<BrokerId>,
-    /// The change proposed to the controller, until an image tells what came of it or it was certainly refused; at most one
-    /// is in flight (trap 7).
+    /// The pending ISR change; there is at most one. It stays pending until an image has a newer partition epoch or the
+    /// controller definitely rejects it.
     proposed: Option<IsrProposal>,
     brokers: BTreeMap<BrokerId, BrokerStatus>,
-    /// One for each replica but this one.
+    /// All replicas except this one.
     followers: BTreeMap<BrokerId, FollowerProgress>,
 }
 
-/// What is known of one follower in this leader epoch.
+/// What the leader knows of one follower in this leader epoch.
 #[derive(Clone, Copy, Debug, Default)]
 struct FollowerProgress {
-    /// `None` until it has subscribed in this leader epoch with a log that matches ours (trap 8).
+    /// `None` until the follower has subscribed in this leader epoch with a log that matches the leader's.
     stored: Option<StoredOffsets>,
-    /// The registration and the stream in which it subscribed last.
+    /// The broker epoch and stream number of its latest subscription.
     last_stream: (BrokerEpoch, u64),
-    /// Its stream stands. One that is gone may have lost what it acknowledged.
+    /// Whether its subscription is open. Without one, the follower may have lost records that it acknowledged.
     is_subscribed: bool,
-    /// The last time it held everything that the leader had at that time.
+    /// The latest time at which the leader's log end offset was one that the follower has acknowledged by now.
     last_caught_up_ms: i64,
-    /// A log end of ours and when it was that; once acknowledged, the follower was caught up as of then.
-    mark: Option<(Offset, i64)>,
+    /// A log end offset of the leader, and the time of that sample. Once the follower acknowledges the offset, it
+    /// counts as caught up as of that time. This keeps it in sync under continuous appends.
+    end_offset_sample: Option<(Offset, i64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct StoredOffsets {
     broker_epoch: BrokerEpoch,
-    /// As the follower acknowledged it: if its own mode is to flush, all of this is on disk.
+    /// The acknowledged end offset. If the follower is in `flush` mode, all records below it are flushed.
     log_end_offset: Offset,
     durable_offset: Offset,
     log_start_offset: Offset,
 }
 
 impl LeaderState {
-    /// Leadership begins. The caller has assigned the epoch to the log end in its epoch cache, and keeps the high
-    /// watermark that it had as a follower or read from the checkpoint (trap 5).
+    /// Starts a leader epoch. The caller has already added the epoch to its epoch cache at the log end offset. It
+    /// passes the high watermark that it had as a follower or read from the checkpoint.
     #[must_use]
     pub fn new(
         broker_id: BrokerId,
@@ -270,7 +295,7 @@ impl LeaderState {
             followers: BTreeMap::new(),
             assignment,
         };
-        state.followers = state.fresh_followers(now_ms);
+        state.followers = state.initial_followers(now_ms);
         state.check_invariants();
         state
     }
@@ -295,33 +320,35 @@ impl LeaderState {
         self.offsets.high_watermark
     }
 
-    /// The ISR as the controller has it.
+    /// The committed ISR, from the last image.
     #[must_use]
     pub const fn isr(&self) -> &BTreeSet<BrokerId> {
         &self.isr
     }
 
-    /// Everybody whom the controller may take for in sync: the committed ISR and the proposed one (KIP-497).
+    /// Every replica that the controller may have in the ISR: the committed ISR and the proposed one (KIP-497).
     pub fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let proposed = self.proposed.iter().flat_map(IsrProposal::members).filter(|id| !self.isr.contains(id));
         self.isr.iter().copied().chain(proposed)
     }
 
-    /// Whether a change is proposed of which it is not known yet what came of it.
+    /// Whether an ISR change is pending.
     #[must_use]
     pub const fn has_proposal(&self) -> bool {
         self.proposed.is_some()
     }
 
-    /// A follower's log end and durable offset, if it follows in this epoch.
+    /// A follower's log end offset and durable offset, if it has subscribed in this leader epoch.
     #[must_use]
     pub fn follower_offsets(&self, follower: BrokerId) -> Option<(Offset, Offset)> {
         let stored = self.followers.get(&follower)?.stored?;
         Some((stored.log_end_offset, stored.durable_offset))
     }
 
-    /// The followers in the ISR whose streams stand and from which `offset` can be read, as far as is known, each with its log
-    /// end. Retention is each replica's own: a consumer that were sent to one whose log begins later would come back for ever.
+    /// The subscribed in-sync followers whose last reported log range contains `offset`, with their log end offsets.
+    ///
+    /// Each replica runs retention on its own. A consumer that was redirected to a follower with a higher log start
+    /// offset would be sent back and forth forever.
     pub fn followers_with(&self, offset: Offset) -> impl Iterator<Item = (BrokerId, Offset)> + '_ {
         self.followers.iter().filter(|(id, follower)| self.isr.contains(id) && follower.is_subscribed).filter_map(
             move |(id, follower)| {
@@ -331,8 +358,8 @@ impl LeaderState {
         )
     }
 
-    /// The high watermark as the partition's latest offset, once nothing that earlier leaders committed can lie above
-    /// it: a client must never see it go back (trap 5).
+    /// The high watermark, for ListOffsets. Fails until it has reached the start of this leader epoch. Before that it
+    /// may be lower than the previous leader's, and a client must never see it decrease.
     pub fn latest_offset(&self) -> Result<Offset, OffsetNotAvailable> {
         if self.offsets.high_watermark < self.leader_epoch_start_offset && !mutation::is_off("trap-5") {
             return Err(OffsetNotAvailable);
@@ -340,19 +367,18 @@ impl LeaderState {
         Ok(self.offsets.high_watermark)
     }
 
-    /// Fences a request by the leader epoch that its sender believes in; `None` does not ask (trap 3).
+    /// Rejects a request that carries another leader epoch (KIP-320). `None` skips the check.
     pub fn check_leader_epoch(&self, requested: Option<LeaderEpoch>) -> Result<(), FencingError> {
         check_leader_epoch(requested, self.assignment.leader_epoch)
     }
 
-    /// Whether a produce with acks=all may be appended (trap 16).
+    /// Checks `min.insync.replicas` against the committed ISR. An acks=all produce must pass this before its append.
     pub fn check_min_in_sync_replicas(&self) -> Result<(), NotEnoughReplicas> {
         let (in_sync, required) = (self.isr.len(), self.required_in_sync_replicas());
         if in_sync < required { Err(NotEnoughReplicas { in_sync, required }) } else { Ok(()) }
     }
 
-    /// How many members the ISR has beyond `min.insync.replicas`: at zero the next one to go stops acks=all, below zero it
-    /// is refused.
+    /// The ISR size minus `min.insync.replicas`. While it is negative, acks=all is rejected.
     #[must_use]
     pub fn spare_in_sync_replicas(&self) -> isize {
         self.isr.len().cast_signed() - self.required_in_sync_replicas().cast_signed()
@@ -364,7 +390,7 @@ impl LeaderState {
         !self.followers.is_empty()
     }
 
-    /// The followers that follow in this epoch, each with how many offsets it has yet to store.
+    /// The lag in offsets of each follower that has subscribed in this leader epoch.
     pub fn follower_lags(&self) -> impl Iterator<Item = (BrokerId, i64)> + '_ {
         self.followers.iter().filter_map(|(id, follower)| {
             let stored = follower.stored?.log_end_offset;
@@ -372,13 +398,13 @@ impl LeaderState {
         })
     }
 
-    /// While the controller is silent: whether acks=all is refused for want of replicas. Whoever may be in the ISR counts.
+    /// Applies [`IsolatedBroker::too_few_alive`] to the maximal ISR. For a leader whose session has expired.
     #[must_use]
-    pub fn too_few_alive(&self, cut_off: &CutOff, now_ms: i64) -> Option<NotEnoughReplicas> {
-        cut_off.too_few_alive(self.maximal_isr(), self.required_in_sync_replicas(), now_ms)
+    pub fn too_few_alive(&self, isolated: &IsolatedBroker, now_ms: i64) -> Option<NotEnoughReplicas> {
+        isolated.too_few_alive(self.maximal_isr(), self.required_in_sync_replicas(), now_ms)
     }
 
-    /// Whether a produce with acks=all that ends at `end_offset` may be answered.
+    /// The state of an acks=all produce whose records end at `end_offset`.
     #[must_use]
     pub fn ack_state(&self, end_offset: Offset) -> AckState {
         if self.offsets.high_watermark < end_offset {
@@ -390,41 +416,41 @@ impl LeaderState {
         }
     }
 
-    /// The local log grew.
+    /// Records an append to the local log.
     pub fn on_appended(&mut self, log_end_offset: Offset, now_ms: i64) -> Vec<LeaderAction> {
         assert!(self.offsets.log_end_offset <= log_end_offset, "a leader's log never shrinks");
         for follower in self.followers.values_mut() {
-            // Who had everything until this moment was caught up until this moment; an idle partition's followers
-            // say nothing, and must not look late because of that.
+            // A follower that had every record was caught up until now. Followers of an idle partition send nothing,
+            // and must not count as lagging because of that.
             if follower.acknowledged(self.config.durability) == Some(self.offsets.log_end_offset) {
                 follower.last_caught_up_ms = now_ms;
-                follower.mark = Some((log_end_offset, now_ms));
+                follower.end_offset_sample = Some((log_end_offset, now_ms));
             }
         }
         self.offsets.log_end_offset = log_end_offset;
         self.advance_high_watermark(now_ms)
     }
 
-    /// The local log is on disk up to `durable_offset`.
+    /// Records that the local log is flushed up to `durable_offset`.
     pub fn on_flushed(&mut self, durable_offset: Offset, now_ms: i64) -> Vec<LeaderAction> {
         self.offsets.durable_offset = self.offsets.durable_offset.max(durable_offset.min(self.offsets.log_end_offset));
         self.advance_high_watermark(now_ms)
     }
 
-    /// The log's start moved, by retention or DeleteRecords. Never beyond the high watermark.
+    /// Records that retention or DeleteRecords raised the log start offset. It must not exceed the high watermark.
     pub fn on_log_start_advanced(&mut self, log_start_offset: Offset) {
         self.offsets.log_start_offset = self.offsets.log_start_offset.max(log_start_offset);
         self.check_invariants();
     }
 
-    /// Whether the ISR names this run of the follower's broker, and not one before it.
+    /// Whether the follower is in the ISR and `broker_epoch` is its current registration.
     #[must_use]
     pub fn is_in_sync(&self, follower: BrokerId, broker_epoch: BrokerEpoch) -> bool {
         self.isr.contains(&follower)
             && self.brokers.get(&follower).is_some_and(|status| status.broker_epoch == broker_epoch)
     }
 
-    /// A follower wants to follow. If the logs match, it counts from now on with the offsets it reported.
+    /// Handles a subscription. If the follower's log matches the leader's, its reported offsets count from now on.
     pub fn on_subscribe(
         &mut self,
         subscription: &FollowerSubscription,
@@ -435,7 +461,7 @@ impl LeaderState {
         let Some(progress) = self.followers.get_mut(&subscription.follower) else {
             return Err(FollowerError::NotAReplica(subscription.follower));
         };
-        // What comes late tells of a log that may be another one by now (trap 10).
+        // A delayed subscription describes a log that may have been wiped or reset since (KIP-903).
         let (current, stream) = progress.last_stream;
         let found = subscription.broker_epoch;
         if found < current {
@@ -445,10 +471,11 @@ impl LeaderState {
             return Err(FollowerError::EarlierStream(subscription.follower));
         }
         progress.last_stream = (found, subscription.stream);
-        // It was damaged and begins anew. The controller refuses it for as long as we have not answered it here, and might let
-        // it in afterwards.
-        let named = (subscription.follower, subscription.broker_epoch);
-        let is_proposed = self.proposed.as_ref().is_some_and(|proposal| proposal.new_isr.contains(&named));
+        // A follower in the pending ISR change may have reset a corrupt log since. The controller rejects the change
+        // only while the follower reports the replica offline, which it does until this subscription succeeds.
+        // Accepting the subscription now could let the change admit an empty replica.
+        let member = (subscription.follower, subscription.broker_epoch);
+        let is_proposed = self.proposed.as_ref().is_some_and(|proposal| proposal.new_isr.contains(&member));
         let has_lost_records = subscription.fetch_offset < self.offsets.high_watermark;
         if is_proposed && has_lost_records && !self.isr.contains(&subscription.follower) {
             return Err(FollowerError::Proposed(subscription.follower));
@@ -456,11 +483,12 @@ impl LeaderState {
         let position = fetch_position(epochs, self.offsets, subscription.fetch_offset, subscription.last_fetched_epoch);
         progress.is_subscribed = position == FetchPosition::Matches;
         if position != FetchPosition::Matches {
-            // What it holds beyond the divergence is not ours and must not count.
+            // Its records beyond the divergence are not the leader's, so its offsets must not count.
             progress.stored = None;
             return Ok((position, vec![]));
         }
-        // The follower's mode may be another one than ours. If it counts more than what is on disk, it acknowledges that next.
+        // Count only flushed records, because the follower's durability mode may differ from the leader's. A follower
+        // in `page-cache` mode acknowledges the rest next.
         let durable_offset = subscription.durable_offset.min(subscription.fetch_offset);
         progress.stored = Some(StoredOffsets {
             broker_epoch: subscription.broker_epoch,
@@ -471,8 +499,8 @@ impl LeaderState {
         Ok((position, self.on_progress(subscription.follower, now_ms)))
     }
 
-    /// A follower of this epoch has stored everything below `log_end_offset` in the sense of its own mode, and flushed what is
-    /// below `durable_offset`.
+    /// Handles an acknowledgement. The follower has stored all records below `log_end_offset` as its own durability
+    /// mode requires, and has flushed those below `durable_offset`.
     pub fn on_acknowledged(
         &mut self,
         follower: BrokerId,
@@ -493,7 +521,7 @@ impl LeaderState {
         Ok(self.on_progress(follower, now_ms))
     }
 
-    /// What lies below is gone from a follower's log, even after a crash.
+    /// Records a follower's checkpointed log start offset.
     pub fn on_follower_log_start(&mut self, follower: BrokerId, log_start_offset: Offset) -> Result<(), FollowerError> {
         let Some(progress) = self.followers.get_mut(&follower) else {
             return Err(FollowerError::NotAReplica(follower));
@@ -503,9 +531,12 @@ impl LeaderState {
         Ok(())
     }
 
-    /// The least log start among the replicas that may lead without following this one before, of which `own` is this one's:
-    /// no election brings back what lies below (trap 19). These are the replicas on live brokers, and the other candidates,
-    /// who may be away. `None` as long as one of them has not said where its log starts.
+    /// The lowest log start offset among the replicas that may become leader, where `own` is this replica's.
+    /// DeleteRecords waits for it, so that no election brings deleted records back.
+    ///
+    /// These are the replicas on unfenced brokers, plus the ELR and the last known ELR even if they are down. Any other
+    /// replica must catch up with this leader before it can be elected. Returns `None` until all of them have reported
+    /// their log start offsets.
     #[must_use]
     pub fn low_watermark(&self, own: Offset) -> Option<Offset> {
         let counts = |id: &BrokerId| {
@@ -515,28 +546,30 @@ impl LeaderState {
         counting.try_fold(own, |least, follower| Some(least.min(follower.stored?.log_start_offset)))
     }
 
-    /// What lies below is on the disk of every replica, in sync or not. Compaction forgets no deletion that one of them has yet
-    /// to hear of: it would hold what was deleted, and bring it back as a leader. Zero as long as one of them has not spoken in
-    /// this epoch.
+    /// The offset below which every replica, in sync or not, has flushed all records. It is 0 until every follower has
+    /// subscribed in this leader epoch.
+    ///
+    /// Compaction keeps the tombstones from this offset on. A replica that missed one would keep the deleted record,
+    /// and serve it again as leader.
     #[must_use]
     pub fn replicated_offset(&self) -> Offset {
         let stored = |follower: &FollowerProgress| follower.stored.map_or(Offset(0), |stored| stored.durable_offset);
         self.followers.values().map(stored).fold(self.offsets.log_end_offset, Offset::min)
     }
 
-    /// A follower's stream is gone. What it acknowledged keeps counting as long as it is in the ISR, but does not let it
-    /// in.
-    pub fn on_left(&mut self, follower: BrokerId) {
+    /// Records that a follower's subscription has ended. If it is in the ISR, its acknowledged offsets still count.
+    /// Otherwise it cannot join until it subscribes again.
+    pub fn on_unsubscribed(&mut self, follower: BrokerId) {
         if let Some(progress) = self.followers.get_mut(&follower) {
             progress.is_subscribed = false;
         }
     }
 
-    /// What an image says of the partition, which has no new leader epoch; also how an accepted proposal comes into force.
+    /// Applies a metadata image with the same leader epoch. This is also how an accepted ISR change takes effect.
     ///
-    /// All of it counts from the same moment on, because the controller has decided one by the other. Who leaves an ISR that
-    /// is below the minimum stays a candidate: a leader that had the smaller ISR only would commit by the old minimum what the
-    /// candidate lacks (trap 6), or not wait for it to delete records (trap 19).
+    /// The ISR, the ELR and the configs are applied together, because the controller derives the ELR from the ISR and
+    /// `min.insync.replicas`. A leader that combined the smaller ISR with an older, lower minimum would commit records
+    /// that an ELR member lacks. With an older ELR, DeleteRecords would not wait for that member.
     pub fn on_image(
         &mut self,
         assignment: PartitionAssignment,
@@ -544,9 +577,9 @@ impl LeaderState {
         config: ReplicationConfig,
         now_ms: i64,
     ) -> Vec<LeaderAction> {
-        assert_eq!(assignment.leader_epoch, self.assignment.leader_epoch, "a new leader epoch makes a new state");
+        assert_eq!(assignment.leader_epoch, self.assignment.leader_epoch, "a new leader epoch needs a new LeaderState");
         let partition_epoch = assignment.partition_epoch;
-        let is_refusal = self.assignment.partition_epoch < partition_epoch
+        let is_rejection = self.assignment.partition_epoch < partition_epoch
             && assignment == PartitionAssignment { partition_epoch, ..self.assignment.clone() };
         self.brokers = brokers;
         self.config = config;
@@ -555,7 +588,7 @@ impl LeaderState {
             self.isr = assignment.isr.iter().copied().collect();
             self.assignment = assignment;
             let known = std::mem::take(&mut self.followers);
-            self.followers = self.fresh_followers(now_ms);
+            self.followers = self.initial_followers(now_ms);
             for (id, progress) in &mut self.followers {
                 if let Some(known) = known.get(id) {
                     *progress = *known;
@@ -563,54 +596,56 @@ impl LeaderState {
             }
         }
         self.check_invariants();
-        if is_refusal {
-            // The controller has refused what was proposed, and nothing else has changed: it is proposed again with the next tick
-            // or word of the follower, or the two would go on like this as fast as they can.
+        if is_rejection {
+            // Only the partition epoch changed, which is how the controller rejects a proposal. Wait for the next tick
+            // or acknowledgement before proposing again, or the leader and the controller would spin.
             return self.advance_high_watermark(now_ms);
         }
         self.after_isr_change(now_ms)
     }
 
-    /// Brokers were registered, fenced, unfenced or began to shut down, and the partition stayed as it is.
+    /// Applies an image in which brokers were registered, fenced, unfenced or began to shut down, and the partition did
+    /// not change.
     pub fn on_brokers(&mut self, brokers: BTreeMap<BrokerId, BrokerStatus>, now_ms: i64) -> Vec<LeaderAction> {
         self.brokers = brokers;
         self.after_isr_change(now_ms)
     }
 
-    /// Settings changed, and the partition stayed as it is.
+    /// Applies new configs when the partition did not change.
     pub fn on_config(&mut self, config: ReplicationConfig, now_ms: i64) -> Vec<LeaderAction> {
         self.config = config;
         self.advance_high_watermark(now_ms)
     }
 
-    /// Time has passed: followers that lag are proposed for removal, and those that caught up for admission.
+    /// Handles a timer tick: proposes to add followers that have caught up, or to remove those that lag.
     pub fn on_tick(&mut self, now_ms: i64) -> Vec<LeaderAction> {
-        let mut actions = self.propose_movement(None, now_ms);
+        let mut actions = self.propose_expansion_or_removal(None, now_ms);
         if actions.is_empty() {
             actions = self.propose_shrinking(now_ms);
         }
-        // A replica outside of the ISR for which the high watermark waited may have become late.
+        // The high watermark may have been waiting for a replica outside the ISR that now lags.
         actions.extend(self.advance_high_watermark(now_ms));
         actions
     }
 
-    /// Whether [`LeaderState::on_tick`] can have nothing to do, however much time passes, until something else happens: who
-    /// is in the ISR has everything, and who is not could not join. An idle partition is at rest and costs no time.
+    /// Whether [`LeaderState::on_tick`] has nothing to do until another event arrives: every ISR member has all
+    /// records, and no other replica can join. An idle partition gets no timer ticks.
     #[must_use]
-    pub fn is_at_rest(&self) -> bool {
-        let leaving = &self.assignment.removing_replicas;
-        let is_settled = |(id, follower): (&BrokerId, &FollowerProgress)| {
+    pub fn is_idle(&self) -> bool {
+        let removing = &self.assignment.removing_replicas;
+        let is_idle = |(id, follower): (&BrokerId, &FollowerProgress)| {
             if self.isr.contains(id) {
                 let acknowledged = follower.acknowledged(self.config.durability);
-                acknowledged == Some(self.offsets.log_end_offset) && !leaving.contains(id)
+                acknowledged == Some(self.offsets.log_end_offset) && !removing.contains(id)
             } else {
-                (!self.is_eligible(*id) || leaving.contains(id)) && !self.stops_without_a_word(*id, follower)
+                (!self.is_isr_eligible(*id) || removing.contains(id)) && !self.is_stopping_and_unaware(*id, follower)
             }
         };
-        self.proposed.is_none() && self.followers.iter().all(is_settled)
+        self.proposed.is_none() && self.followers.iter().all(is_idle)
     }
 
-    /// A proposal that built upon `partition_epoch` failed. What has to be asked again is asked after a pause.
+    /// Handles the failure of the proposal that was based on `partition_epoch`. The caller pauses before it sends a
+    /// retry.
     pub fn on_isr_rejected(
         &mut self,
         leader_epoch: LeaderEpoch,
@@ -618,7 +653,7 @@ impl LeaderState {
         rejection: IsrRejection,
         now_ms: i64,
     ) -> Vec<LeaderAction> {
-        // Meanwhile an image decided otherwise.
+        // A newer image has already ended that proposal.
         if leader_epoch != self.assignment.leader_epoch || partition_epoch != self.assignment.partition_epoch {
             return vec![];
         }
@@ -628,7 +663,8 @@ impl LeaderState {
                 self.advance_high_watermark(now_ms)
             }
             IsrRejection::AwaitImage => vec![],
-            // Not with what is known by now: a follower that was born again since has yet to prove its log (trap 10).
+            // Resend it with the original broker epochs. A follower that has restarted since must not join before the
+            // leader has checked its log again (KIP-903).
             IsrRejection::Retry => self.proposed.iter().cloned().map(LeaderAction::ProposeIsr).collect(),
         }
     }
@@ -637,16 +673,17 @@ impl LeaderState {
         self.config.min_in_sync_replicas.min(self.assignment.filled_replicas)
     }
 
-    fn fresh_followers(&self, now_ms: i64) -> BTreeMap<BrokerId, FollowerProgress> {
+    fn initial_followers(&self, now_ms: i64) -> BTreeMap<BrokerId, FollowerProgress> {
         let others = self.assignment.replicas.iter().filter(|id| **id != self.broker_id);
-        // A member of the ISR gets the whole lag time to report. It may be the last leader, which goes on as such until it hears
-        // of this epoch or its session is over: nothing is committed without it before, or it would tell clients an
-        // earlier end than we do (trap 15). So may a broker that is stopping, which the controller has taken out of the ISR.
-        let patience_ms = (self.config.session_timeout_ms - self.config.lag_time_max_ms).max(0);
+        // An ISR member gets at least `replica.lag.time.max.ms` to subscribe, and at least one session timeout. It may
+        // be the previous leader, which serves clients until it learns of this epoch or its session expires. If records
+        // were committed without it before then, it would report a lower latest offset than this leader. The same
+        // applies to a broker in controlled shutdown, which the controller has already removed from the ISR.
+        let grace_ms = (self.config.session_timeout_ms - self.config.lag_time_max_ms).max(0);
         others
             .map(|&id| {
                 let may_have_led = self.isr.contains(&id) || self.is_stopping(id);
-                let last_caught_up_ms = if may_have_led { now_ms + patience_ms } else { i64::MIN };
+                let last_caught_up_ms = if may_have_led { now_ms + grace_ms } else { i64::MIN };
                 (id, FollowerProgress { last_caught_up_ms, ..FollowerProgress::default() })
             })
             .collect()
@@ -656,8 +693,9 @@ impl LeaderState {
         self.brokers.get(&id).is_some_and(|status| status.in_controlled_shutdown && !status.fenced)
     }
 
-    /// Whether this follower is on a broker that is stopping and may not know yet that it does not lead.
-    fn stops_without_a_word(&self, id: BrokerId, follower: &FollowerProgress) -> bool {
+    /// Whether the follower's broker is in controlled shutdown and has not subscribed yet, so that it may still act as
+    /// the leader.
+    fn is_stopping_and_unaware(&self, id: BrokerId, follower: &FollowerProgress) -> bool {
         follower.stored.is_none() && self.is_stopping(id)
     }
 
@@ -668,36 +706,38 @@ impl LeaderState {
         let acknowledged = progress.acknowledged(durability).expect("the caller stored it");
         if log_end_offset <= acknowledged {
             progress.last_caught_up_ms = progress.last_caught_up_ms.max(now_ms);
-            progress.mark = None;
+            progress.end_offset_sample = None;
         } else {
-            match progress.mark {
-                Some((marked, at_ms)) if marked <= acknowledged => {
+            match progress.end_offset_sample {
+                Some((sampled, at_ms)) if sampled <= acknowledged => {
                     progress.last_caught_up_ms = progress.last_caught_up_ms.max(at_ms);
-                    progress.mark = Some((log_end_offset, now_ms));
+                    progress.end_offset_sample = Some((log_end_offset, now_ms));
                 }
                 Some(_) => {}
-                None => progress.mark = Some((log_end_offset, now_ms)),
+                None => progress.end_offset_sample = Some((log_end_offset, now_ms)),
             }
         }
-        let mut actions = self.propose_movement(Some(follower), now_ms);
+        let mut actions = self.propose_expansion_or_removal(Some(follower), now_ms);
         actions.extend(self.advance_high_watermark(now_ms));
         actions
     }
 
     fn after_isr_change(&mut self, now_ms: i64) -> Vec<LeaderAction> {
-        let mut actions = self.propose_movement(None, now_ms);
+        let mut actions = self.propose_expansion_or_removal(None, now_ms);
         actions.extend(self.advance_high_watermark(now_ms));
         actions
     }
 
-    /// Never moves back: a consumer may have read up to the old high watermark.
+    /// Raises the high watermark to the lowest acknowledged offset of the replicas that it waits for. It never
+    /// decreases, because a consumer may have read up to it.
     fn advance_high_watermark(&mut self, now_ms: i64) -> Vec<LeaderAction> {
         if self.check_min_in_sync_replicas().is_err() && !mutation::is_off("trap-6-strict") {
-            // Strict: with fewer acknowledgements than promised, a record is not committed (KIP-966).
+            // Nothing is committed below `min.insync.replicas`, so ELR members keep having every committed record
+            // (KIP-966).
             return vec![];
         }
         let durability = self.config.durability;
-        let mut slowest = durability.acknowledged(self.offsets.log_end_offset, self.offsets.durable_offset);
+        let mut lowest = durability.acknowledged(self.offsets.log_end_offset, self.offsets.durable_offset);
         for (&id, follower) in &self.followers {
             let is_proposed = || self.proposed.iter().flat_map(IsrProposal::members).any(|member| member == id);
             let in_maximal_isr = match &self.proposed {
@@ -705,59 +745,61 @@ impl LeaderState {
                 Some(_) if mutation::is_off("trap-7") => is_proposed(),
                 _ => self.isr.contains(&id) || is_proposed(),
             };
-            // Waiting for a replica that is about to join lets it join: it must reach the high watermark for that.
-            let is_waited_for = || {
-                (self.is_eligible(id) && !mutation::is_off("trap-6") || self.stops_without_a_word(id, follower))
+            // Also wait for a caught-up follower outside the ISR: it must reach the high watermark before it can join.
+            // And wait for a stopping broker that may still act as the leader.
+            let is_awaited = || {
+                (self.is_isr_eligible(id) && !mutation::is_off("trap-6") || self.is_stopping_and_unaware(id, follower))
                     && follower.is_caught_up(&self.config, self.offsets.log_end_offset, now_ms)
             };
-            if in_maximal_isr || is_waited_for() {
-                slowest = slowest.min(follower.acknowledged(durability).unwrap_or(self.offsets.high_watermark));
+            if in_maximal_isr || is_awaited() {
+                lowest = lowest.min(follower.acknowledged(durability).unwrap_or(self.offsets.high_watermark));
             }
         }
-        if slowest <= self.offsets.high_watermark {
+        if lowest <= self.offsets.high_watermark {
             return vec![];
         }
-        self.offsets.high_watermark = slowest;
+        self.offsets.high_watermark = lowest;
         self.check_invariants();
-        vec![LeaderAction::AdvanceHighWatermark(slowest)]
+        vec![LeaderAction::AdvanceHighWatermark(lowest)]
     }
 
-    /// Proposes who may join, else who may leave.
-    fn propose_movement(&mut self, speaker: Option<BrokerId>, now_ms: i64) -> Vec<LeaderAction> {
-        let actions = self.propose_expansion(speaker, now_ms);
-        if actions.is_empty() { self.propose_release() } else { actions }
+    /// Proposes an ISR expansion if one is possible, or else the removal of reassigned replicas. `reporter` is the
+    /// follower whose message is being handled.
+    fn propose_expansion_or_removal(&mut self, reporter: Option<BrokerId>, now_ms: i64) -> Vec<LeaderAction> {
+        let actions = self.propose_expansion(reporter, now_ms);
+        if actions.is_empty() { self.propose_removal() } else { actions }
     }
 
-    /// Proposes the ISR without the replicas that a reassignment takes away, once they follow in this epoch: one of them may
-    /// have led before, and would serve clients until it hears that it does no more (trap 15).
-    fn propose_release(&mut self) -> Vec<LeaderAction> {
-        let leaving = self.assignment.removing_replicas.iter().copied();
-        let follows = |id: &BrokerId| self.followers.get(id).is_some_and(|follower| follower.stored.is_some());
-        let released: BTreeSet<BrokerId> = leaving.filter(|id| self.isr.contains(id) && follows(id)).collect();
-        if self.proposed.is_some() || released.is_empty() {
+    /// Proposes to remove the replicas that a reassignment takes away, once they have subscribed in this leader epoch.
+    /// One of them may be the previous leader, which serves clients until it learns of the election.
+    fn propose_removal(&mut self) -> Vec<LeaderAction> {
+        let removing = self.assignment.removing_replicas.iter().copied();
+        let has_subscribed = |id: &BrokerId| self.followers.get(id).is_some_and(|follower| follower.stored.is_some());
+        let removed: BTreeSet<BrokerId> = removing.filter(|id| self.isr.contains(id) && has_subscribed(id)).collect();
+        if self.proposed.is_some() || removed.is_empty() {
             return vec![];
         }
-        self.propose(self.isr.difference(&released).copied().collect())
+        self.propose(self.isr.difference(&removed).copied().collect())
     }
 
-    /// Proposes every follower that may join (trap 8), if it spoke just now or is not late: one that was removed because
-    /// it fell silent must not come back before it speaks.
-    fn propose_expansion(&mut self, speaker: Option<BrokerId>, now_ms: i64) -> Vec<LeaderAction> {
+    /// Proposes to add every follower that has reached both the high watermark and the start of this leader epoch. The
+    /// follower must also be `reporter` or caught up, so that one that was removed for not responding stays out until
+    /// it responds.
+    fn propose_expansion(&mut self, reporter: Option<BrokerId>, now_ms: i64) -> Vec<LeaderAction> {
         if self.proposed.is_some() {
             return vec![];
         }
-        let leaving = &self.assignment.removing_replicas;
+        let removing = &self.assignment.removing_replicas;
         let may_join = |(id, follower): (&BrokerId, &FollowerProgress)| {
             let acknowledged = follower.acknowledged(self.config.durability)?;
-            let holds_everything_committed = self.offsets.high_watermark.max(self.leader_epoch_start_offset)
-                <= acknowledged
+            let has_committed_records = self.offsets.high_watermark.max(self.leader_epoch_start_offset) <= acknowledged
                 || mutation::is_off("trap-8");
-            // It may have been away when DeleteRecords was answered, and would lead with what was deleted (trap 19).
-            let has_deleted_everything = self.offsets.log_start_offset <= follower.stored?.log_start_offset;
+            // The follower may have been down during a DeleteRecords. As leader it would serve the deleted records.
+            let has_reached_log_start = self.offsets.log_start_offset <= follower.stored?.log_start_offset;
             let is_alive =
-                speaker == Some(*id) || follower.is_caught_up(&self.config, self.offsets.log_end_offset, now_ms);
-            let is_complete = holds_everything_committed && has_deleted_everything;
-            let is_wanted = !self.isr.contains(id) && !leaving.contains(id) && self.is_eligible(*id);
+                reporter == Some(*id) || follower.is_caught_up(&self.config, self.offsets.log_end_offset, now_ms);
+            let is_complete = has_committed_records && has_reached_log_start;
+            let is_wanted = !self.isr.contains(id) && !removing.contains(id) && self.is_isr_eligible(*id);
             (is_complete && is_alive && is_wanted).then_some(*id)
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
@@ -767,7 +809,7 @@ impl LeaderState {
         self.propose(self.isr.union(&joining).copied().collect())
     }
 
-    /// Proposes the ISR without those that were not caught up for too long.
+    /// Proposes to remove the followers that have not been caught up for `replica.lag.time.max.ms`.
     fn propose_shrinking(&mut self, now_ms: i64) -> Vec<LeaderAction> {
         if self.proposed.is_some() {
             return vec![];
@@ -791,13 +833,14 @@ impl LeaderState {
     }
 
     fn proposal(&self, isr: &BTreeSet<BrokerId>) -> IsrProposal {
-        // A follower is named with the epoch under which it proved its log, so that a later incarnation of it, which
-        // may have lost that log, is not let in (KIP-903). One that has not spoken in this leader epoch was let in by
-        // the controller under the epoch in our image.
+        // Use the broker epoch under which the follower's log was checked. The controller then rejects a later
+        // incarnation, which may have lost that log (KIP-903). A member that has not subscribed in this leader epoch is
+        // in the ISR under the broker epoch of the current image.
         let with_epoch = |&id: &BrokerId| {
-            let proved = self.followers.get(&id).and_then(|follower| follower.stored).map(|stored| stored.broker_epoch);
+            let checked =
+                self.followers.get(&id).and_then(|follower| follower.stored).map(|stored| stored.broker_epoch);
             let registered = self.brokers.get(&id).map(|status| status.broker_epoch);
-            (id, proved.or(registered).unwrap_or(BrokerEpoch::NONE))
+            (id, checked.or(registered).unwrap_or(BrokerEpoch::NONE))
         };
         IsrProposal {
             leader_epoch: self.assignment.leader_epoch,
@@ -806,8 +849,9 @@ impl LeaderState {
         }
     }
 
-    /// Whether the controller would let this follower into the ISR, as far as we know (traps 9 and 10).
-    fn is_eligible(&self, id: BrokerId) -> bool {
+    /// Whether the follower is subscribed and the controller would accept it into the ISR: its broker is unfenced, not
+    /// stopping (KIP-841), and registered with the epoch of the subscription (KIP-903). This is unrelated to the ELR.
+    fn is_isr_eligible(&self, id: BrokerId) -> bool {
         let Some(status) = self.brokers.get(&id) else { return false };
         let Some(follower) = self.followers.get(&id).filter(|follower| follower.is_subscribed) else { return false };
         let Some(stored) = follower.stored else { return false };
@@ -832,8 +876,8 @@ impl FollowerProgress {
     }
 }
 
-/// Compares a fetch position with a log (KIP-279, KIP-595): the asker's log matches if its last epoch is known here and
-/// did not end before the fetch offset.
+/// Checks a fetcher's position against this log (KIP-279, KIP-595). The logs match if this log knows the fetcher's last
+/// epoch, and that epoch does not end before the fetch offset.
 #[must_use]
 pub fn fetch_position(
     epochs: &EpochCache,

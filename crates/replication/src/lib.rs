@@ -1,24 +1,34 @@
-//! Replication of one partition, as pure decisions: the high watermark, the in-sync replica set, leader epochs,
-//! truncation and producer state.
+//! The replication logic of one partition: the high watermark, the in-sync replicas (ISR), leader epochs, truncation
+//! and producer state.
 //!
-//! Nothing here reads a clock, a file or a socket: times and facts come in as arguments, and what has to be done goes
-//! out as a list of actions. The rules are Kafka's, with the corrections of KIP-101, 279, 320, 497, 841, 903 and 966.
+//! Nothing here reads a clock, a file or a socket. Times and events are arguments, and the results are actions for the
+//! caller to execute. The rules are Kafka's, including KIP-101, 279, 320, 497, 841, 903 and 966; see
+//! docs/replication-rules.md.
+//!
+//! One thing differs from Kafka: followers do not poll with Fetch. A follower subscribes once per leader epoch with its
+//! log end offset and last epoch. The leader then pushes batches, and the follower acknowledges the offsets that it has
+//! stored.
+//!
+//! Start with [`LeaderState`] and [`FollowerState`].
 
+mod compat;
 mod completeness;
-mod cut_off;
 mod epoch_cache;
 mod fencing;
 mod follower;
+mod isolated;
 mod leader;
 mod producer_states;
-mod resumption;
+mod sequence_gaps;
 mod transaction_gate;
 
+#[allow(deprecated)]
+pub use compat::{CutOff, MAX_SIGHTING_AGE_MS, Resumption, Sighting, Sign};
 pub use completeness::{Completeness, Incomplete};
-pub use cut_off::{CutOff, MAX_SIGHTING_AGE_MS, Sighting, Sign};
 pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};
 pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
+pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
     AckState, BrokerStatus, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrProposal, IsrRejection,
     LeaderAction, LeaderState, LogOffsets, NotEnoughReplicas, OffsetNotAvailable, PartitionAssignment,
@@ -28,5 +38,5 @@ pub use producer_states::{
     ActiveProducer, CompletedTransaction, Duplicate, LastRecord, ProducerBatch, ProducerSnapshotEntry, ProducerStates,
     RETAINED_BATCHES, SequenceCheck, SequenceError, TransactionMarker,
 };
-pub use resumption::Resumption;
+pub use sequence_gaps::SequenceGapTracker;
 pub use transaction_gate::{TransactionError, TransactionGate, VerificationGuard};

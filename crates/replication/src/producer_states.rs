@@ -1,15 +1,16 @@
-//! What each idempotent producer last wrote to one partition (KIP-98, KIP-360).
+//! The state of each idempotent producer in one partition: its epoch, last batches and open transaction (KIP-98,
+//! KIP-360).
 //!
-//! Every replica derives this from the log, so that it survives a change of leader. Snapshots only shorten the replay
-//! after a restart. To truncate: [`ProducerStates::clear`], load the newest snapshot at or below the new end, and
-//! replay the log from there; an entry cannot be rolled back by itself, since the epoch it had before is forgotten.
+//! Every replica derives this state from its log, so it survives a leader change. Snapshots only shorten the replay
+//! after a restart. After a truncation, call [`ProducerStates::clear`], load the newest snapshot at or below the new
+//! log end offset, and replay the log from there. An entry cannot be rolled back, because its previous epoch is not
+//! kept.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, mutation};
 
-/// How many batches of each producer are remembered: a producer has at most this many in flight, so that any of
-/// them may be sent again (trap 20).
+/// The number of batches kept for each producer. A producer has at most this many in flight, and may retry any of them.
 pub const RETAINED_BATCHES: usize = 5;
 
 /// The header fields of a batch that identify it to its producer.
@@ -34,11 +35,11 @@ pub struct ProducerBatch {
 pub enum SequenceCheck {
     /// Append it.
     New,
-    /// It is in the log already: answer as the first time.
+    /// The batch is already in the log. Respond with its original offsets.
     Duplicate(Duplicate),
 }
 
-/// Where a batch that was sent again went the first time.
+/// The offsets and timestamp of the original append of a retried batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Duplicate {
     pub base_offset: Offset,
@@ -46,26 +47,26 @@ pub struct Duplicate {
     pub timestamp: TimestampMs,
 }
 
-/// Why a leader refuses a batch.
+/// Why a leader rejects a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SequenceError {
     #[error("batch begins at sequence {found} where {expected} was expected")]
     OutOfOrderSequence { expected: Sequence, found: Sequence },
-    /// See [`crate::Resumption`].
-    #[error("batch begins at sequence {found}, and the one that begins at {expected} has to be sent again first")]
+    /// See [`crate::SequenceGapTracker`].
+    #[error("batch begins at sequence {found}, but the batch at sequence {expected} must be retried first")]
     AheadOfRetry { expected: Sequence, found: Sequence },
     #[error("producer epoch {found} is older than {current}")]
     InvalidProducerEpoch { current: ProducerEpoch, found: ProducerEpoch },
 }
 
 impl SequenceError {
-    /// The error as a client sees it. Since KIP-360 an unknown producer is not an error: its first batch is taken with
-    /// any sequence, and UNKNOWN_PRODUCER_ID is never answered.
+    /// The Kafka error code. Since KIP-360 an unknown producer is not an error: its first batch is accepted with any
+    /// sequence, and UNKNOWN_PRODUCER_ID is never returned.
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-            // What clients retry and take for not written; Kafka uses it in that sense too (KIP-890).
+            // Clients retry this error and treat the batch as not written. Kafka uses it the same way (KIP-890).
             Self::AheadOfRetry { .. } => ErrorCode::NotEnoughReplicas,
             Self::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         }
@@ -89,7 +90,7 @@ pub struct ProducerSnapshotEntry {
     pub timestamp: TimestampMs,
     /// -1 if no transaction marker was seen.
     pub coordinator_epoch: i32,
-    /// The first offset of the transaction under way, if any (-1 in the file).
+    /// The first offset of the open transaction, if any (-1 in the file).
     pub current_txn_first_offset: Option<Offset>,
 }
 
@@ -105,10 +106,10 @@ pub struct ActiveProducer {
     pub current_txn_first_offset: Option<Offset>,
 }
 
-/// By which batch a producer's state can be read back from the log. Compaction keeps that batch.
+/// Identifies the batch from which a producer's state can be rebuilt. Compaction keeps that batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastRecord {
-    /// The last offset of its last data batch under the present epoch; `None` if only a marker was written under it.
+    /// The last offset of its last data batch in the current epoch. `None` if that epoch has only a marker.
     pub last_data_offset: Option<Offset>,
     pub producer_epoch: ProducerEpoch,
 }
@@ -119,7 +120,7 @@ pub struct TransactionMarker {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     pub coordinator_epoch: i32,
-    /// Where the marker itself stands.
+    /// The offset of the marker itself.
     pub offset: Offset,
     pub timestamp: TimestampMs,
 }
@@ -151,24 +152,24 @@ struct ProducerEntry {
     /// Oldest first, at most [`RETAINED_BATCHES`].
     batches: VecDeque<RetainedBatch>,
     last_timestamp: TimestampMs,
-    silent_since: SilentSince,
+    idle_since: IdleSince,
     coordinator_epoch: i32,
     current_txn_first_offset: Option<Offset>,
 }
 
-/// When [`ProducerStates::expire`] first found nothing new of a producer. The log does not tell when a batch was
-/// appended: its timestamps are the client's, and may be those of years ago in a restore. Each replica finds this out for
-/// itself, and anew after a restart, so that it is part neither of what replicas agree on nor of snapshots.
+/// When [`ProducerStates::expire`] first ran after a producer's last write. The log does not record when a batch was
+/// appended: its timestamps are the client's, and may be years old in a restore. Each replica measures this time
+/// itself, and again after a restart, so it is excluded from comparisons and snapshots.
 #[derive(Clone, Copy, Debug, Default)]
-struct SilentSince(Option<TimestampMs>);
+struct IdleSince(Option<TimestampMs>);
 
-impl PartialEq for SilentSince {
+impl PartialEq for IdleSince {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for SilentSince {}
+impl Eq for IdleSince {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RetainedBatch {
@@ -180,9 +181,9 @@ struct RetainedBatch {
 }
 
 impl ProducerStates {
-    /// Whether a client's batch is new, was sent before, or has to be refused. Changes nothing.
+    /// Checks whether a client's batch is new, a duplicate, or invalid. Changes nothing.
     pub fn check(&self, batch: &ProducerBatch) -> Result<SequenceCheck, SequenceError> {
-        // An unknown producer may have been forgotten by expiry or retention; its next batch is taken as it is.
+        // Expiry or retention may have removed an unknown producer's state, so any sequence is accepted.
         let Some(entry) = self.producers.get(&batch.producer_id) else { return Ok(SequenceCheck::New) };
         if batch.producer_epoch < entry.epoch && !mutation::is_off("trap-21") {
             return Err(SequenceError::InvalidProducerEpoch { current: entry.epoch, found: batch.producer_epoch });
@@ -204,8 +205,8 @@ impl ProducerStates {
         expect_sequence(expected, batch)
     }
 
-    /// Takes in a batch that stands in the log. Used alike by the leader after its append, by followers and by
-    /// recovery, and therefore never fails: the log is the truth.
+    /// Applies a batch that is in the log. The leader, followers and recovery all call this. It never fails, because
+    /// the log is authoritative.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         let entry = self.producers.entry(batch.producer_id).or_insert_with(|| ProducerEntry::new(batch.producer_epoch));
         if batch.producer_epoch < entry.epoch {
@@ -223,14 +224,14 @@ impl ProducerStates {
             timestamp: batch.timestamp,
         });
         entry.last_timestamp = batch.timestamp;
-        entry.silent_since = SilentSince::default();
+        entry.idle_since = IdleSince::default();
         if batch.is_transactional && entry.current_txn_first_offset.is_none() {
             entry.current_txn_first_offset = Some(batch.base_offset);
             self.ongoing_transactions.insert(batch.base_offset, batch.producer_id);
         }
     }
 
-    /// Takes in a transaction marker that stands in the log. Returns the transaction it ended, if one was under way.
+    /// Applies a transaction marker that is in the log. Returns the transaction that it ended, if one was open.
     pub fn apply_marker(&mut self, marker: &TransactionMarker) -> Option<CompletedTransaction> {
         let entry =
             self.producers.entry(marker.producer_id).or_insert_with(|| ProducerEntry::new(marker.producer_epoch));
@@ -238,7 +239,7 @@ impl ProducerStates {
             entry.move_to_epoch(marker.producer_epoch);
         }
         entry.last_timestamp = marker.timestamp;
-        entry.silent_since = SilentSince::default();
+        entry.idle_since = IdleSince::default();
         entry.coordinator_epoch = entry.coordinator_epoch.max(marker.coordinator_epoch);
         let first_offset = entry.current_txn_first_offset.take()?;
         self.ongoing_transactions.remove(&first_offset);
@@ -251,8 +252,8 @@ impl ProducerStates {
         self.unreplicated_transactions.retain(|_, marker| high_watermark <= *marker);
     }
 
-    /// The first offset of a transaction that is under way, or whose marker may still be lost. The last stable offset
-    /// is this or the high watermark, whichever is less.
+    /// The first offset of the oldest transaction that is open, or whose marker is not committed yet. The last stable
+    /// offset is the minimum of this and the high watermark.
     #[must_use]
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let ongoing = self.ongoing_transactions.keys().next();
@@ -260,24 +261,25 @@ impl ProducerStates {
         ongoing.into_iter().chain(unreplicated).min().copied()
     }
 
-    /// Forgets producers that wrote nothing for `expiration_ms` (`producer.id.expiration.ms`), counted from the first
-    /// call that found them silent. Those with a transaction under way stay. Log retention alone never forgets a producer
-    /// (KIP-360).
+    /// Removes producers that have written nothing for `expiration_ms` (`producer.id.expiration.ms`), counted from the
+    /// first call after their last write. Producers with an open transaction stay. Log retention alone never removes a
+    /// producer (KIP-360).
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) {
         self.producers.retain(|_, entry| {
-            let silent_since = *entry.silent_since.0.get_or_insert(now);
-            // The later of the two, so that a clock which is set forward does not end a silence that has just begun.
-            let silence_ms = now.value().saturating_sub(silent_since.max(entry.last_timestamp).value());
-            entry.current_txn_first_offset.is_some() || silence_ms < expiration_ms
+            let idle_since = *entry.idle_since.0.get_or_insert(now);
+            // Use the later of the two times, so that a clock that jumps forward does not expire a producer that has
+            // just become idle.
+            let idle_ms = now.value().saturating_sub(idle_since.max(entry.last_timestamp).value());
+            entry.current_txn_first_offset.is_some() || idle_ms < expiration_ms
         });
     }
 
-    /// Everything as snapshot entries: by producer, oldest batch first.
+    /// All state as snapshot entries, ordered by producer and then by offset.
     pub fn snapshot(&self) -> impl Iterator<Item = ProducerSnapshotEntry> + '_ {
         self.producers.iter().flat_map(|(&producer_id, entry)| entry.snapshot(producer_id))
     }
 
-    /// Takes in one snapshot entry. Entries of a producer must come in the order in which [`Self::snapshot`] gave them.
+    /// Loads one snapshot entry. A producer's entries must be in the order of [`Self::snapshot`].
     pub fn load(&mut self, loaded: &ProducerSnapshotEntry) {
         let entry =
             self.producers.entry(loaded.producer_id).or_insert_with(|| ProducerEntry::new(loaded.producer_epoch));
@@ -305,7 +307,7 @@ impl ProducerStates {
         }
     }
 
-    /// Forgets everything, before a reload.
+    /// Removes all state, before a reload.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
@@ -331,7 +333,7 @@ impl ProducerStates {
         self.producers.iter().map(|(&producer_id, entry)| (producer_id, last_record(entry))).collect()
     }
 
-    /// Where the producer's last batch under its present epoch ends, inclusive.
+    /// The last offset of the producer's last batch in its current epoch.
     pub(crate) fn last_offset(&self, producer_id: ProducerId) -> Option<Offset> {
         Some(self.producers.get(&producer_id)?.batches.back()?.last_offset)
     }
@@ -358,7 +360,7 @@ impl ProducerEntry {
             epoch,
             batches: VecDeque::new(),
             last_timestamp: TimestampMs::NONE,
-            silent_since: SilentSince::default(),
+            idle_since: IdleSince::default(),
             coordinator_epoch: -1,
             current_txn_first_offset: None,
         }
@@ -375,7 +377,7 @@ impl ProducerEntry {
         }
     }
 
-    /// A new epoch starts its sequences anew, so that batches of the old one can no longer be duplicates.
+    /// A new epoch restarts the sequence, so the old epoch's batches can no longer match a duplicate.
     fn move_to_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -402,7 +404,7 @@ impl ProducerEntry {
             last_offset: batch.last_offset,
             offset_delta: i32::try_from(batch.last_offset.value() - batch.base_offset.value())
                 .expect("a batch holds fewer than 2^31 records"),
-            // A marker may be younger than the last batch.
+            // A marker may be newer than the last batch.
             timestamp: if i == last { self.last_timestamp } else { batch.timestamp },
             coordinator_epoch: self.coordinator_epoch,
             current_txn_first_offset: self.current_txn_first_offset,
@@ -448,11 +450,11 @@ mod tests {
         }
     }
 
-    /// Plays "epoch:sequence+count" words of producer 1: each is checked, and appended if it is new.
+    /// Runs "epoch:sequence+count" batches of producer 1. Each is checked, and appended if it is new.
     fn check(words: &str, expected: Expect) {
         let mut states = ProducerStates::default();
         let mut end = 0;
-        let mut story = String::new();
+        let mut output = String::new();
         for word in words.split_whitespace() {
             let (epoch, rest) = word.split_once(':').expect("epoch:sequence+count");
             let (sequence, count) = rest.split_once('+').expect("epoch:sequence+count");
@@ -469,13 +471,13 @@ mod tests {
                 }
                 Err(error) => format!("{}: {error}", error.code()),
             };
-            story.push_str(&format!("{word} -> {outcome}\n"));
+            output.push_str(&format!("{word} -> {outcome}\n"));
         }
-        expected.assert_eq(&story);
+        expected.assert_eq(&output);
     }
 
     #[test]
-    fn trap_20_duplicates_among_the_last_five_batches_get_the_original_offset() {
+    fn duplicates_among_the_last_five_batches_get_the_original_offset() {
         check(
             "0:0+3 0:3+1 0:4+1 0:5+1 0:6+2 0:0+3 0:8+1 0:3+1 0:0+3",
             expect![[r#"
@@ -493,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_refused() {
+    fn a_sequence_gap_is_rejected() {
         check(
             "0:0+2 0:3+1 0:1+1",
             expect![[r#"
@@ -518,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_21_an_unknown_producer_may_go_on_with_any_sequence() {
+    fn an_unknown_producer_may_continue_with_any_sequence() {
         check(
             "3:17+2 3:19+1",
             expect![[r#"
@@ -541,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_20_snapshots_keep_all_retained_batches() {
+    fn snapshots_keep_all_retained_batches() {
         let mut states = ProducerStates::default();
         for i in 0..7 {
             states.apply(&batch(1, 0, 2 * i, 2, 2 * i64::from(i)));
@@ -562,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_21_only_idle_producers_expire() {
+    fn only_idle_producers_expire() {
         let mut states = ProducerStates::default();
         states.apply(&batch(1, 0, 0, 1, 0));
         states.apply(&ProducerBatch { is_transactional: true, ..batch(2, 0, 0, 1, 1) });
@@ -577,9 +579,9 @@ mod tests {
         assert_eq!(left(2_100), [2]);
     }
 
-    /// As a restore or a mirror does.
+    /// A restore or a mirror writes records with old timestamps.
     #[test]
-    fn a_producer_of_old_records_is_remembered_while_it_writes() {
+    fn a_producer_with_old_timestamps_does_not_expire_while_it_writes() {
         let mut states = ProducerStates::default();
         for i in 0..5 {
             let batch = batch(1, 0, i, 1, i64::from(i));

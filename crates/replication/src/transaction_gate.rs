@@ -1,9 +1,10 @@
-//! Which transactional batches and markers a partition's leader accepts (KIP-890).
+//! Decides which transactional batches and markers a partition's leader accepts (KIP-890).
 //!
-//! A batch that lands after its transaction's marker opens a transaction that nobody ends, and the last stable offset stops
-//! for good. So the first batch of a transaction needs the coordinator's confirmation, and a marker voids that.
+//! A batch that arrives after its transaction's marker would open a hanging transaction, which blocks the last stable
+//! offset forever. The first batch of a transaction therefore needs the coordinator's confirmation, and a marker
+//! invalidates that confirmation.
 //!
-//! Nothing here is replicated. A leader that has forgotten a confirmation asks again.
+//! This state is not replicated. A leader without a confirmation asks the coordinator again.
 
 #[cfg(test)]
 mod tests;
@@ -16,13 +17,13 @@ use vltava_types::{
 
 use crate::{ProducerStates, SequenceError};
 
-/// Producers tracked per partition. Beyond this the one with the lowest id is forgotten.
+/// The most producers tracked per partition. Beyond this, the one with the lowest id is evicted.
 const MAX_PRODUCERS: usize = 16_384;
 
 /// How long a producer without an open transaction is tracked after its last request.
 const IDLE_MS: i64 = 10 * 60 * 1000;
 
-/// See the module.
+/// The verification state of each transactional producer in one partition.
 #[derive(Debug, Default)]
 pub struct TransactionGate {
     entries: BTreeMap<ProducerId, Entry>,
@@ -37,7 +38,7 @@ pub struct VerificationGuard {
     generation: u64,
 }
 
-/// Why a batch or a marker is refused.
+/// Why a leader rejects a batch or a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
@@ -69,12 +70,13 @@ impl TransactionError {
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// Guards of another generation are void.
+    /// Guards of another generation are invalid.
     generation: u64,
     verified: Option<(LeaderEpoch, ProducerEpoch)>,
     /// The lowest sequence seen from a producer that the log does not know.
     first_sequence: Option<(ProducerEpoch, Sequence)>,
-    /// The leader epoch, coordinator epoch and serial of the newest marker. One of an earlier leader epoch may be truncated.
+    /// The leader epoch, coordinator epoch and serial of the newest marker. A marker from an earlier leader epoch may
+    /// have been truncated.
     last_marker: Option<(LeaderEpoch, i32, u64)>,
     /// The first offset of the open transaction, and when this broker first saw it.
     opened: Option<(Offset, i64)>,
@@ -82,8 +84,9 @@ struct Entry {
 }
 
 impl TransactionGate {
-    /// Notes where a producer that the log does not know has to start: at the lowest sequence that it has sent, or under V2
-    /// at 0. Call it before the verification, which may fail for one batch and succeed for the next.
+    /// Records the sequence at which a producer that the log does not know must start: the lowest one that it has sent,
+    /// or 0 with transactions V2. Call this before the verification, which may fail for one batch and succeed for the
+    /// next.
     pub fn note_sequence(
         &mut self,
         producer: ProducerIdAndEpoch,
@@ -139,7 +142,7 @@ impl TransactionGate {
         }
     }
 
-    /// The coordinator has this partition in the producer's open transaction.
+    /// Records that the coordinator has this partition in the producer's open transaction.
     pub fn confirm(&mut self, guard: VerificationGuard) {
         if let Some(entry) = self.entries.get_mut(&guard.producer.id)
             && entry.generation == guard.generation
@@ -148,7 +151,7 @@ impl TransactionGate {
         }
     }
 
-    /// Whether a data batch may be appended, its sequence aside.
+    /// Checks whether a data batch may be appended. Does not check its sequence.
     pub fn check_batch(
         &self,
         producer: ProducerIdAndEpoch,
@@ -196,7 +199,7 @@ impl TransactionGate {
         }
     }
 
-    /// A marker was appended.
+    /// Records that a marker was appended.
     pub fn on_marker(&mut self, marker: &EndTxnMarker, leader_epoch: LeaderEpoch, now_ms: i64) {
         let generation = self.new_generation();
         let entry = self.entry(marker.producer.id, now_ms);
@@ -210,14 +213,14 @@ impl TransactionGate {
         }
     }
 
-    /// Notes that a transaction is open from `first_offset` on. Returns when this broker first saw it.
+    /// Records that a transaction is open from `first_offset` on. Returns the time at which this broker first saw it.
     pub fn observe_open(&mut self, producer_id: ProducerId, first_offset: Offset, now_ms: i64) -> i64 {
         let opened = &mut self.entry(producer_id, now_ms).opened;
         opened.take_if(|(offset, _)| *offset != first_offset);
         opened.get_or_insert((first_offset, now_ms)).1
     }
 
-    /// Forgets idle producers.
+    /// Removes idle producers.
     pub fn expire(&mut self, producers: &ProducerStates, now_ms: i64) {
         let is_open = |id| producers.get(id).is_some_and(|known| known.current_txn_first_offset.is_some());
         self.entries.retain(|id, entry| now_ms - entry.last_used_ms < IDLE_MS || is_open(*id));

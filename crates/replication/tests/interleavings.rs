@@ -1,11 +1,10 @@
-//! Three replicas, a controller and slow links, in any order of events: elections, fencing, crashes, broken
-//! connections, late images, another `min.insync.replicas`. Whatever happens, nothing that was committed may be lost or
-//! differ between replicas.
+//! Property tests of three replicas and a controller under random orders of events: elections, fencing, crashes, broken
+//! connections, delayed images, and changes of `min.insync.replicas`. No committed record may be lost or differ between
+//! replicas.
 //!
-//! The model is thin on purpose: every decision is taken by the states under test, and the model only carries messages,
-//! holds logs as vectors, and plays the controller by the rules of KIP-497, 841, 903 and 966. A crash
-//! loses what the node's durability mode allows it to lose: nothing in the page-cache mode (the process dies, the machine does
-//! not), everything not flushed in the flush mode.
+//! The states under test make every decision. The model only carries messages, stores logs as vectors, and acts as the
+//! controller by the rules of KIP-497, 841, 903 and 966. In `page-cache` mode a crash kills only the process and loses
+//! nothing. In `flush` mode it loses all unflushed records.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +18,7 @@ use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 const NODES: usize = 3;
 
-/// A record is known by its epoch and a value that no other record has.
+/// A record is its leader epoch and a unique value.
 type Record = (LeaderEpoch, u32);
 
 #[derive(Clone)]
@@ -29,7 +28,7 @@ struct Image {
     partition_epoch: i32,
     min_in_sync_replicas: usize,
     isr: Vec<usize>,
-    /// Who left the ISR while it was below the minimum, and so holds everything committed.
+    /// The ELR: replicas that left the ISR while it was below the minimum, and so have every committed record.
     eligible: Vec<usize>,
     brokers: BTreeMap<BrokerId, BrokerStatus>,
 }
@@ -52,7 +51,7 @@ enum Role {
 struct Node {
     up: bool,
     broker_epoch: BrokerEpoch,
-    /// How many images it has seen.
+    /// The number of images that the node has applied.
     images: usize,
     role: Role,
     log: Vec<Record>,
@@ -62,7 +61,7 @@ struct Node {
 }
 
 struct World {
-    /// Of each node.
+    /// The durability mode of each node.
     durabilities: [Durability; NODES],
     now_ms: i64,
     next_value: u32,
@@ -70,7 +69,7 @@ struct World {
     nodes: Vec<Node>,
     /// By sender and receiver, in order.
     links: Vec<Vec<VecDeque<Message>>>,
-    /// Proposals on their way to the controller, and answers on their way back: refusals, if any.
+    /// Proposals in flight to the controller, and its responses, each with a rejection unless it was accepted.
     proposals: VecDeque<(usize, IsrProposal)>,
     answers: VecDeque<(usize, IsrProposal, Option<IsrRejection>)>,
     committed: Vec<Record>,
@@ -127,7 +126,7 @@ impl World {
             committed: vec![],
         };
         for node in 0..NODES {
-            world.take_image(node);
+            world.apply_next_image(node);
         }
         world
     }
@@ -141,7 +140,7 @@ impl World {
             7..=14 => self.deliver(node, other),
             15..=18 => self.send(node, other),
             19..=20 => self.subscribe(node),
-            21..=23 => self.take_image(node),
+            21..=23 => self.apply_next_image(node),
             24 => self.tick(node, i64::from(choice)),
             25 => self.decide_proposal(choice),
             26 => self.answer_proposal(choice),
@@ -184,7 +183,7 @@ impl World {
         eligible.retain(|member| !isr.contains(member) && isr.len() < image.min_in_sync_replicas);
     }
 
-    /// The partition changes only if this leaves nobody eligible any more.
+    /// Changes `min.insync.replicas`. The partition epoch changes only if this clears the ELR.
     fn set_minimum(&mut self, min_in_sync_replicas: usize) {
         let mut image = Image { min_in_sync_replicas, ..self.newest() };
         self.keep_eligible(&mut image);
@@ -259,14 +258,14 @@ impl World {
         }
     }
 
-    fn take_image(&mut self, id: usize) {
+    fn apply_next_image(&mut self, id: usize) {
         let seen = self.nodes[id].images;
         if !self.nodes[id].up || seen == self.images.len() {
             return;
         }
         let image = self.images[seen].clone();
         self.nodes[id].images += 1;
-        // A restarted node does nothing by images from before its registration.
+        // A restarted node ignores images from before its registration.
         if image.brokers[&broker(id)].broker_epoch != self.nodes[id].broker_epoch {
             return;
         }
@@ -297,7 +296,7 @@ impl World {
             self.nodes[id].epochs.assign(leader_epoch, log_end);
             let offsets = self.offsets(id);
             let mut state = LeaderState::new(broker(id), assignment, image.brokers, offsets, config, self.now_ms);
-            // A leader without followers commits what it has by itself.
+            // A leader that is the only ISR member can commit its log at once.
             let actions = state.on_tick(self.now_ms);
             self.nodes[id].role = Role::Leader(Box::new(state), [None; NODES]);
             self.act(id, actions);
@@ -342,9 +341,9 @@ impl World {
     fn tick(&mut self, id: usize, wait_ms: i64) {
         self.now_ms += wait_ms;
         if let Role::Leader(state, _) = &mut self.nodes[id].role {
-            let was_at_rest = state.is_at_rest();
+            let was_idle = state.is_idle();
             let actions = state.on_tick(self.now_ms);
-            assert!(!was_at_rest || actions.is_empty(), "a leader at rest may not be looked at for years");
+            assert!(!was_idle || actions.is_empty(), "a tick changed an idle leader, which would get no ticks");
             self.act(id, actions);
         }
     }
@@ -369,11 +368,11 @@ impl World {
     }
 
     fn answer_proposal(&mut self, choice: u8) {
-        let Some((id, proposal, refusal)) = self.answers.pop_front() else { return };
+        let Some((id, proposal, rejection)) = self.answers.pop_front() else { return };
         let Role::Leader(state, _) = &mut self.nodes[id].role else { return };
-        // An answer may get lost on its way. That a change was accepted is for the image to say.
+        // A response may be lost. An accepted change takes effect only through the image.
         let lost = choice.is_multiple_of(3).then_some(IsrRejection::Retry);
-        let Some(rejection) = refusal.or(lost) else { return };
+        let Some(rejection) = rejection.or(lost) else { return };
         let actions = state.on_isr_rejected(proposal.leader_epoch, proposal.partition_epoch, rejection, self.now_ms);
         self.act(id, actions);
     }
@@ -478,7 +477,7 @@ impl World {
                     return;
                 }
                 let actions = state.on_acknowledged(broker(from), log_end, durable, now_ms);
-                self.act(to, actions.expect("followers tell the truth"));
+                self.act(to, actions.expect("followers acknowledge valid offsets"));
             }
             Message::Batches(leader_epoch, base, records, high_watermark) => {
                 let node = &mut self.nodes[to];
@@ -511,18 +510,18 @@ impl World {
     }
 
     fn truncate(&mut self, id: usize, action: Option<FollowerAction>) {
-        let cut = match action {
+        let truncation_offset = match action {
             None => return,
-            Some(FollowerAction::TruncateTo(cut)) => cut,
+            Some(FollowerAction::TruncateTo(truncation_offset)) => truncation_offset,
             Some(action) => panic!("{action:?} without a log start"),
         };
         let node = &mut self.nodes[id];
         let Role::Follower(state) = &mut node.role else { return };
-        let lost_committed = state.on_truncated(cut);
-        assert!(!lost_committed, "a follower cut below its high watermark");
-        node.log.truncate(index(cut));
-        node.durable = node.durable.min(index(cut));
-        node.epochs.truncate_from_end(cut);
+        let lost_committed = state.on_truncated(truncation_offset);
+        assert!(!lost_committed, "a follower truncated below its high watermark");
+        node.log.truncate(index(truncation_offset));
+        node.durable = node.durable.min(index(truncation_offset));
+        node.epochs.truncate_from_end(truncation_offset);
         self.subscribe(id);
     }
 
@@ -535,18 +534,21 @@ impl World {
         self.links[id][leader.value() as usize].push_back(message);
     }
 
-    // What must hold after every event.
+    // The invariants, checked after every event.
 
     fn check(&self) {
         let newest = self.newest();
         for (id, node) in self.nodes.iter().enumerate() {
-            assert!(node.high_watermark <= self.committed.len(), "node {id} takes too much for committed");
+            assert!(
+                node.high_watermark <= self.committed.len(),
+                "node {id} has a high watermark above the committed records"
+            );
             assert_eq!(
                 node.log[..node.high_watermark],
                 self.committed[..node.high_watermark],
                 "node {id} differs below its high watermark"
             );
-            // Whoever may be elected holds everything.
+            // Every electable replica has every committed record.
             if newest.isr.contains(&id) || newest.eligible.contains(&id) {
                 assert!(self.committed.len() <= node.log.len(), "node {id} may be elected and lacks committed records");
                 assert_eq!(
@@ -561,7 +563,7 @@ impl World {
         }
     }
 
-    /// Everything heals: after that, a record is committed again.
+    /// Ends all faults, and runs until the cluster should have committed new records.
     fn heal(&mut self) {
         for id in 0..NODES {
             self.restart(id);
@@ -577,7 +579,7 @@ impl World {
         for round in 0..40 {
             for id in 0..NODES {
                 while self.nodes[id].images < self.images.len() {
-                    self.take_image(id);
+                    self.apply_next_image(id);
                 }
                 if round % 10 == 0 {
                     self.subscribe(id);
@@ -601,15 +603,15 @@ impl World {
     }
 }
 
-fn play(durabilities: [Durability; NODES], events: &[(u8, u8)]) {
+fn run(durabilities: [Durability; NODES], events: &[(u8, u8)]) {
     let mut world = World::new(durabilities);
     for &(event, choice) in events {
         world.step(event, choice);
     }
     let before = world.committed.len();
     world.heal();
-    assert!(before < world.committed.len(), "nothing gets committed any more");
-    assert_eq!(world.newest().isr.len(), NODES, "not everybody came back into the isr");
+    assert!(before < world.committed.len(), "no record was committed after the faults ended");
+    assert_eq!(world.newest().isr.len(), NODES, "not every replica rejoined the ISR");
 }
 
 proptest! {
@@ -617,17 +619,17 @@ proptest! {
 
     #[test]
     fn nothing_committed_is_lost_when_processes_crash(events in prop::collection::vec(any::<(u8, u8)>(), 0..1500)) {
-        play([Durability::PageCache; NODES], &events);
+        run([Durability::PageCache; NODES], &events);
     }
 
     #[test]
     fn nothing_committed_is_lost_when_power_fails(events in prop::collection::vec(any::<(u8, u8)>(), 0..1500)) {
-        play([Durability::Flush; NODES], &events);
+        run([Durability::Flush; NODES], &events);
     }
 
-    /// As while brokers get other settings one after another.
+    /// The modes differ during a rolling config change.
     #[test]
     fn nothing_committed_is_lost_while_modes_differ(events in prop::collection::vec(any::<(u8, u8)>(), 0..1500)) {
-        play([Durability::PageCache, Durability::Flush, Durability::PageCache], &events);
+        run([Durability::PageCache, Durability::Flush, Durability::PageCache], &events);
     }
 }

@@ -65,7 +65,7 @@ impl Leader {
 }
 
 #[test]
-fn trap_23_a_marker_voids_a_verification_before_and_after_its_answer() {
+fn a_marker_invalidates_pending_and_confirmed_verifications() {
     let mut leader = Leader::default();
     let guard = leader.begin(0);
     assert_eq!(leader.append(0), Err(Unverified));
@@ -78,7 +78,7 @@ fn trap_23_a_marker_voids_a_verification_before_and_after_its_answer() {
 }
 
 #[test]
-fn trap_23_a_v2_marker_fences_late_batches_and_spares_the_next_verification() {
+fn a_v2_marker_fences_late_batches_and_keeps_the_next_verification() {
     let mut leader = Leader::default();
     leader.open(0);
     let guard = leader.begin(1);
@@ -119,7 +119,7 @@ fn a_marker_that_was_truncated_is_accepted_again() {
 }
 
 #[test]
-fn trap_24_markers_of_an_older_coordinator_are_refused() {
+fn markers_of_an_older_coordinator_are_rejected() {
     let mut leader = Leader::default();
     assert_eq!(leader.mark(marker(0, false, 0)), Ok(()));
     let stale = EndTxnMarker { coordinator_epoch: 4, ..marker(0, false, 9) };
@@ -127,7 +127,7 @@ fn trap_24_markers_of_an_older_coordinator_are_refused() {
 }
 
 #[test]
-fn an_open_transaction_takes_only_transactional_batches() {
+fn an_open_transaction_accepts_only_transactional_batches() {
     let mut leader = Leader::default();
     leader.open(0);
     assert_eq!(leader.gate.check_batch(producer(0), false, leader.epoch, &leader.producers), Err(NotTransactional));
@@ -147,7 +147,7 @@ fn an_unknown_producer_cannot_skip_its_first_batch() {
 }
 
 #[test]
-fn idle_producers_are_forgotten_and_open_transactions_keep_their_age() {
+fn idle_producers_expire_and_open_transactions_keep_their_age() {
     let mut leader = Leader::default();
     for id in 2..20_000 {
         leader.gate.observe_open(ProducerId(id), Offset(0), 0);

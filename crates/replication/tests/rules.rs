@@ -1,8 +1,7 @@
-//! The traps of replication that can be told without a disk or a network, one short story each. The numbers are
-//! those of the list that the design refers to.
+//! Tests of the rules in docs/replication-rules.md that need no disk or network.
 //!
-//! In a leader's story, broker 1 leads epoch 5 of a partition with replicas 1, 2 and 3; its log ends at 10 when it is
-//! elected and everything is durable. `min.insync.replicas` is 2 and a follower may lag for 100 ms.
+//! In a leader scenario, broker 1 leads epoch 5 of a partition with replicas 1, 2 and 3. At its election its log ends
+//! at offset 10 and is flushed. `min.insync.replicas` is 2, and a follower may lag for 100 ms.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,17 +14,17 @@ use vltava_replication::{
 };
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch};
 
-struct Story {
+struct Scenario {
     leader: LeaderState,
     epochs: EpochCache,
-    /// What the last image said.
+    /// The state in the last image.
     assignment: PartitionAssignment,
     brokers: BTreeMap<BrokerId, BrokerStatus>,
     config: ReplicationConfig,
     now_ms: i64,
 }
 
-impl Story {
+impl Scenario {
     fn new(durability: Durability, high_watermark: i64, isr: &[i32], session_timeout_ms: i64) -> Self {
         let status = |id: i32| BrokerStatus {
             broker_epoch: BrokerEpoch(100 + i64::from(id)),
@@ -33,10 +32,10 @@ impl Story {
             in_controlled_shutdown: false,
         };
         let brokers = (1..=3).map(|id| (BrokerId(id), status(id))).collect();
-        Self::among(brokers, durability, high_watermark, isr, session_timeout_ms)
+        Self::with_brokers(brokers, durability, high_watermark, isr, session_timeout_ms)
     }
 
-    fn among(
+    fn with_brokers(
         brokers: BTreeMap<BrokerId, BrokerStatus>,
         durability: Durability,
         high_watermark: i64,
@@ -65,8 +64,8 @@ impl Story {
         Self { leader, epochs, assignment, brokers, config, now_ms: 0 }
     }
 
-    /// Plays one line; returns what came of it.
-    fn play(&mut self, line: &str) -> String {
+    /// Runs one command and returns its outcome.
+    fn run(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |i: usize| words[i].parse::<i64>().expect("a number");
         let broker = |i: usize| BrokerId(words[i].parse().expect("a broker"));
@@ -75,7 +74,7 @@ impl Story {
         let actions = match words[0] {
             "append-to" => self.leader.on_appended(Offset(number(1)), now),
             "flush-to" => self.leader.on_flushed(Offset(number(1)), now),
-            // follower, fetch offset, last epoch, and if need be, broker epoch and stream
+            // Arguments: follower, fetch offset, last epoch, and optionally broker epoch and stream.
             "subscribe" => {
                 let follower = broker(1);
                 let broker_epoch = words.get(4).map_or(self.brokers[&follower].broker_epoch.value(), |_| number(4));
@@ -117,18 +116,18 @@ impl Story {
                 return format!("{:?}", followers.map(|(id, _)| id.value()).collect::<Vec<_>>());
             }
             "replicated?" => return format!("{:?}", self.leader.replicated_offset()),
-            "leave" => {
-                self.leader.on_left(broker(1));
+            "unsubscribe" => {
+                self.leader.on_unsubscribed(broker(1));
                 vec![]
             }
-            // "late": a proposal that builds upon an earlier image.
+            // "late" rejects a proposal that was based on an earlier image.
             "rejected" | "rejected-late" => {
                 let code = (1..=133).filter_map(ErrorCode::from_code).find(|code| code.name() == words[1]);
                 let epoch = self.leader.partition_epoch().value() - i32::from(words[0] == "rejected-late");
                 let rejection = IsrRejection::from_code(code);
                 self.leader.on_isr_rejected(LeaderEpoch(5), PartitionEpoch(epoch), rejection, now)
             }
-            // Each is an image that changes one thing: the ISR, the other candidates, or who is to leave.
+            // Each applies an image that changes one thing: the ISR, the ELR, or the replicas being removed.
             "image" | "candidates" | "removing" => {
                 match words[0] {
                     "image" => self.assignment.isr = brokers(1),
@@ -187,27 +186,27 @@ fn show_action(action: &LeaderAction) -> String {
         LeaderAction::AdvanceHighWatermark(offset) => format!("high watermark {offset}"),
         LeaderAction::ProposeIsr(proposal) => {
             let members: Vec<_> = proposal.new_isr.iter().map(|(id, epoch)| format!("{id}@{epoch}")).collect();
-            format!("propose [{}] upon {}", members.join(" "), proposal.partition_epoch)
+            format!("propose [{}] at partition epoch {}", members.join(" "), proposal.partition_epoch)
         }
     }
 }
 
-fn check(mut story: Story, lines: &[&str], expected: Expect) {
-    let mut told = String::new();
+fn check(mut scenario: Scenario, lines: &[&str], expected: Expect) {
+    let mut output = String::new();
     for line in lines {
-        let outcome = story.play(line);
+        let outcome = scenario.run(line);
         let outcome = if outcome.is_empty() { "nothing" } else { &outcome };
-        writeln!(told, "{line} -> {outcome}").expect("strings take everything");
+        writeln!(output, "{line} -> {outcome}").expect("writing to a String cannot fail");
     }
-    expected.assert_eq(&told);
+    expected.assert_eq(&output);
 }
 
-fn page_cache(high_watermark: i64, isr: &[i32]) -> Story {
-    Story::new(Durability::PageCache, high_watermark, isr, 0)
+fn page_cache(high_watermark: i64, isr: &[i32]) -> Scenario {
+    Scenario::new(Durability::PageCache, high_watermark, isr, 0)
 }
 
-fn flush(high_watermark: i64, isr: &[i32]) -> Story {
-    Story::new(Durability::Flush, high_watermark, isr, 0)
+fn flush(high_watermark: i64, isr: &[i32]) -> Scenario {
+    Scenario::new(Durability::Flush, high_watermark, isr, 0)
 }
 
 fn follower(log_start: i64, high_watermark: i64, log_end: i64) -> FollowerState {
@@ -220,7 +219,7 @@ fn follower(log_start: i64, high_watermark: i64, log_end: i64) -> FollowerState 
     FollowerState::new(BrokerId(2), Some(BrokerId(1)), LeaderEpoch(9), offsets)
 }
 
-/// A follower whose log ends at `log_end` negotiates with a leader until their logs match.
+/// A follower whose log ends at `log_end` subscribes and truncates until its log matches the leader's.
 fn negotiate(
     follower_epochs: &[(i32, i64)],
     log_end: i64,
@@ -232,31 +231,37 @@ fn negotiate(
     let leader_epochs = epochs(leader_epochs);
     let leader_offsets = LogOffsets { log_end_offset: Offset(leader_end), ..LogOffsets::default() };
     let mut state = follower(0, 0, log_end);
-    let mut told = String::new();
+    let mut output = String::new();
     loop {
-        let asked = state.subscription(&local, BrokerEpoch(1), 0, Offset(0));
+        let subscription = state.subscription(&local, BrokerEpoch(1), 0, Offset(0));
         let position = vltava_replication::fetch_position(
             &leader_epochs,
             leader_offsets,
-            asked.fetch_offset,
-            asked.last_fetched_epoch,
+            subscription.fetch_offset,
+            subscription.last_fetched_epoch,
         );
-        write!(told, "{} of epoch {}: {}", asked.fetch_offset, asked.last_fetched_epoch, show_position(position))
-            .expect("strings take everything");
+        write!(
+            output,
+            "{} of epoch {}: {}",
+            subscription.fetch_offset,
+            subscription.last_fetched_epoch,
+            show_position(position)
+        )
+        .expect("writing to a String cannot fail");
         let FetchPosition::Diverging(end) = position else { break };
-        let Ok(FollowerAction::TruncateTo(cut)) = state.on_diverging(LeaderEpoch(9), end, &local) else {
+        let Ok(FollowerAction::TruncateTo(truncation_offset)) = state.on_diverging(LeaderEpoch(9), end, &local) else {
             panic!("a truncation was expected");
         };
-        writeln!(told, " -> truncate to {cut}").expect("strings take everything");
-        local.truncate_from_end(cut);
-        state.on_truncated(cut);
+        writeln!(output, " -> truncate to {truncation_offset}").expect("writing to a String cannot fail");
+        local.truncate_from_end(truncation_offset);
+        state.on_truncated(truncation_offset);
     }
-    told.push('\n');
-    expected.assert_eq(&told);
+    output.push('\n');
+    expected.assert_eq(&output);
 }
 
 #[test]
-fn trap_01_a_lagging_high_watermark_truncates_nothing() {
+fn follower_truncates_by_leader_epoch_and_not_to_its_high_watermark() {
     // The follower's high watermark is 0; its log agrees with the leader's.
     negotiate(
         &[(3, 0)],
@@ -267,7 +272,7 @@ fn trap_01_a_lagging_high_watermark_truncates_nothing() {
         10 of epoch 3: matches
     "#]],
     );
-    // The tail that an old leader wrote alone goes.
+    // The follower drops the tail that only an old leader wrote.
     negotiate(
         &[(3, 0), (4, 10)],
         15,
@@ -281,7 +286,7 @@ fn trap_01_a_lagging_high_watermark_truncates_nothing() {
 }
 
 #[test]
-fn trap_02_fast_elections_need_more_than_one_lookup() {
+fn truncation_takes_several_rounds_after_quick_elections() {
     negotiate(
         &[(1, 0), (3, 10), (6, 20)],
         30,
@@ -294,7 +299,7 @@ fn trap_02_fast_elections_need_more_than_one_lookup() {
         8 of epoch 1: matches
     "#]],
     );
-    // The epoch goes on longer over there than here.
+    // The epoch ends later on the leader than on the follower.
     negotiate(
         &[(1, 0), (3, 10), (6, 20)],
         30,
@@ -308,11 +313,11 @@ fn trap_02_fast_elections_need_more_than_one_lookup() {
 }
 
 #[test]
-fn trap_03_requests_of_another_epoch_are_refused_in_both_directions() {
-    let mut told = String::new();
+fn requests_with_an_older_or_newer_leader_epoch_are_rejected() {
+    let mut output = String::new();
     for requested in [None, Some(LeaderEpoch::NONE), Some(LeaderEpoch(4)), Some(LeaderEpoch(5)), Some(LeaderEpoch(6))] {
         let outcome = check_leader_epoch(requested, LeaderEpoch(5)).map_err(|error| error.code());
-        writeln!(told, "{requested:?} -> {outcome:?}").expect("strings take everything");
+        writeln!(output, "{requested:?} -> {outcome:?}").expect("writing to a String cannot fail");
     }
     expect![[r#"
         None -> Ok(())
@@ -321,9 +326,9 @@ fn trap_03_requests_of_another_epoch_are_refused_in_both_directions() {
         Some(LeaderEpoch(5)) -> Ok(())
         Some(LeaderEpoch(6)) -> Err(UnknownLeaderEpoch)
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&output);
 
-    // A follower uses nothing that another leadership sent.
+    // A follower ignores messages from another leader epoch.
     let mut state = follower(0, 5, 10);
     assert!(state.on_leader_offsets(LeaderEpoch(8), Offset(10), Offset(0)).is_err());
     assert!(state.on_batches(LeaderEpoch(10), Offset(10)).is_err());
@@ -331,7 +336,7 @@ fn trap_03_requests_of_another_epoch_are_refused_in_both_directions() {
 }
 
 #[test]
-fn trap_04_a_diverging_follower_is_told_so_and_does_not_count() {
+fn diverging_follower_gets_the_epoch_end_and_its_offsets_do_not_count() {
     check(
         page_cache(8, &[1, 2, 3]),
         &["subscribe 2 12 4", "ack 2 12 12", "subscribe 3 10 3", "subscribe 2 10 3"],
@@ -345,7 +350,7 @@ fn trap_04_a_diverging_follower_is_told_so_and_does_not_count() {
 }
 
 #[test]
-fn trap_05_a_new_leader_does_not_know_the_latest_offset() {
+fn new_leader_reports_no_latest_offset_before_its_epoch_start_is_committed() {
     check(
         page_cache(4, &[1, 2]),
         &["latest?", "subscribe 2 7 3", "latest?", "ack 2 10 10", "latest?"],
@@ -357,20 +362,20 @@ fn trap_05_a_new_leader_does_not_know_the_latest_offset() {
         latest? -> 10
     "#]],
     );
-    // Follower 3 has reached the high watermark, but not the start of this leadership.
+    // Follower 3 has reached the high watermark, but not the start of this leader epoch.
     check(
         page_cache(4, &[1, 2]),
         &["subscribe 3 7 3", "ack 3 9 9", "ack 3 10 10"],
         expect![[r#"
             subscribe 3 7 3 -> nothing
             ack 3 9 9 -> nothing
-            ack 3 10 10 -> propose [1@101 2@102 3@103] upon 1
+            ack 3 10 10 -> propose [1@101 2@102 3@103] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn trap_06_the_high_watermark_waits_for_the_slowest_of_the_maximal_isr() {
+fn high_watermark_waits_for_the_slowest_of_the_maximal_isr() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -384,7 +389,7 @@ fn trap_06_the_high_watermark_waits_for_the_slowest_of_the_maximal_isr() {
         ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
-            subscribe 3 10 3 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
             image 1 2 3 -> nothing
@@ -395,7 +400,7 @@ fn trap_06_the_high_watermark_waits_for_the_slowest_of_the_maximal_isr() {
 }
 
 #[test]
-fn trap_06_who_is_or_may_be_in_the_isr_is_waited_for_even_if_it_is_gone() {
+fn high_watermark_waits_for_a_fenced_member_of_the_maximal_isr() {
     check(
         page_cache(10, &[1, 2, 3]),
         &["subscribe 2 10 3", "fence 3", "append-to 20", "ack 2 20 20", "image 1 2"],
@@ -419,7 +424,7 @@ fn trap_06_who_is_or_may_be_in_the_isr_is_waited_for_even_if_it_is_gone() {
         ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
-            subscribe 3 10 3 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
             fence 3 -> nothing
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
@@ -429,7 +434,7 @@ fn trap_06_who_is_or_may_be_in_the_isr_is_waited_for_even_if_it_is_gone() {
 }
 
 #[test]
-fn trap_06_nothing_is_committed_below_the_minimum_isr() {
+fn high_watermark_does_not_advance_below_min_isr() {
     check(
         page_cache(10, &[1]),
         &[
@@ -446,17 +451,17 @@ fn trap_06_nothing_is_committed_below_the_minimum_isr() {
             fence 2 -> nothing
             fence 3 -> nothing
             append-to 20 -> nothing
-            produce? -> 1 replicas are in sync where 2 are required
+            produce? -> the ISR size 1 is below the required minimum of 2
             subscribe 2 10 3 -> nothing
             unfence 2 -> nothing
-            ack 2 20 20 -> propose [1@101 2@102] upon 1
+            ack 2 20 20 -> propose [1@101 2@102] at partition epoch 1
             image 1 2 -> high watermark 20
         "#]],
     );
 }
 
 #[test]
-fn trap_06_a_replica_about_to_join_is_waited_for() {
+fn high_watermark_waits_for_a_replica_about_to_join() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -479,14 +484,14 @@ fn trap_06_a_replica_about_to_join_is_waited_for() {
             rejected INELIGIBLE_REPLICA -> nothing
             append-to 14 -> nothing
             ack 2 14 14 -> nothing
-            ack 3 14 14 -> propose [1@101 2@102 3@103] upon 1, high watermark 14
+            ack 3 14 14 -> propose [1@101 2@102 3@103] at partition epoch 1, high watermark 14
         "#]],
     );
 }
 
 #[test]
-fn trap_07_a_proposal_counts_from_when_it_is_made_until_it_is_refused() {
-    // Expansion: 3 counts at once, and no more after a definite refusal.
+fn proposed_isr_counts_until_it_is_definitely_rejected() {
+    // Expansion: broker 3 counts at once, and stops counting after a definite rejection.
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -500,7 +505,7 @@ fn trap_07_a_proposal_counts_from_when_it_is_made_until_it_is_refused() {
         ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
-            subscribe 3 10 3 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
             wait 101 -> nothing
@@ -508,7 +513,7 @@ fn trap_07_a_proposal_counts_from_when_it_is_made_until_it_is_refused() {
             wait 1 -> nothing
         "#]],
     );
-    // Shrinking: 3 counts until the controller has agreed. An unknown outcome changes nothing and is asked again.
+    // Shrinking: broker 3 counts until the image arrives. After an unknown outcome the proposal is sent again.
     check(
         page_cache(10, &[1, 2, 3]),
         &[
@@ -525,9 +530,9 @@ fn trap_07_a_proposal_counts_from_when_it_is_made_until_it_is_refused() {
             subscribe 2 10 3 -> nothing
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
-            wait 101 -> propose [1@101 2@102] upon 1
+            wait 101 -> propose [1@101 2@102] at partition epoch 1
             wait 101 -> nothing
-            rejected REQUEST_TIMED_OUT -> propose [1@101 2@102] upon 1
+            rejected REQUEST_TIMED_OUT -> propose [1@101 2@102] at partition epoch 1
             rejected INVALID_UPDATE_VERSION -> nothing
             image 1 2 -> high watermark 20
         "#]],
@@ -535,15 +540,15 @@ fn trap_07_a_proposal_counts_from_when_it_is_made_until_it_is_refused() {
 }
 
 #[test]
-fn trap_07_an_answer_that_the_image_overtook_ends_no_later_proposal() {
-    // 3 is on its way in by a proposal that builds upon the image. It may be accepted, and must be waited for.
+fn late_rejection_does_not_end_a_newer_proposal() {
+    // The proposal that adds broker 3 is based on the new image. It may be accepted, so the leader must wait for 3.
     check(
         page_cache(10, &[1]),
         &[
             "subscribe 2 10 3",
             "subscribe 3 10 3",
             "image 1 2",
-            "leave 3",
+            "unsubscribe 3",
             "rejected-late INELIGIBLE_REPLICA",
             "append-to 20",
             "ack 2 20 20",
@@ -551,10 +556,10 @@ fn trap_07_an_answer_that_the_image_overtook_ends_no_later_proposal() {
             "image 1 2 3",
         ],
         expect![[r#"
-            subscribe 2 10 3 -> propose [1@101 2@102] upon 1
+            subscribe 2 10 3 -> propose [1@101 2@102] at partition epoch 1
             subscribe 3 10 3 -> nothing
-            image 1 2 -> propose [1@101 2@102 3@103] upon 2
-            leave 3 -> nothing
+            image 1 2 -> propose [1@101 2@102 3@103] at partition epoch 2
+            unsubscribe 3 -> nothing
             rejected-late INELIGIBLE_REPLICA -> nothing
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
@@ -565,7 +570,7 @@ fn trap_07_an_answer_that_the_image_overtook_ends_no_later_proposal() {
 }
 
 #[test]
-fn trap_08_joining_needs_everything_committed_and_word_in_this_epoch() {
+fn follower_joins_after_subscribing_and_reaching_the_high_watermark() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -584,13 +589,13 @@ fn trap_08_joining_needs_everything_committed_and_word_in_this_epoch() {
             append-to 12 -> nothing
             ack 2 12 12 -> high watermark 12
             subscribe 3 10 3 -> nothing
-            ack 3 12 12 -> propose [1@101 2@102 3@103] upon 1
+            ack 3 12 12 -> propose [1@101 2@102 3@103] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn trap_08_a_follower_that_fell_silent_joins_only_when_it_speaks_again() {
+fn unresponsive_follower_rejoins_only_after_it_acknowledges() {
     check(
         page_cache(10, &[1, 2, 3]),
         &[
@@ -608,32 +613,32 @@ fn trap_08_a_follower_that_fell_silent_joins_only_when_it_speaks_again() {
             subscribe 3 10 3 -> nothing
             append-to 12 -> nothing
             ack 2 12 12 -> nothing
-            wait 101 -> propose [1@101 2@102] upon 1
+            wait 101 -> propose [1@101 2@102] at partition epoch 1
             image 1 2 -> high watermark 12
             wait 1 -> nothing
-            ack 3 12 12 -> propose [1@101 2@102 3@103] upon 2
+            ack 3 12 12 -> propose [1@101 2@102 3@103] at partition epoch 2
         "#]],
     );
 }
 
 #[test]
-fn trap_08_a_follower_whose_stream_is_gone_does_not_join() {
+fn unsubscribed_follower_does_not_join() {
     check(
         page_cache(10, &[1, 2]),
-        &["fence 3", "subscribe 3 10 3", "leave 3", "unfence 3", "wait 1", "subscribe 3 10 3"],
+        &["fence 3", "subscribe 3 10 3", "unsubscribe 3", "unfence 3", "wait 1", "subscribe 3 10 3"],
         expect![[r#"
             fence 3 -> nothing
             subscribe 3 10 3 -> nothing
-            leave 3 -> nothing
+            unsubscribe 3 -> nothing
             unfence 3 -> nothing
             wait 1 -> nothing
-            subscribe 3 10 3 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn trap_09_fenced_and_departing_brokers_do_not_join() {
+fn fenced_and_stopping_brokers_do_not_join() {
     check(
         page_cache(10, &[1, 2]),
         &["fence 3", "subscribe 3 10 3", "shut-down 3", "unfence 3"],
@@ -650,44 +655,50 @@ fn trap_09_fenced_and_departing_brokers_do_not_join() {
         expect![[r#"
             fence 3 -> nothing
             subscribe 3 10 3 -> nothing
-            unfence 3 -> propose [1@101 2@102 3@103] upon 1
+            unfence 3 -> propose [1@101 2@102 3@103] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn trap_10_only_the_registered_incarnation_joins() {
+fn only_the_registered_broker_epoch_joins() {
     check(
         page_cache(10, &[1, 2]),
         &["re-register 3 200", "subscribe 3 10 3 103", "subscribe 3 10 3 200", "subscribe 3 10 3 103"],
         expect![[r#"
             re-register 3 200 -> nothing
             subscribe 3 10 3 103 -> nothing
-            subscribe 3 10 3 200 -> propose [1@101 2@102 3@200] upon 1
+            subscribe 3 10 3 200 -> propose [1@101 2@102 3@200] at partition epoch 1
             subscribe 3 10 3 103 -> STALE_BROKER_EPOCH: broker epoch 103 is older than 200
         "#]],
     );
 }
 
 #[test]
-fn trap_10_what_is_left_in_an_earlier_stream_does_not_count() {
-    // 3 was damaged, and has begun anew since. A new incarnation counts its streams anew.
+fn subscription_from_an_earlier_stream_is_rejected() {
+    // Broker 3 has reset its corrupt log since stream 1. After a restart its stream numbers start from 0.
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 3 0 -1 103 2", "leave 3", "subscribe 3 10 3 103 1", "re-register 3 200", "subscribe 3 10 3 200 0"],
+        &[
+            "subscribe 3 0 -1 103 2",
+            "unsubscribe 3",
+            "subscribe 3 10 3 103 1",
+            "re-register 3 200",
+            "subscribe 3 10 3 200 0",
+        ],
         expect![[r#"
             subscribe 3 0 -1 103 2 -> nothing
-            leave 3 -> nothing
-            subscribe 3 10 3 103 1 -> INVALID_FETCH_SESSION_EPOCH: broker 3 has subscribed in a later stream
+            unsubscribe 3 -> nothing
+            subscribe 3 10 3 103 1 -> INVALID_FETCH_SESSION_EPOCH: broker 3 has already subscribed in a newer stream
             re-register 3 200 -> nothing
-            subscribe 3 10 3 200 0 -> propose [1@101 2@102 3@200] upon 1
+            subscribe 3 10 3 200 0 -> propose [1@101 2@102 3@200] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn trap_10_what_is_asked_again_names_the_incarnation_that_proved_its_log() {
-    // 3 loses its disk while the controller does not answer. Its new incarnation must not slip in by the old word.
+fn retried_proposal_keeps_the_original_broker_epoch() {
+    // Broker 3 loses its disk while the proposal is unanswered. The retry must not admit its new incarnation.
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -699,18 +710,18 @@ fn trap_10_what_is_asked_again_names_the_incarnation_that_proved_its_log() {
             "ack 3 10 10",
         ],
         expect![[r#"
-            subscribe 3 10 3 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
             re-register 3 200 -> nothing
             subscribe 3 0 -1 200 -> nothing
-            rejected REQUEST_TIMED_OUT -> propose [1@101 2@102 3@103] upon 1
+            rejected REQUEST_TIMED_OUT -> propose [1@101 2@102 3@103] at partition epoch 1
             rejected INELIGIBLE_REPLICA -> nothing
-            ack 3 10 10 -> propose [1@101 2@102 3@200] upon 1
+            ack 3 10 10 -> propose [1@101 2@102 3@200] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn trap_15_a_leader_that_nobody_follows_commits_nothing() {
+fn leader_without_followers_commits_nothing() {
     check(
         page_cache(10, &[1, 2, 3]),
         &[
@@ -727,7 +738,7 @@ fn trap_15_a_leader_that_nobody_follows_commits_nothing() {
             append-to 20 -> nothing
             flush-to 20 -> nothing
             acks-all? 20 -> Pending
-            wait 101 -> propose [1@101] upon 1
+            wait 101 -> propose [1@101] at partition epoch 1
             rejected FENCED_LEADER_EPOCH -> nothing
             acks-all? 20 -> Pending
             wait 1000 -> nothing
@@ -736,11 +747,11 @@ fn trap_15_a_leader_that_nobody_follows_commits_nothing() {
     );
 }
 
-/// 3 leads as far as it knows, until its session is over. 2 follows, so that it knows better.
+/// Broker 3 may act as the leader until its session expires. Broker 2 has subscribed, so it knows of the election.
 #[test]
-fn trap_15_a_leader_waits_for_the_session_of_whoever_may_still_lead() {
+fn new_leader_waits_one_session_for_a_possible_former_leader() {
     check(
-        Story::new(Durability::PageCache, 10, &[1, 2, 3], 300),
+        Scenario::new(Durability::PageCache, 10, &[1, 2, 3], 300),
         &["subscribe 2 10 3", "append-to 20", "ack 2 20 20", "wait 200", "wait 100", "wait 1", "image 1 2"],
         expect![[r#"
             subscribe 2 10 3 -> nothing
@@ -748,14 +759,14 @@ fn trap_15_a_leader_waits_for_the_session_of_whoever_may_still_lead() {
             ack 2 20 20 -> nothing
             wait 200 -> nothing
             wait 100 -> nothing
-            wait 1 -> propose [1@101 2@102] upon 1
+            wait 1 -> propose [1@101 2@102] at partition epoch 1
             image 1 2 -> high watermark 20
         "#]],
     );
 }
 
 #[test]
-fn trap_16_the_minimum_isr_is_asked_before_the_append_and_at_the_answer() {
+fn min_isr_is_checked_before_the_append_and_before_the_response() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -777,29 +788,29 @@ fn trap_16_the_minimum_isr_is_asked_before_the_append_and_at_the_answer() {
             acks-all? 20 -> Committed
             fence 2 -> nothing
             image 1 -> nothing
-            produce? -> 1 replicas are in sync where 2 are required
+            produce? -> the ISR size 1 is below the required minimum of 2
             acks-all? 20 -> NotEnoughReplicas
         "#]],
     );
 }
 
 #[test]
-fn trap_17_followers_take_a_high_watermark_without_records() {
+fn follower_accepts_a_high_watermark_without_records() {
     let mut state = follower(0, 5, 10);
     let actions = state.on_leader_offsets(LeaderEpoch(9), Offset(10), Offset(0));
     assert_eq!(actions, Ok(vec![FollowerAction::AdvanceHighWatermark(Offset(10))]));
-    // The leader's may be beyond what has arrived here.
+    // The leader's high watermark may be above the follower's log end offset.
     let actions = state.on_leader_offsets(LeaderEpoch(9), Offset(12), Offset(0));
     assert_eq!(actions, Ok(vec![]));
 }
 
-/// Broker 3 led until it was to stop, and the controller has taken it out of the ISR. It may be cut off.
+/// Broker 3 led until its controlled shutdown, and the controller has removed it from the ISR. It may be isolated.
 #[test]
-fn trap_15_a_leader_waits_for_a_stopping_broker_that_may_still_lead() {
+fn new_leader_waits_for_a_stopping_broker_that_may_still_lead() {
     let stopping = || {
         let mut brokers = page_cache(10, &[1, 2]).brokers;
         brokers.get_mut(&BrokerId(3)).expect("one of three").in_controlled_shutdown = true;
-        Story::among(brokers, Durability::PageCache, 10, &[1, 2], 500)
+        Scenario::with_brokers(brokers, Durability::PageCache, 10, &[1, 2], 500)
     };
     let lines = |last| ["subscribe 2 10 5", "append-to 20", "ack 2 20 20", "wait 400", last];
     check(
@@ -837,9 +848,9 @@ fn trap_15_a_leader_waits_for_a_stopping_broker_that_may_still_lead() {
     );
 }
 
-/// Broker 3 led until now. It goes on serving clients until it hears of this epoch, or its session is over.
+/// Broker 3 is the previous leader. It serves clients until it learns of this epoch or its session expires.
 #[test]
-fn trap_15_who_is_moved_away_leaves_the_isr_when_it_follows() {
+fn reassigned_replica_leaves_the_isr_after_it_subscribes() {
     check(
         page_cache(10, &[1, 3]),
         &[
@@ -855,11 +866,11 @@ fn trap_15_who_is_moved_away_leaves_the_isr_when_it_follows() {
         ],
         expect![[r#"
             removing 3 -> nothing
-            subscribe 2 10 5 -> propose [1@101 2@102 3@103] upon 2
+            subscribe 2 10 5 -> propose [1@101 2@102 3@103] at partition epoch 2
             image 1 2 3 -> nothing
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
-            subscribe 3 10 5 -> propose [1@101 2@102] upon 3
+            subscribe 3 10 5 -> propose [1@101 2@102] at partition epoch 3
             image 1 2 -> nothing
             ack 2 20 20 -> nothing
             ack 3 20 20 -> high watermark 20
@@ -868,13 +879,13 @@ fn trap_15_who_is_moved_away_leaves_the_isr_when_it_follows() {
 }
 
 #[test]
-fn trap_19_the_log_start_never_goes_back() {
+fn follower_log_start_offset_never_decreases() {
     let mut state = follower(4, 8, 10);
-    let mut told = String::new();
+    let mut output = String::new();
     for (high_watermark, log_start) in [(8, 2), (8, 6), (8, 9), (10, 9), (10, 3)] {
         let actions = state.on_leader_offsets(LeaderEpoch(9), Offset(high_watermark), Offset(log_start));
-        writeln!(told, "{high_watermark} {log_start} -> {:?}", actions.expect("the epoch is right"))
-            .expect("strings take everything");
+        writeln!(output, "{high_watermark} {log_start} -> {:?}", actions.expect("the epoch is right"))
+            .expect("writing to a String cannot fail");
     }
     expect![[r#"
         8 2 -> []
@@ -883,8 +894,8 @@ fn trap_19_the_log_start_never_goes_back() {
         10 9 -> [AdvanceHighWatermark(Offset(10)), AdvanceLogStart(Offset(9))]
         10 3 -> []
     "#]]
-    .assert_eq(&told);
-    // What the leader no longer has is given up here too.
+    .assert_eq(&output);
+    // The follower also drops what the leader no longer has.
     assert_eq!(
         state.on_out_of_range(LeaderEpoch(9), Offset(50), Offset(90), &epochs(&[(3, 0)])),
         Ok(FollowerAction::RestartAt(Offset(50)))
@@ -896,22 +907,23 @@ fn trap_19_the_log_start_never_goes_back() {
 }
 
 #[test]
-fn trap_26_an_epoch_that_the_leader_never_heard_of_is_cut_off_and_not_asked_for_again() {
+fn follower_truncates_an_epoch_that_the_leader_does_not_know() {
     let state = follower(4, 8, 10);
     let act = |entries| state.on_out_of_range(LeaderEpoch(9), Offset(0), Offset(90), &epochs(entries));
     assert_eq!(act(&[(3, 0), (12, 7)]), Ok(FollowerAction::TruncateTo(Offset(7))));
-    assert_eq!(act(&[(12, 4)]), Ok(FollowerAction::RestartAt(Offset(0))), "nothing of the log is known");
+    assert_eq!(act(&[(12, 4)]), Ok(FollowerAction::RestartAt(Offset(0))), "the whole log has the unknown epoch");
 }
 
-/// The controller refuses a damaged replica until the leader has answered it. A proposal of before may come late.
+/// The controller rejects a corrupt replica only until the leader accepts its subscription. An earlier proposal may
+/// reach the controller after that.
 #[test]
-fn trap_26_a_replica_that_begins_anew_waits_for_the_proposal_that_names_it() {
+fn reset_replica_cannot_subscribe_while_a_proposal_includes_it() {
     check(
         page_cache(10, &[1, 2]),
         &["subscribe 3 10 5", "subscribe 3 0 -1", "rejected INELIGIBLE_REPLICA", "subscribe 3 0 -1", "wait 1"],
         expect![[r#"
-            subscribe 3 10 5 -> propose [1@101 2@102 3@103] upon 1
-            subscribe 3 0 -1 -> REPLICA_NOT_AVAILABLE: broker 3 was proposed for the ISR with records that it has lost since
+            subscribe 3 10 5 -> propose [1@101 2@102 3@103] at partition epoch 1
+            subscribe 3 0 -1 -> REPLICA_NOT_AVAILABLE: broker 3 has lost records since it was proposed for the ISR
             rejected INELIGIBLE_REPLICA -> nothing
             subscribe 3 0 -1 -> nothing
             wait 1 -> nothing
@@ -919,26 +931,29 @@ fn trap_26_a_replica_that_begins_anew_waits_for_the_proposal_that_names_it() {
     );
 }
 
-/// Its log ends at 8, and says that its last batch, from 6 on, was written under epoch 5. What the leader sends is older.
+/// The follower's log ends at 8, and its last batch, from offset 6 on, claims epoch 5. The leader sends an older epoch.
 #[test]
-fn trap_26_an_epoch_that_is_newer_than_what_follows_is_cut_off() {
-    let damaged = epochs(&[(3, 0), (5, 6)]);
-    assert_eq!(follower(3, 6, 8).cut_before(LeaderEpoch(3), &damaged), Some(FollowerAction::TruncateTo(Offset(6))));
-    assert_eq!(follower(3, 6, 8).cut_before(LeaderEpoch(5), &damaged), None);
-    assert_eq!(follower(0, 0, 0).cut_before(LeaderEpoch(3), &epochs(&[])), None);
+fn follower_truncates_an_epoch_that_is_newer_than_the_next_batch() {
+    let corrupt = epochs(&[(3, 0), (5, 6)]);
+    assert_eq!(
+        follower(3, 6, 8).truncation_for_older_epoch(LeaderEpoch(3), &corrupt),
+        Some(FollowerAction::TruncateTo(Offset(6)))
+    );
+    assert_eq!(follower(3, 6, 8).truncation_for_older_epoch(LeaderEpoch(5), &corrupt), None);
+    assert_eq!(follower(0, 0, 0).truncation_for_older_epoch(LeaderEpoch(3), &epochs(&[])), None);
 }
 
-/// The leader fetched its log when the first records of epoch 5 were compacted away, and knows that epoch from 9 on only. The
-/// follower has some of them (long run 4226).
+/// The leader fetched its log after compaction had removed the first records of epoch 5, so that epoch starts at 9 in
+/// its cache. The follower still has some of those records.
 #[test]
-fn trap_04_an_epoch_whose_first_records_were_compacted_away_does_not_diverge() {
+fn epoch_whose_first_records_were_compacted_does_not_diverge() {
     let offsets = LogOffsets { log_end_offset: Offset(20), ..LogOffsets::default() };
     let known = epochs(&[(3, 0), (5, 9), (7, 15)]);
     assert_eq!(fetch_position(&known, offsets, Offset(8), LeaderEpoch(5)), FetchPosition::Matches);
 }
 
 #[test]
-fn trap_19_the_low_watermark_waits_for_every_replica_on_a_live_broker() {
+fn low_watermark_waits_for_every_replica_on_a_live_broker() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -954,13 +969,13 @@ fn trap_19_the_low_watermark_waits_for_every_replica_on_a_live_broker() {
             "low-watermark? 8",
             "starts 3 4",
             "low-watermark? 7",
-            // It keeps its log start when its stream breaks, and is waited for no longer once it is dead.
-            "leave 3",
+            // Its log start offset still counts after its stream breaks, until it is fenced.
+            "unsubscribe 3",
             "low-watermark? 7",
             "fence 3",
             "low-watermark? 7",
             "unfence 3",
-            // What it says in another life counts anew.
+            // A new incarnation reports its own log start offset.
             "subscribe 3 0 -1 200",
             "low-watermark? 7",
             "starts 4 7",
@@ -969,7 +984,7 @@ fn trap_19_the_low_watermark_waits_for_every_replica_on_a_live_broker() {
             low-watermark? 7 -> None
             subscribe 2 10 5 -> nothing
             low-watermark? 7 -> None
-            subscribe 3 10 5 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 5 -> propose [1@101 2@102 3@103] at partition epoch 1
             low-watermark? 7 -> Some(Offset(0))
             starts 2 7 -> nothing
             low-watermark? 7 -> Some(Offset(0))
@@ -978,7 +993,7 @@ fn trap_19_the_low_watermark_waits_for_every_replica_on_a_live_broker() {
             low-watermark? 8 -> Some(Offset(7))
             starts 3 4 -> nothing
             low-watermark? 7 -> Some(Offset(4))
-            leave 3 -> nothing
+            unsubscribe 3 -> nothing
             low-watermark? 7 -> Some(Offset(4))
             fence 3 -> nothing
             low-watermark? 7 -> Some(Offset(7))
@@ -990,9 +1005,9 @@ fn trap_19_the_low_watermark_waits_for_every_replica_on_a_live_broker() {
     );
 }
 
-/// It would lead with what was deleted, and nobody could tell it before.
+/// The controller could elect it before it follows this leader, and it would serve the deleted records.
 #[test]
-fn trap_19_the_low_watermark_waits_for_a_candidate_that_is_away() {
+fn low_watermark_waits_for_a_fenced_elr_member() {
     check(
         page_cache(10, &[1]),
         &[
@@ -1006,37 +1021,37 @@ fn trap_19_the_low_watermark_waits_for_a_candidate_that_is_away() {
             "low-watermark? 7",
         ],
         expect![[r#"
-            subscribe 2 10 5 -> propose [1@101 2@102] upon 1
+            subscribe 2 10 5 -> propose [1@101 2@102] at partition epoch 1
             starts 2 7 -> nothing
             subscribe 3 10 5 -> nothing
             starts 3 4 -> nothing
             fence 3 -> nothing
             low-watermark? 7 -> Some(Offset(7))
-            candidates 3 -> propose [1@101 2@102] upon 2
+            candidates 3 -> propose [1@101 2@102] at partition epoch 2
             low-watermark? 7 -> Some(Offset(4))
         "#]],
     );
 }
 
-/// The controller knows what the leader does not, and raises the partition epoch with each refusal.
+/// The controller has newer information than the leader, and bumps the partition epoch with each rejection.
 #[test]
-fn trap_07_a_refused_proposal_is_not_repeated_as_fast_as_it_is_refused() {
+fn rejected_proposal_is_repeated_only_at_the_next_tick() {
     check(
         page_cache(10, &[1, 2]),
         &["subscribe 2 10 5", "subscribe 3 10 5", "image 1 2", "rejected-late INELIGIBLE_REPLICA", "wait 10"],
         expect![[r#"
             subscribe 2 10 5 -> nothing
-            subscribe 3 10 5 -> propose [1@101 2@102 3@103] upon 1
+            subscribe 3 10 5 -> propose [1@101 2@102 3@103] at partition epoch 1
             image 1 2 -> nothing
             rejected-late INELIGIBLE_REPLICA -> nothing
-            wait 10 -> propose [1@101 2@102 3@103] upon 2
+            wait 10 -> propose [1@101 2@102 3@103] at partition epoch 2
         "#]],
     );
 }
 
-/// Its log may begin later than the leader's: retention is each replica's own.
+/// Each replica runs retention on its own, so a follower's log may start later than the leader's.
 #[test]
-fn trap_18_no_consumer_is_sent_to_a_follower_whose_log_begins_later() {
+fn consumer_is_not_sent_to_a_follower_whose_log_starts_later() {
     check(
         page_cache(10, &[1, 2]),
         &["subscribe 2 10 5", "starts 2 7", "readable-at? 6", "readable-at? 7", "readable-at? 10", "readable-at? 11"],
@@ -1051,9 +1066,9 @@ fn trap_18_no_consumer_is_sent_to_a_follower_whose_log_begins_later() {
     );
 }
 
-/// Compaction forgets no deletion that a replica has yet to store, or it would come back with what was deleted.
+/// Compaction must keep a tombstone until every replica has it, or that replica could bring the deleted record back.
 #[test]
-fn what_every_replica_has_on_disk_is_known_once_all_of_them_have_spoken() {
+fn replicated_offset_is_zero_until_every_follower_has_subscribed() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -1063,8 +1078,8 @@ fn what_every_replica_has_on_disk_is_known_once_all_of_them_have_spoken() {
             "replicated?",
             "ack 3 10 7",
             "replicated?",
-            // It is waited for however long it is away.
-            "leave 3",
+            // The follower counts however long it is down.
+            "unsubscribe 3",
             "fence 3",
             "append-to 20",
             "ack 2 20 20",
@@ -1078,9 +1093,9 @@ fn what_every_replica_has_on_disk_is_known_once_all_of_them_have_spoken() {
             replicated? -> Offset(0)
             subscribe 3 4 5 -> nothing
             replicated? -> Offset(4)
-            ack 3 10 7 -> propose [1@101 2@102 3@103] upon 1
+            ack 3 10 7 -> propose [1@101 2@102 3@103] at partition epoch 1
             replicated? -> Offset(7)
-            leave 3 -> nothing
+            unsubscribe 3 -> nothing
             fence 3 -> nothing
             append-to 20 -> nothing
             ack 2 20 20 -> nothing
@@ -1092,9 +1107,9 @@ fn what_every_replica_has_on_disk_is_known_once_all_of_them_have_spoken() {
     );
 }
 
-/// DeleteRecords did not wait for it, being away.
+/// The follower was down, so DeleteRecords did not wait for it.
 #[test]
-fn trap_19_whoever_joins_has_deleted_what_was_deleted_meanwhile() {
+fn follower_joins_only_after_reaching_the_log_start_offset() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -1113,13 +1128,13 @@ fn trap_19_whoever_joins_has_deleted_what_was_deleted_meanwhile() {
             starts 3 6 -> nothing
             ack 3 10 10 -> nothing
             starts 3 7 -> nothing
-            ack 3 10 10 -> propose [1@101 2@102 3@103] upon 1
+            ack 3 10 10 -> propose [1@101 2@102 3@103] at partition epoch 1
         "#]],
     );
 }
 
 #[test]
-fn a_flushing_leader_counts_only_what_is_on_disk_everywhere() {
+fn flush_mode_commits_only_what_every_isr_member_has_flushed() {
     check(
         flush(10, &[1, 2]),
         &["fence 3", "subscribe 2 10 3", "append-to 20", "ack 2 20 10", "flush-to 15", "ack 2 20 20", "flush-to 20"],
@@ -1136,7 +1151,7 @@ fn a_flushing_leader_counts_only_what_is_on_disk_everywhere() {
 }
 
 #[test]
-fn an_idle_follower_is_not_late() {
+fn follower_of_an_idle_partition_stays_in_sync() {
     check(
         page_cache(10, &[1, 2]),
         &["fence 3", "subscribe 2 10 3", "wait 10000", "append-to 12", "wait 50", "ack 2 11 11", "wait 51", "wait 100"],
@@ -1147,14 +1162,14 @@ fn an_idle_follower_is_not_late() {
             append-to 12 -> nothing
             wait 50 -> nothing
             ack 2 11 11 -> high watermark 11
-            wait 51 -> propose [1@101] upon 1
+            wait 51 -> propose [1@101] at partition epoch 1
             wait 100 -> nothing
         "#]],
     );
 }
 
 #[test]
-fn a_follower_that_keeps_up_under_load_is_not_late() {
+fn follower_that_keeps_up_under_load_stays_in_sync() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -1182,22 +1197,22 @@ fn a_follower_that_keeps_up_under_load_is_not_late() {
             append-to 40 -> nothing
             ack 2 30 30 -> high watermark 30
             wait 40 -> nothing
-            wait 40 -> propose [1@101] upon 1
+            wait 40 -> propose [1@101] at partition epoch 1
             wait 40 -> nothing
         "#]],
     );
 }
 
 #[test]
-fn wrong_acknowledgements_are_refused() {
+fn invalid_acknowledgements_are_rejected() {
     check(
         page_cache(10, &[1, 2]),
         &["subscribe 2 10 7", "subscribe 2 10 3", "ack 2 11 11", "ack 2 9 10", "ack 3 10 10"],
         expect![[r#"
             subscribe 2 10 7 -> out of range 0..10
             subscribe 2 10 3 -> nothing
-            ack 2 11 11 -> OFFSET_OUT_OF_RANGE: acknowledged offsets are not below the log end 10
-            ack 2 9 10 -> OFFSET_OUT_OF_RANGE: acknowledged offsets are not below the log end 10
+            ack 2 11 11 -> OFFSET_OUT_OF_RANGE: acknowledged offsets must satisfy durable offset <= log end offset <= 10
+            ack 2 9 10 -> OFFSET_OUT_OF_RANGE: acknowledged offsets must satisfy durable offset <= log end offset <= 10
             ack 3 10 10 -> INVALID_REQUEST: broker 3 acknowledged before it subscribed
         "#]],
     );
