@@ -23,7 +23,7 @@ use crate::security;
 use crate::server::Acceptor;
 use crate::transport::{DetachedTransport, Transport};
 
-/// What a spare connection begins with. The broker's address follows.
+/// The first bytes of a spare connection. The broker's address follows.
 pub(crate) const PREAMBLE: &[u8; 8] = b"VLTAVA-R";
 
 /// An unused spare connection is replaced this often, because the voter's machine may have vanished silently.
@@ -39,7 +39,7 @@ const MAX_BROKERS: usize = 1024;
 
 static SPARES: LazyLock<Spares> = LazyLock::new(Spares::default);
 
-/// Keeps a spare connection open to `voter`, for calls to `own`, which `acceptor` serves. Never ends.
+/// Keeps a spare connection open to `voter`, for calls to `own`, which `acceptor` serves. Never returns.
 pub async fn offer(voter: Endpoint, own: Endpoint, acceptor: Acceptor) {
     loop {
         if let Ok(connection) = open(&voter, &own).await {
@@ -55,7 +55,7 @@ pub async fn offer(voter: Endpoint, own: Endpoint, acceptor: Acceptor) {
     }
 }
 
-/// Keeps the spare connection of a node that has been admitted. Its preamble is read.
+/// Stores the spare connection of an admitted node. The caller has read its preamble.
 pub(crate) async fn keep(mut connection: Transport) -> io::Result<()> {
     let Message::Hello(address) = timeout(CONNECT_TIMEOUT, Message::read(&mut connection)).await?? else {
         return Err(io::Error::other("a spare connection came without an address"));
@@ -71,7 +71,7 @@ pub(crate) async fn keep(mut connection: Transport) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the node at `endpoint` has offered a spare connection lately.
+/// Whether the node at `endpoint` has offered a spare connection within [`EXPIRY`].
 pub(crate) fn is_offered(endpoint: &Endpoint) -> bool {
     SPARES.by_address.lock().get(&address(endpoint)).is_some_and(|spare| spare.offered_at.elapsed() < EXPIRY)
 }

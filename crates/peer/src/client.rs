@@ -26,9 +26,9 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 
-/// A connection on which nothing came for this long is asked for a sign of life, and given up when none comes for
-/// [`KEEP_ALIVE_TIMEOUT`]: after a cut, a path may stay dead without telling while another one to the same node works.
-/// Together no longer than a broker's session, so that a node that is alive is followed again before it counts as dead.
+/// A connection that has received nothing for this long sends a ping, and is closed if nothing arrives within
+/// [`KEEP_ALIVE_TIMEOUT`]. After a network partition a connection can stay dead without an error, while a new one would
+/// work. The sum does not exceed a broker session, so a live node is reached again before it counts as dead.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
 
@@ -38,7 +38,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
 #[must_use]
 pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
     let connector = Connector { endpoint: Arc::new(endpoint.clone()), plane, failures: Arc::default() };
-    // The address is the connector's business. The URI only has to be well-formed.
+    // The connector chooses the address. The URI only has to be well-formed.
     tonic::transport::Endpoint::from_static("http://peer.vltava")
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -52,11 +52,11 @@ pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
 /// What a probe of another node's process found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// Something listens there.
+    /// A process accepted the connection.
     Listening,
-    /// The machine answered that nothing listens there: the process is dead.
+    /// The host refused the connection, so the process is dead.
     Refused,
-    /// No answer. The process may be alive behind a broken network.
+    /// No response. The process may be alive behind a network partition.
     Unknown,
 }
 
@@ -70,7 +70,7 @@ pub async fn probe(endpoint: &Endpoint) -> Probe {
     }
 }
 
-/// Bounds a call by its deadline, and tells the other side of it so that it stops working when nobody waits.
+/// Makes a call with a deadline. The deadline is also sent to the peer, so that it stops working on an abandoned call.
 pub(crate) async fn unary<M, T, F>(
     deadline: Duration,
     message: M,
@@ -87,7 +87,7 @@ where
     }
 }
 
-/// Opens TCP connections through the host's seam.
+/// Opens TCP connections through `vltava_host`, so that they can be simulated.
 #[derive(Clone)]
 struct Connector {
     endpoint: Arc<Endpoint>,
@@ -136,8 +136,8 @@ impl Connector {
     }
 }
 
-/// The longest pause between attempts to connect. A restarted node waits at most this long to be found again. A request for
-/// a vote has no more than a quarter of a second in all.
+/// The longest backoff between connection attempts, which bounds how long a restarted node waits to be reached again.
+/// It is short on the control plane, because a vote request has only 250 ms in total.
 const fn max_backoff(plane: Plane) -> Duration {
     match plane {
         Plane::Control => Duration::from_millis(50),

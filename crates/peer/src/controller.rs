@@ -1,4 +1,4 @@
-//! Calls to the active controller, and the standing session of each node with it.
+//! Calls to the active controller, and each node's long-lived session with it.
 //!
 //! Requests and responses are the encoded [`vltava_metadata::controller`] types.
 
@@ -20,7 +20,7 @@ use crate::{CallError, MAX_MESSAGE_BYTES};
 
 use messages::call_response::{NotController, Outcome};
 
-/// Calls of one session that may be under way at a time.
+/// The most concurrent calls in one session.
 const MAX_CALLS_PER_SESSION: usize = 16;
 
 /// A request to the active controller.
@@ -33,12 +33,12 @@ pub struct ControllerCall {
     pub request: Bytes,
 }
 
-/// The answer of the node that was asked.
+/// The response of the called node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControllerReply {
     Response(Bytes),
-    /// This node is not the active controller, or ceased to be while deciding, or cannot take the request now: the outcome
-    /// is unknown.
+    /// The node is not the active controller, lost that role during the request, or is overloaded. The outcome is
+    /// unknown.
     NotController {
         leader_id: Option<u64>,
     },
@@ -48,7 +48,7 @@ pub enum ControllerReply {
 pub trait ControllerHandler: Send + Sync + 'static {
     fn call(&self, call: ControllerCall) -> impl Future<Output = Result<ControllerReply, CallError>> + Send;
 
-    /// A node's session ended without the node having closed it in order: its process may have died.
+    /// Reports that a node's session ended without an orderly close. Its process may have died.
     fn session_reset(&self, node_id: u64);
 }
 
@@ -81,8 +81,8 @@ impl ControllerClient {
         reply.try_into()
     }
 
-    /// Opens this node's standing session. It stands until either half is dropped. A call with an empty request is not
-    /// answered: it tells whose session this is.
+    /// Opens this node's session, which lasts until either half is dropped. A call with an empty request only
+    /// identifies the node, and gets no response.
     pub async fn session(
         &self,
         requests: mpsc::Receiver<(u64, ControllerCall)>,
@@ -101,20 +101,20 @@ impl ControllerClient {
     }
 }
 
-/// The answers of a standing session.
+/// The responses of a session.
 pub struct Session {
     replies: Streaming<messages::SessionResponse>,
 }
 
 impl Session {
-    /// The next answer with the sequence of its request; an error or `None` once the session has ended.
+    /// The next response, with the sequence number of its request. An error or `None` once the session has ended.
     pub async fn next(&mut self) -> Option<Result<(u64, ControllerReply), CallError>> {
         let response = match self.replies.next().await? {
             Ok(response) => response,
             Err(status) => return Some(Err(status.into())),
         };
         let Some(reply) = response.reply else {
-            return Some(Err(CallError::Refused("an answer without content".to_owned())));
+            return Some(Err(CallError::Refused("the response is empty".to_owned())));
         };
         Some(reply.try_into().map(|reply| (response.sequence, reply)))
     }
@@ -149,7 +149,7 @@ impl<H: ControllerHandler> messages::controller_server::Controller for Service<H
     }
 }
 
-/// Answers one node's session until it ends. Calls run side by side, so that a slow one delays no heartbeat.
+/// Serves one node's session until it ends. Calls run concurrently, so that a slow one does not delay heartbeats.
 async fn serve_session<H: ControllerHandler>(
     handler: Arc<H>,
     mut requests: Streaming<messages::SessionRequest>,
@@ -173,19 +173,20 @@ async fn serve_session<H: ControllerHandler>(
         };
         node_id = Some(call.node_id);
         if call.request.is_empty() {
-            // The opening message: it only says whose session this is.
+            // The opening message only identifies the node.
             continue;
         }
         let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
         let (handler, replies) = (handler.clone(), replies.clone());
         task::spawn(async move {
             let reply = match handler.call(call.into()).await {
-                // It is asked again soon. An error would end the whole session, just when there is too much to do.
+                // The caller retries this reply. A gRPC error would end the whole session, just when the controller is
+                // overloaded.
                 Err(CallError::Unreachable(_)) => Ok(ControllerReply::NotController { leader_id: None }),
                 reply => reply,
             };
             let response = |reply: ControllerReply| messages::SessionResponse { sequence, reply: Some(reply.into()) };
-            // An error means that the session has ended and nobody waits for this answer.
+            // An error means that the session has ended, so the response is not needed.
             let _ = replies.send(reply.map(response).map_err(refuse)).await;
             drop(slot);
         });
@@ -241,7 +242,7 @@ impl TryFrom<messages::CallResponse> for ControllerReply {
         match response.outcome {
             Some(Outcome::Response(response)) => Ok(Self::Response(response)),
             Some(Outcome::NotController(NotController { leader_id })) => Ok(Self::NotController { leader_id }),
-            None => Err(CallError::Refused("an answer without content".to_owned())),
+            None => Err(CallError::Refused("the response is empty".to_owned())),
         }
     }
 }
@@ -265,7 +266,7 @@ mod tests {
     use crate::client::connect;
     use crate::server::{Acceptor, accept_peers, serve};
 
-    /// Has no room for the first call, and gives the others back.
+    /// Rejects the first call as overloaded, and echoes the others.
     #[derive(Default)]
     struct Busy {
         was_asked: AtomicBool,
@@ -302,8 +303,8 @@ mod tests {
         ControllerClient::new(connect(&endpoint, Plane::Control))
     }
 
-    /// Passes a connection on to `port`, and what comes back at 400 KB/s.
-    async fn pass_on_slowly(listener: TcpListener, port: u16) {
+    /// Proxies a connection to `port`, and limits the responses to 400 KB/s.
+    async fn proxy_slowly(listener: TcpListener, port: u16) {
         let (client, _) = listener.accept().await.expect("a connection");
         let server = net::connect("127.0.0.1", port).await.expect("the server listens");
         let (mut from_client, mut to_client) = client.into_split();
@@ -320,11 +321,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_takes_long_to_arrive_is_no_silence() {
+    async fn a_slow_response_does_not_trigger_the_keep_alive_timeout() {
         let port = start(Busy { was_asked: AtomicBool::new(true) }).await;
         let (listener, slow_port) = listen().await;
-        task::spawn(pass_on_slowly(listener, port));
-        // It takes more than two seconds.
+        task::spawn(proxy_slowly(listener, port));
+        // The transfer takes more than two seconds.
         let request = Bytes::from(vec![7; 1024 * 1024]);
         let call = ControllerCall {
             cluster_id: String::new(),
@@ -333,14 +334,14 @@ mod tests {
             request: request.clone(),
         };
         let answer = client_of(slow_port).call(call, Duration::from_secs(60)).await;
-        assert!(answer.expect("the connection stands") == ControllerReply::Response(request));
+        assert!(answer.expect("the connection stays open") == ControllerReply::Response(request));
     }
 
     #[tokio::test]
-    async fn a_session_outlasts_a_call_that_there_was_no_room_for() {
+    async fn a_session_survives_a_call_rejected_for_overload() {
         let client = client_of(start(Busy::default()).await);
         let (requests, outgoing) = mpsc::channel(1);
-        let mut session = client.session(outgoing, Duration::from_secs(10)).await.expect("it opens");
+        let mut session = client.session(outgoing, Duration::from_secs(10)).await.expect("the session opens");
         let heartbeat = Bytes::from_static(b"heartbeat");
         let refused = ControllerReply::NotController { leader_id: None };
         for (sequence, reply) in [(1, refused), (2, ControllerReply::Response(heartbeat.clone()))] {
@@ -350,7 +351,7 @@ mod tests {
                 node_id: 1,
                 request: heartbeat.clone(),
             };
-            requests.send((sequence, call)).await.expect("the session stands");
+            requests.send((sequence, call)).await.expect("the session stays open");
             assert_eq!(session.next().await, Some(Ok((sequence, reply))));
         }
     }

@@ -1,4 +1,4 @@
-//! Doors for the fuzzers in `/fuzz`: messages as bytes, on the way that the services above them take.
+//! Entry points for the fuzzers in `/fuzz`. They decode bytes the same way as the services do.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -6,30 +6,30 @@ use vltava_types::BrokerId;
 
 use crate::{controller, raft, replica};
 
-/// The bytes as a message of Raft, if they are one.
+/// Decodes a Raft message.
 #[must_use]
 pub fn raft_message<M: prost::Message + Default>(bytes: Bytes) -> Option<M> {
     M::decode(bytes).ok()
 }
 
-/// What a leader makes of a follower's frame.
+/// Decodes a follower's frame as a leader does, and checks the round trip.
 pub fn follower_frame(bytes: Bytes) {
     let Ok(message) = replica::messages::FollowerFrame::decode(bytes) else { return };
     let _hello = message.hello.clone().map(replica::Hello::from);
     let Ok(frame) = replica::read_frame(BrokerId(1), message) else { return };
     let sent = replica::messages::FollowerFrame::from(frame.clone());
-    assert_eq!(replica::read_frame(BrokerId(1), sent), Ok(frame), "a frame keeps its meaning");
+    assert_eq!(replica::read_frame(BrokerId(1), sent), Ok(frame), "a frame survives the round trip");
 }
 
-/// What a follower makes of a leader's frame.
+/// Decodes a leader's frame as a follower does, and checks the round trip.
 pub fn leader_frame(bytes: Bytes) {
     let Ok(message) = replica::messages::LeaderFrame::decode(bytes) else { return };
     let Ok(frame) = replica::LeaderFrame::try_from(message) else { return };
     let sent = replica::messages::LeaderFrame::from(frame.clone());
-    assert_eq!(replica::LeaderFrame::try_from(sent), Ok(frame), "a frame keeps its meaning");
+    assert_eq!(replica::LeaderFrame::try_from(sent), Ok(frame), "a frame survives the round trip");
 }
 
-/// Requests to a controller, and its answers.
+/// Decodes controller requests and responses, and checks the round trip.
 pub fn controller_messages(bytes: Bytes) {
     use controller::messages::{SessionRequest, SessionResponse};
     if let Ok(SessionRequest { call: Some(call), .. }) = SessionRequest::decode(bytes.clone()) {
@@ -39,11 +39,11 @@ pub fn controller_messages(bytes: Bytes) {
     if let Ok(SessionResponse { reply: Some(reply), .. }) = SessionResponse::decode(bytes) {
         let Ok(reply) = controller::ControllerReply::try_from(reply) else { return };
         let sent = controller::messages::CallResponse::from(reply.clone());
-        assert_eq!(controller::ControllerReply::try_from(sent), Ok(reply), "an answer keeps its meaning");
+        assert_eq!(controller::ControllerReply::try_from(sent), Ok(reply), "a response survives the round trip");
     }
 }
 
-/// How a snapshot announces itself.
+/// Decodes the header of a snapshot chunk.
 #[must_use]
 pub fn snapshot_header(bytes: Bytes) -> Option<raft::SnapshotHeader> {
     raft::messages::SnapshotChunk::decode(bytes).ok()?.header

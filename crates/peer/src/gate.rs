@@ -32,7 +32,7 @@ const MAX_PENDING_CONNECTIONS: usize = 4096;
 /// Finds a SCRAM user other than the node's own.
 pub type FindScramUser = Arc<dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Send + Sync>;
 
-/// The entrance for nodes on one listener. Cheap to clone.
+/// Authenticates and admits the connections of other nodes on one listener. Cheap to clone.
 #[derive(Clone)]
 pub struct Gate {
     acceptor: Acceptor,
@@ -43,7 +43,7 @@ pub struct Gate {
     pending: Option<Arc<Semaphore>>,
 }
 
-/// Who is a node on one listener.
+/// The principals that count as nodes on one listener.
 pub struct Nodes {
     listed: BTreeSet<String>,
     /// How this node logs in to the same listener of other nodes.
@@ -69,8 +69,8 @@ impl Gate {
         Self { acceptor, pending: (!listener.is_plaintext()).then(permits), listener, nodes: None }
     }
 
-    /// Runs the listener's TLS handshake, then takes the connection if it asks for gRPC, and serves it if it is a
-    /// node's. Any other connection comes back, with its principal and the bytes already read.
+    /// Runs the listener's TLS handshake. A gRPC connection is served if it belongs to a node, and rejected otherwise.
+    /// Any other connection is returned, with its principal and the bytes already read.
     pub async fn offer(
         &self,
         stream: TcpStream,
@@ -105,7 +105,8 @@ impl Gate {
         .await;
     }
 
-    /// The same, but `refuse` gets each other connection, with the bytes already read and its address.
+    /// Like [`Gate::accept_nodes`], but passes every other connection to `refuse`, with the bytes already read and its
+    /// address.
     pub async fn accept_nodes_or<F>(self, socket: TcpListener, refuse: fn(Transport, Vec<u8>, SocketAddr) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -150,9 +151,9 @@ impl Gate {
                 return Message::Accepted.write(connection).await;
             }
             Ok(principal) if principal == Principal::anonymous() => {
-                Failure::told("a node must present a client certificate".to_owned())
+                Failure::shown_to_peer("a node must present a client certificate".to_owned())
             }
-            Ok(principal) => Failure::told(format!(
+            Ok(principal) => Failure::shown_to_peer(format!(
                 "{:?} is not a node; if it should be one, list it in vltava.node.principals on all nodes",
                 principal.as_str()
             )),
@@ -218,12 +219,14 @@ impl Nodes {
     ) -> io::Result<Result<Principal, Failure>> {
         let begun = Mechanism::from_name(name).and_then(|mechanism| Some((mechanism, sasl.begin(mechanism)?)));
         let Some((mechanism, mut exchange)) = begun else {
-            return Ok(Err(Failure::told(format!("the SASL mechanism {name:?} is not in sasl.enabled.mechanisms"))));
+            return Ok(Err(Failure::shown_to_peer(format!(
+                "the SASL mechanism {name:?} is not in sasl.enabled.mechanisms"
+            ))));
         };
         let find = |mechanism, user: &str| self.scram_credential(mechanism, user);
         loop {
             let Message::Token(token) = Message::read(connection).await? else {
-                return Ok(Err(Failure::told("a SASL message was expected".to_owned())));
+                return Ok(Err(Failure::shown_to_peer("a SASL message was expected".to_owned())));
             };
             match exchange.step(&token, ScramUsers { find: &find, decoy_seed: &self.decoy_seed }).await {
                 Ok(Step::Continue(challenge)) => Message::Token(challenge).write(connection).await?,
@@ -239,7 +242,7 @@ impl Nodes {
         }
     }
 
-    /// The principal that this node's own credentials yield. Only a login tells that of a token.
+    /// The principal that this node's own credentials yield. For a token, only a login reveals it.
     async fn log_in_to_self(&self, sasl: &ServerConfig) -> Option<Principal> {
         let own = self.own_login.as_ref()?;
         let (mut client, mut message) = own.begin().await.ok()?;
@@ -270,7 +273,7 @@ struct Failure {
 }
 
 impl Failure {
-    fn told(reason: String) -> Self {
+    fn shown_to_peer(reason: String) -> Self {
         Self { for_log: reason.clone(), for_peer: reason }
     }
 }

@@ -1,8 +1,8 @@
-//! How a node introduces itself on a secured listener, after TLS and before the first bytes of its plane.
+//! The login of a node on a secured listener, after TLS and before the first bytes of its plane.
 //!
 //! ```text
 //! client: PREAMBLE, Hello(SASL mechanism, or empty)
-//! with SASL, in turns: client Token, server Token
+//! with SASL, alternating: client Token, server Token
 //! server: Accepted, or at any point Refused(reason)
 //! ```
 //!
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 /// As the length of a Kafka frame, the first four bytes would be 1.4 GB.
 pub(crate) const PREAMBLE: &[u8; 8] = b"VLTAVA-S";
 
-/// Room for a large OAUTHBEARER token.
+/// Enough for a large OAUTHBEARER token.
 const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// No `Debug`, because a token may be a password.
@@ -37,7 +37,7 @@ impl Message {
         }
         let mut bytes = vec![0; length];
         stream.read_exact(&mut bytes).await?;
-        // Texts go to the log.
+        // The text is logged, so strip control characters and limit its length.
         let text = || String::from_utf8_lossy(&bytes).chars().filter(|char| !char.is_control()).take(1000).collect();
         match kind {
             b'H' => Ok(Self::Hello(text())),

@@ -1,17 +1,19 @@
 //! gRPC between nodes: Raft, calls to the active controller, and replica streams.
 //!
-//! This crate is the only user of tonic and prost. It moves messages; what they mean is decided by the handlers that
-//! the quorum and the broker implement.
+//! This crate is the only user of tonic and prost. It only transports messages. The quorum and the broker implement the
+//! handlers.
 //!
 //! All traffic between two nodes goes to one port, on two planes. A *control* connection (Raft, controller calls) is
 //! plain HTTP/2. A *data* connection (replica streams) sends [`server::DATA_PREAMBLE`] before its HTTP/2 preface, so
-//! that the acceptor can hand it to a server on another runtime: replication at full speed never delays a vote.
+//! that the acceptor can hand it to a server on another runtime. Replication at full speed therefore never delays a
+//! vote.
 //!
-//! Connections are secured beneath HTTP/2, so no service can be reached without it: [`gate`] admits them, and
+//! Connections are secured beneath HTTP/2, so no service can be reached without that check: [`gate`] admits them, and
 //! [`security`] opens them.
 
 pub mod callback;
 pub mod client;
+mod compat;
 pub mod controller;
 pub mod features;
 #[cfg(feature = "fuzzing")]
@@ -27,7 +29,7 @@ pub mod server;
 pub mod transactions;
 pub mod transport;
 
-/// The longest message either side accepts, in bytes; a leader's records may take more ([`replica`]).
+/// The largest message that either side accepts, in bytes. A leader's frame may be larger ([`replica`]).
 pub const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Flow-control window of one HTTP/2 stream, in bytes. The default of about 64 KiB would cap a replica stream at one
@@ -37,26 +39,26 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Flow-control window of one connection, in bytes.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 
-/// The longest HTTP/2 frame, in bytes. Only a whole one counts as a sign of life, so that also a slow link has to carry some in
-/// the time after which [`client`] asks for one.
+/// The largest HTTP/2 frame, in bytes. Only a complete frame resets the keep-alive timer of [`client`], so even a slow
+/// link must carry a few frames in one keep-alive interval.
 pub(crate) const MAX_FRAME_BYTES: u32 = 64 * 1024;
 
 /// Which of a node's two servers a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Plane {
-    /// Raft and controller calls: small messages that must never wait.
+    /// Raft and controller calls: small, latency-sensitive messages.
     Control,
-    /// Replica streams: as much as the network carries.
+    /// Replica streams: bulk data.
     Data,
 }
 
-/// Why a call brought no answer.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Connecting or transport failed, or the deadline passed. The call may or may not have been carried out.
+    /// The connection failed or the deadline passed. The peer may or may not have executed the call.
     #[error("peer unreachable: {0}")]
     Unreachable(String),
-    /// The peer answered that the call is not for it, or that it is malformed. Nothing was carried out.
+    /// The peer rejected the call as misdirected or malformed, and did not execute it.
     #[error("peer refused: {0}")]
     Refused(String),
 }

@@ -1,6 +1,6 @@
-//! Where offsets stand in the logs that another broker leads.
+//! Asks a partition leader how far consumer offsets are behind its log.
 //!
-//! Asked now and then by the coordinators of groups, over the data plane.
+//! Group coordinators call this periodically over the data plane, to compute lag metrics.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,21 +13,23 @@ use vltava_types::{BrokerId, ErrorCode, Offset, PartitionIndex, TimestampMs, Top
 
 use crate::CallError;
 use crate::client::unary;
+#[allow(deprecated)]
+pub use crate::compat::{Question, Standing};
 use crate::server::Routes;
 
-use messages::found::{Outcome, Standing as StandingMessage};
+use messages::found::{Outcome, Standing as LagInfoMessage};
 
-/// Positions in one question; more are refused.
+/// The most positions in one request. A larger request is rejected.
 pub const MAX_POSITIONS: usize = 1_000;
 
 /// The longest message either side accepts, in bytes.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;
 
-/// A question to the leader of some partitions.
+/// A request to the leader of some partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct PositionsRequest {
     pub cluster_id: String,
-    /// Refused by anyone else: an address may have changed hands.
+    /// Any other broker rejects the request, because an address may have been reassigned.
     pub leader: BrokerId,
     /// At most [`MAX_POSITIONS`].
     pub positions: Vec<Position>,
@@ -38,27 +40,27 @@ pub struct Question {
 pub struct Position {
     pub partition: TopicPartition,
     pub offset: Offset,
-    /// Whether to look up the time of the record, which may cost a read from the disk.
+    /// Whether to look up the record's timestamp, which may need a disk read.
     pub with_timestamp: bool,
 }
 
-/// What lies from a position on.
+/// The data needed to compute the lag of one position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
-    /// Without the transaction markers directly below it, if the position is behind.
+pub struct LagInfo {
+    /// The high watermark. If the position is behind it, trailing transaction markers are excluded.
     pub high_watermark: Offset,
-    /// When the first record from the offset on was written. `None` if there is no such record below the high watermark,
-    /// if it carries no time, or if it was not asked for.
+    /// The timestamp of the first record at or after the offset. `None` if there is no such record below the high
+    /// watermark, if it has no timestamp, or if it was not requested.
     pub timestamp: Option<TimestampMs>,
 }
 
 /// A broker that leads partitions.
 pub trait PositionsHandler: Send + Sync + 'static {
-    /// One answer for each position, in the same order.
+    /// Returns one result for each position, in the same order.
     fn find(
         &self,
-        question: Question,
-    ) -> impl Future<Output = Result<Vec<Result<Standing, ErrorCode>>, CallError>> + Send;
+        request: PositionsRequest,
+    ) -> impl Future<Output = Result<Vec<Result<LagInfo, ErrorCode>>, CallError>> + Send;
 }
 
 /// Adds the service to a plane.
@@ -73,16 +75,16 @@ pub fn add_routes<H: PositionsHandler>(routes: Routes, handler: Arc<H>) -> Route
 /// Asks the broker behind a data-plane channel.
 pub async fn find(
     channel: Channel,
-    question: Question,
+    request: PositionsRequest,
     deadline: Duration,
-) -> Result<Vec<Result<Standing, ErrorCode>>, CallError> {
-    let asked = question.positions.len();
+) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
+    let count = request.positions.len();
     let mut client = messages::positions_client::PositionsClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let response = unary(deadline, question.into(), |request| async move { client.find(request).await }).await?;
-    if response.found.len() != asked {
-        return Err(CallError::Refused(format!("{} answers to {asked} questions", response.found.len())));
+    let response = unary(deadline, request.into(), |request| async move { client.find(request).await }).await?;
+    if response.found.len() != count {
+        return Err(CallError::Refused(format!("{} results for {count} positions", response.found.len())));
     }
     response.found.into_iter().map(read_found).collect()
 }
@@ -94,8 +96,8 @@ struct Service<H> {
 #[tonic::async_trait]
 impl<H: PositionsHandler> messages::positions_server::Positions for Service<H> {
     async fn find(&self, request: Request<messages::FindRequest>) -> Result<Response<messages::FindResponse>, Status> {
-        let question = Question::try_from(request.into_inner()).map_err(refuse)?;
-        let found = self.handler.find(question).await.map_err(refuse)?;
+        let request = PositionsRequest::try_from(request.into_inner()).map_err(refuse)?;
+        let found = self.handler.find(request).await.map_err(refuse)?;
         Ok(Response::new(messages::FindResponse { found: found.into_iter().map(write_found).collect() }))
     }
 }
@@ -107,8 +109,8 @@ pub(crate) fn refuse(error: CallError) -> Status {
     }
 }
 
-impl From<Question> for messages::FindRequest {
-    fn from(question: Question) -> Self {
+impl From<PositionsRequest> for messages::FindRequest {
+    fn from(request: PositionsRequest) -> Self {
         let position = |position: Position| messages::Position {
             topic_id: Bytes::copy_from_slice(&position.partition.topic_id.0.0),
             partition: position.partition.partition.value(),
@@ -116,14 +118,14 @@ impl From<Question> for messages::FindRequest {
             with_timestamp: position.with_timestamp,
         };
         Self {
-            cluster_id: question.cluster_id,
-            leader_id: question.leader.value(),
-            positions: question.positions.into_iter().map(position).collect(),
+            cluster_id: request.cluster_id,
+            leader_id: request.leader.value(),
+            positions: request.positions.into_iter().map(position).collect(),
         }
     }
 }
 
-impl TryFrom<messages::FindRequest> for Question {
+impl TryFrom<messages::FindRequest> for PositionsRequest {
     type Error = CallError;
 
     fn try_from(message: messages::FindRequest) -> Result<Self, CallError> {
@@ -140,9 +142,9 @@ impl TryFrom<messages::FindRequest> for Question {
 
 fn read_position(message: messages::Position) -> Result<Position, CallError> {
     let topic_id: [u8; 16] =
-        message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id has 16 bytes".to_owned()))?;
+        message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id must have 16 bytes".to_owned()))?;
     if message.offset < 0 {
-        return Err(CallError::Refused("offsets are not negative".to_owned()));
+        return Err(CallError::Refused("offsets must not be negative".to_owned()));
     }
     Ok(Position {
         partition: TopicPartition { topic_id: TopicId(Uuid(topic_id)), partition: PartitionIndex(message.partition) },
@@ -151,29 +153,29 @@ fn read_position(message: messages::Position) -> Result<Position, CallError> {
     })
 }
 
-fn write_found(found: Result<Standing, ErrorCode>) -> messages::Found {
+fn write_found(found: Result<LagInfo, ErrorCode>) -> messages::Found {
     let outcome = match found {
-        Ok(standing) => Outcome::Standing(StandingMessage {
-            high_watermark: standing.high_watermark.value(),
-            timestamp_ms: standing.timestamp.map(TimestampMs::value),
+        Ok(lag_info) => Outcome::Standing(LagInfoMessage {
+            high_watermark: lag_info.high_watermark.value(),
+            timestamp_ms: lag_info.timestamp.map(TimestampMs::value),
         }),
         Err(code) => Outcome::Error(i32::from(code.code())),
     };
     messages::Found { outcome: Some(outcome) }
 }
 
-fn read_found(message: messages::Found) -> Result<Result<Standing, ErrorCode>, CallError> {
+fn read_found(message: messages::Found) -> Result<Result<LagInfo, ErrorCode>, CallError> {
     match message.outcome {
-        Some(Outcome::Standing(standing)) if standing.high_watermark >= 0 => Ok(Ok(Standing {
-            high_watermark: Offset(standing.high_watermark),
-            timestamp: standing.timestamp_ms.map(TimestampMs),
+        Some(Outcome::Standing(lag_info)) if lag_info.high_watermark >= 0 => Ok(Ok(LagInfo {
+            high_watermark: Offset(lag_info.high_watermark),
+            timestamp: lag_info.timestamp_ms.map(TimestampMs),
         })),
-        Some(Outcome::Standing(_)) => Err(CallError::Refused("offsets are not negative".to_owned())),
+        Some(Outcome::Standing(_)) => Err(CallError::Refused("offsets must not be negative".to_owned())),
         Some(Outcome::Error(code)) => {
             let code = i16::try_from(code).ok().and_then(ErrorCode::from_code);
             Ok(Err(code.unwrap_or(ErrorCode::UnknownServerError)))
         }
-        None => Err(CallError::Refused("an answer without content".to_owned())),
+        None => Err(CallError::Refused("the response is empty".to_owned())),
     }
 }
 

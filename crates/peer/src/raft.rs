@@ -28,10 +28,10 @@ pub use messages::{
 /// The longest snapshot a node accepts, in bytes: far above an image of a million partitions.
 pub const MAX_SNAPSHOT_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// A snapshot travels in pieces of this many bytes.
+/// A snapshot is sent in chunks of this many bytes.
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// A node of the quorum as other nodes reach it. An error refuses the request and says why.
+/// The server side of Raft. An error rejects the request and gives the reason.
 pub trait RaftHandler: Send + Sync + 'static {
     fn append_entries(
         &self,
@@ -47,7 +47,7 @@ pub trait RaftHandler: Send + Sync + 'static {
         request: TransferLeaderRequest,
     ) -> impl Future<Output = Result<TransferLeaderResponse, CallError>> + Send;
 
-    /// Called before the snapshot is received, so that one meant for somebody else is not.
+    /// Called before the snapshot's data is received, so that a misdirected snapshot is rejected early.
     fn check_snapshot(&self, header: &SnapshotHeader) -> Result<(), CallError>;
 
     fn install_snapshot(
@@ -90,7 +90,7 @@ impl RaftClient {
         Self { client, channel }
     }
 
-    /// A client of the controller there, over the same connection.
+    /// A client of that node's controller service, over the same connection.
     #[must_use]
     pub fn controller(&self) -> ControllerClient {
         ControllerClient::new(self.channel.clone())
@@ -204,7 +204,7 @@ impl<H: RaftHandler> messages::raft_server::Raft for Service<H> {
             return Err(Status::invalid_argument("the snapshot is too long"));
         }
         self.handler.check_snapshot(&header).map_err(refuse)?;
-        // Grows with what arrives: the announced length allocates nothing.
+        // The buffer grows with the received data. Nothing is allocated for the announced length.
         let mut snapshot = BytesMut::from(first.data);
         while let Some(chunk) = chunks.message().await? {
             snapshot.extend_from_slice(&chunk.data);

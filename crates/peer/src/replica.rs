@@ -1,6 +1,7 @@
-//! Replica streams: followers take a leader's records over one standing stream per pair of brokers.
+//! Replica streams: a leader pushes records to a follower over one long-lived stream per pair of brokers.
 //!
-//! Streams run on the data plane. Nothing but these streams moves a high watermark: a client's Fetch cannot reach them.
+//! Streams run on the data plane. Only they report a follower's progress to the leader; a client's Fetch cannot move
+//! the high watermark.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,31 +19,33 @@ use vltava_types::{
     BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid,
 };
 
+#[allow(deprecated)]
+pub use crate::compat::News;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES};
 
-/// The longest frame of a leader. Batches are sent whole, and how long they may be is for the operator to say
-/// (`max.message.bytes`), up to the 2 GiB of their format. A frame that its follower refused would come again for ever, and
-/// hold up every partition that the two brokers share.
+/// The largest frame from a leader. Batches are sent whole, and `max.message.bytes` can allow up to the format's 2 GiB.
+/// A frame that the follower rejected would be resent forever, and block every partition that the two brokers share.
 const MAX_LEADER_FRAME_BYTES: usize = i32::MAX as usize + MAX_MESSAGE_BYTES;
 
-/// Frames that may wait to be sent, in either direction. Little: what waits cannot be coalesced any more.
+/// The most frames queued in either direction. It is small, because a queued frame can no longer be coalesced with
+/// later updates.
 const MAX_WAITING_FRAMES: usize = 4;
 
-/// How long a follower that opened a stream may take to say who it is.
+/// How long a follower may take to send its [`Hello`].
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of a subscription within its stream; never used again in that stream.
+/// Identifies a subscription within its stream. It is never reused in that stream.
 pub type SubscriptionId = u32;
 
-/// Who opens a stream, and to whom.
+/// The first message of a stream, which identifies both sides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub cluster_id: String,
     pub follower: BrokerId,
-    /// Refused by anyone else: an address may have changed hands.
+    /// Any other broker rejects the stream, because an address may have been reassigned.
     pub leader: BrokerId,
-    /// How many bytes of records may be under way.
+    /// The most bytes of records that may be in flight.
     pub credit_bytes: u64,
 }
 
@@ -52,7 +55,7 @@ pub struct FollowerFrame {
     pub subscribe: Vec<Subscribe>,
     pub unsubscribe: Vec<SubscriptionId>,
     pub acknowledge: Vec<Acknowledge>,
-    /// Bytes of records taken since the stream began.
+    /// The total bytes of records received in this stream.
     pub received_bytes: u64,
 }
 
@@ -65,52 +68,54 @@ pub struct Subscribe {
     pub subscription: FollowerSubscription,
 }
 
-/// What a follower has stored.
+/// A follower's progress in one subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledge {
     pub id: SubscriptionId,
-    /// The end of what the follower counts as stored: in the flush mode, of what is on disk.
+    /// The acknowledged end offset. In `flush` mode it covers only flushed records.
     pub log_end_offset: Offset,
     pub durable_offset: Offset,
-    /// What lies below is gone, even after a crash.
+    /// The checkpointed log start offset. Records below it stay deleted after a crash.
     pub log_start_offset: Offset,
 }
 
-/// What a leader sends: at most one update of each subscription.
+/// What a leader sends: at most one update per subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderFrame {
     pub updates: Vec<Update>,
 }
 
-/// News of one subscription.
+/// A leader's update for one subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     pub id: SubscriptionId,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
-    /// What lies below is on the disk of every replica. Zero if that is not known.
+    /// Every replica has flushed the records below this offset. Zero if unknown.
     pub replicated_offset: Offset,
-    /// The leader counts only what is on the follower's disk, whatever the follower's own mode.
+    /// Whether the leader counts only flushed records, whatever the follower's durability mode.
     pub awaits_flush: bool,
-    pub news: News,
+    /// The update's records, or the reason why the subscription ends.
+    pub news: UpdateKind,
 }
 
-/// What an update is about, besides the offsets.
+/// The content of an update, besides its offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
-    /// Whole batches, as they stand in the leader's log. Empty if only the offsets changed (trap 17).
+pub enum UpdateKind {
+    /// Whole batches, exactly as in the leader's log. Empty if only the offsets changed: followers need a new high
+    /// watermark even without new records.
     Records(Bytes),
-    /// The follower has to cut its log and subscribe again. The subscription is over.
+    /// Ends the subscription. The follower must truncate its log and subscribe again.
     Diverging(EpochEndOffset),
-    /// The follower's end is not in the leader's log. The subscription is over.
+    /// Ends the subscription. The follower's log end offset is not in the leader's log.
     OutOfRange { log_start_offset: Offset, log_end_offset: Offset },
-    /// Not led here, not in that epoch, or not for this follower. The subscription is over.
+    /// Ends the subscription with an error, for example because this broker is not the leader in that epoch.
     Refused(ErrorCode),
 }
 
-/// The leading side of streams.
+/// The leader side of replica streams.
 pub trait ReplicaHandler: Send + Sync + 'static {
-    /// A follower opened a stream. The stream ends when this returns.
+    /// Serves a stream that a follower opened. The stream ends when this returns.
     fn follow(
         &self,
         hello: Hello,
@@ -167,7 +172,7 @@ pub struct LeaderFrames {
 }
 
 impl LeaderFrames {
-    /// The next frame; `None` once the stream has ended in order. Cancelling the wait loses nothing.
+    /// The next frame, or `None` after an orderly close. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<LeaderFrame, CallError>> {
         Some(match self.frames.next().await? {
             Ok(frame) => LeaderFrame::try_from(frame),
@@ -183,7 +188,7 @@ pub struct FollowerFrames {
 }
 
 impl FollowerFrames {
-    /// The next frame; `None` once the stream has ended in order. Cancelling the wait loses nothing.
+    /// The next frame, or `None` after an orderly close. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<FollowerFrame, CallError>> {
         Some(match self.frames.next().await? {
             Ok(frame) => read_frame(self.follower, frame),
@@ -218,8 +223,8 @@ impl messages::replica_server::Replica for Service {
         let mut frames = request.into_inner();
         let first = tokio::time::timeout(HELLO_TIMEOUT, frames.next())
             .await
-            .map_err(|_| Status::deadline_exceeded("no hello came in time"))?
-            .ok_or_else(|| Status::invalid_argument("no hello came"))??;
+            .map_err(|_| Status::deadline_exceeded("timed out waiting for the hello"))?
+            .ok_or_else(|| Status::invalid_argument("the stream ended before the hello"))??;
         let hello = Hello::from(first.hello.ok_or_else(|| Status::invalid_argument("the first frame has no hello"))?);
         let (updates, outgoing) = mpsc::channel(MAX_WAITING_FRAMES);
         let frames = FollowerFrames { follower: hello.follower, frames };
@@ -287,7 +292,7 @@ impl From<Subscribe> for messages::Subscribe {
 
 fn read_subscribe(follower: BrokerId, message: messages::Subscribe) -> Result<Subscribe, CallError> {
     let topic_id: [u8; 16] =
-        message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id has 16 bytes".to_owned()))?;
+        message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id must have 16 bytes".to_owned()))?;
     Ok(Subscribe {
         id: message.subscription,
         partition: TopicPartition { topic_id: TopicId(Uuid(topic_id)), partition: PartitionIndex(message.partition) },
@@ -345,19 +350,19 @@ impl From<Update> for messages::Update {
     fn from(update: Update) -> Self {
         use messages::update::End;
         let (records, end) = match update.news {
-            News::Records(records) => (records, None),
-            News::Diverging(end) => {
+            UpdateKind::Records(records) => (records, None),
+            UpdateKind::Diverging(end) => {
                 let diverging = messages::Diverging { epoch: end.epoch.value(), end_offset: end.end_offset.value() };
                 (Bytes::new(), Some(End::Diverging(diverging)))
             }
-            News::OutOfRange { log_start_offset, log_end_offset } => {
+            UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
                 let out_of_range = messages::OutOfRange {
                     log_start_offset: log_start_offset.value(),
                     log_end_offset: log_end_offset.value(),
                 };
                 (Bytes::new(), Some(End::OutOfRange(out_of_range)))
             }
-            News::Refused(code) => (Bytes::new(), Some(End::Refused(i32::from(code.code())))),
+            UpdateKind::Refused(code) => (Bytes::new(), Some(End::Refused(i32::from(code.code())))),
         };
         Self {
             subscription: update.id,
@@ -376,31 +381,31 @@ impl TryFrom<messages::Update> for Update {
 
     fn try_from(message: messages::Update) -> Result<Self, CallError> {
         use messages::update::End;
-        let news = match message.end {
-            None => News::Records(message.records),
-            Some(End::Diverging(diverging)) => News::Diverging(EpochEndOffset {
+        let kind = match message.end {
+            None => UpdateKind::Records(message.records),
+            Some(End::Diverging(diverging)) => UpdateKind::Diverging(EpochEndOffset {
                 epoch: LeaderEpoch(diverging.epoch),
                 end_offset: Offset(diverging.end_offset),
             }),
-            Some(End::OutOfRange(range)) => News::OutOfRange {
+            Some(End::OutOfRange(range)) => UpdateKind::OutOfRange {
                 log_start_offset: Offset(range.log_start_offset),
                 log_end_offset: Offset(range.log_end_offset),
             },
             Some(End::Refused(code)) => {
                 let code = i16::try_from(code).ok().and_then(ErrorCode::from_code);
-                News::Refused(code.unwrap_or(ErrorCode::UnknownServerError))
+                UpdateKind::Refused(code.unwrap_or(ErrorCode::UnknownServerError))
             }
         };
-        // Wrong numbers would survive until an assertion of ours.
-        let is_wrong = match &news {
-            News::Records(_) | News::Refused(_) => false,
-            News::Diverging(end) => end.end_offset < Offset(0),
-            News::OutOfRange { log_start_offset, log_end_offset } => {
+        // Reject invalid offsets here, or they would trip an assertion later.
+        let is_invalid = match &kind {
+            UpdateKind::Records(_) | UpdateKind::Refused(_) => false,
+            UpdateKind::Diverging(end) => end.end_offset < Offset(0),
+            UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
                 *log_start_offset < Offset(0) || log_end_offset < log_start_offset
             }
         };
-        if is_wrong || message.high_watermark < 0 || message.log_start_offset < 0 {
-            return Err(CallError::Refused("offsets are not negative".to_owned()));
+        if is_invalid || message.high_watermark < 0 || message.log_start_offset < 0 {
+            return Err(CallError::Refused("an update has negative or inverted offsets".to_owned()));
         }
         Ok(Self {
             id: message.subscription,
@@ -408,7 +413,7 @@ impl TryFrom<messages::Update> for Update {
             log_start_offset: Offset(message.log_start_offset),
             replicated_offset: Offset(message.replicated_offset),
             awaits_flush: message.awaits_flush,
-            news,
+            news: kind,
         })
     }
 }

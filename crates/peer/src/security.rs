@@ -24,7 +24,7 @@ use crate::{Plane, callback};
 /// Bounds TLS and the login together. Calls wait behind an attempt, so a silent peer must not hold it for long.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause after a refusal, which the next attempt would meet again.
+/// The backoff after a rejected login, because an immediate retry would be rejected too.
 const REFUSAL_BACKOFF: Duration = Duration::from_millis(500);
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -102,7 +102,8 @@ impl Credentials {
     }
 }
 
-/// Sets the credentials of this process. An endpoint names only its protocol, so those of that protocol are tried in order.
+/// Sets the credentials of this process. An endpoint names only its protocol, so all credentials for that protocol are
+/// tried in order.
 pub fn install(credentials: Vec<Credentials>) {
     let dialer = Dialer { credentials, accepted: Mutex::default(), warnings: Throttle::default() };
     *DIALER.write() = Some(Arc::new(dialer));
@@ -176,7 +177,9 @@ impl Dialer {
             };
             let reason = match error.kind() {
                 io::ErrorKind::PermissionDenied => error.to_string(),
-                _ => format!("the handshake broke off ({error}); the node may be stopping, or use another protocol"),
+                _ => format!(
+                    "the handshake was interrupted ({error}); the node may be stopping, or use another protocol"
+                ),
             };
             first_refusal.get_or_insert((error.kind(), format!("as listener {}: {reason}", credentials.listener)));
         }

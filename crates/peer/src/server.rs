@@ -1,8 +1,8 @@
-//! Accepting connections of other nodes.
+//! Accepts connections from other nodes.
 //!
-//! The owner of a listener offers each accepted connection to an [`Acceptor`], which looks at its first bytes and
-//! hands it to the server of its plane. What is not ours comes back untouched, with the bytes already read: on a
-//! listener shared with Kafka clients that is a Kafka connection.
+//! The owner of a listener offers each accepted connection to an [`Acceptor`], which reads its first bytes and hands it
+//! to the server of its plane. Any other connection is returned with the bytes already read. On a listener shared with
+//! Kafka clients, that is a Kafka connection.
 
 use std::convert::Infallible;
 use std::io;
@@ -39,7 +39,7 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 /// Accepted connections that wait for their server; more are refused.
 const MAX_PENDING_CONNECTIONS: usize = 128;
 
-/// The services that one plane answers.
+/// The gRPC services of one plane.
 #[derive(Clone, Default)]
 pub struct Routes {
     services: Vec<(&'static str, GrpcService)>,
@@ -48,7 +48,7 @@ pub struct Routes {
 type GrpcService = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
 
 impl Routes {
-    /// No service yet.
+    /// An empty set of services.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -101,22 +101,22 @@ pub struct PlaneServer {
 pub fn serve(plane: Plane, routes: Routes) -> PlaneServer {
     let (connections, incoming) = mpsc::channel(MAX_PENDING_CONNECTIONS);
     let (stop, stopped) = watch::channel(false);
-    task::spawn(task::vital("server for other nodes", run(plane, routes, incoming, stopped)));
+    task::spawn(task::critical("server for other nodes", run(plane, routes, incoming, stopped)));
     PlaneServer { connections, stop }
 }
 
-/// Takes connections and gives them to the servers of their planes. It authenticates nobody: see [`Gate`].
+/// Routes connections to the servers of their planes. It does not authenticate them: see [`Gate`].
 #[derive(Clone, Default)]
 pub struct Acceptor {
     control: Option<Arc<PlaneServer>>,
     data: Option<Arc<PlaneServer>>,
 }
 
-/// What became of an offered connection.
+/// The outcome of offering a connection.
 pub enum Offered {
-    /// Another node's; it is being served.
+    /// The connection is from another node and is being served.
     Taken,
-    /// Not another node's: its first bytes, already read, and the rest.
+    /// The connection is not from another node. It is returned with the bytes already read.
     NotOurs { stream: TcpStream, first_bytes: [u8; 8] },
 }
 
@@ -131,11 +131,15 @@ impl Acceptor {
     /// from the connection's own task.
     pub async fn offer(&self, mut stream: TcpStream) -> io::Result<Offered> {
         let first_bytes = read_first_bytes(&mut stream).await?.try_into();
-        self.route(stream, first_bytes.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no byte came in time"))?)
+        self.route(
+            stream,
+            first_bytes
+                .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the first bytes"))?,
+        )
     }
 
-    /// As [`Acceptor::offer`], on a listener shared with clients. Returns a client's connection with the bytes already
-    /// read. Nodes speak at once, so a connection that stays silent is a client's.
+    /// Like [`Acceptor::offer`], on a listener shared with clients. Returns a client's connection with the bytes
+    /// already read. Nodes send at once, so a connection that stays silent is a client's.
     pub async fn offer_shared(&self, mut stream: TcpStream) -> io::Result<Option<(TcpStream, Vec<u8>)>> {
         let read = read_first_bytes(&mut stream).await?;
         let Some(first_bytes) = read.first_chunk() else { return Ok(Some((stream, read))) };
@@ -236,7 +240,7 @@ async fn run(
 
 impl Drop for PlaneServer {
     fn drop(&mut self) {
-        // Nobody is left to tell if every connection has ended.
+        // Unlike `send`, this succeeds even if every connection has ended.
         self.stop.send_replace(true);
     }
 }

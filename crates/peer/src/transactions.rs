@@ -28,7 +28,7 @@ pub struct Verify {
     pub cluster_id: String,
     pub transactional_id: String,
     pub producer: ProducerIdAndEpoch,
-    /// Add those that are not (KIP-890).
+    /// With transactions V2, the coordinator adds the missing partitions instead (KIP-890).
     pub is_v2: bool,
     pub partitions: Vec<TopicPartition>,
 }
@@ -62,7 +62,7 @@ pub fn add_routes<H: TransactionsHandler>(routes: Routes, handler: Arc<H>) -> Ro
 /// Calls one other broker. Connects when first used; clones share the connections.
 #[derive(Clone, Debug)]
 pub struct TransactionsClient {
-    /// A connection each: verifications wait for markers, and must not use up their streams.
+    /// Separate connections: verifications wait for markers, so they must not use up the markers' HTTP/2 streams.
     verifications: Channel,
     markers: Channel,
 }
@@ -172,7 +172,8 @@ impl TryFrom<messages::WriteMarkersRequest> for WriteMarkers {
 }
 
 fn read_producer(id: i64, epoch: i32) -> Result<ProducerIdAndEpoch, CallError> {
-    let epoch = epoch.try_into().map_err(|_| CallError::Refused("a producer epoch has 16 bits".to_owned()))?;
+    let epoch =
+        epoch.try_into().map_err(|_| CallError::Refused("a producer epoch must fit into 16 bits".to_owned()))?;
     Ok(ProducerIdAndEpoch::new(id, epoch))
 }
 
@@ -181,7 +182,8 @@ fn write_partition(id: TopicPartition) -> messages::Partition {
 }
 
 fn read_partition(message: &messages::Partition) -> Result<TopicPartition, CallError> {
-    let id = message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id has 16 bytes".to_owned()))?;
+    let id =
+        message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id must have 16 bytes".to_owned()))?;
     Ok(TopicPartition { topic_id: TopicId(Uuid(id)), partition: PartitionIndex(message.index) })
 }
 
