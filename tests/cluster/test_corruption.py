@@ -42,7 +42,7 @@ def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, ro
     started = time.monotonic()
     wait_for("the scrub to find it", lambda: "the log is corrupt" in victim.log_text())
     found = time.monotonic() - started
-    wait_for("the replica to begin anew", lambda: "begins anew" in victim.log_text())
+    wait_for("the log to be reset", lambda: "reset the corrupt log" in victim.log_text())
     cluster.wait_in_sync(TOPIC)
     report(f"{flipped}: found after {found:.1f} s, in sync again after {time.monotonic() - started:.1f} s")
     if role == "leader":

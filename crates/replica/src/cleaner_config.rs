@@ -1,11 +1,11 @@
-//! The settings of the log cleaner, as they are at the moment: all but one may change while the broker runs.
+//! The current settings of the log cleaner. All but one can change while the broker runs.
 
 use std::time::Duration;
 
 use vltava_metadata::configs::{ConfigValue, Configs};
 use vltava_storage::{CleanerOptions, OffsetMapLimits};
 
-/// `log.cleaner.*`, but for those that are defaults of topics.
+/// The `log.cleaner.*` settings, except those that are topic defaults.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerConfig {
     /// `log.cleaner.enable`.
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dedupe_buffer_is_shared_and_nonsense_counts_as_nothing() {
+    fn threads_share_the_dedupe_buffer_and_invalid_values_use_the_default() {
         let config = read(&[
             ("log.cleaner.enable", "false"),
             ("log.cleaner.threads", "4"),

@@ -46,3 +46,11 @@ impl crate::disk::Disk {
         self.refresh_free_space();
     }
 }
+
+impl crate::replica_manager::ReplicaManager {
+    #[deprecated(since = "0.1.2", note = "renamed to `isolated_for`")]
+    #[must_use]
+    pub fn cut_off_for(&self) -> Option<std::time::Duration> {
+        self.isolated_for()
+    }
+}

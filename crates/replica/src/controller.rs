@@ -1,4 +1,4 @@
-//! How the broker reaches the metadata quorum. The binary implements this with the quorum's handle.
+//! The broker's interface to the metadata quorum. The binary implements it with the quorum's handle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ pub trait Controller: Send + Sync + 'static {
     /// Every committed image, newest last. A receiver may skip images but never sees them out of order.
     fn images(&self) -> watch::Receiver<Arc<ClusterImage>>;
 
-    /// Sends a request to the active controller, wherever it is, and retries changes of leader until `deadline`.
-    /// An error leaves the outcome unknown: the records may commit later.
+    /// Sends a request to the active controller, and retries across controller changes until `deadline`. An error
+    /// leaves the outcome unknown: the records may commit later.
     fn call(
         &self,
         request: ControllerRequest,
@@ -34,21 +34,21 @@ pub trait Controller: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Err(ControllerError { code: ErrorCode::FeatureUpdateFailed, message }))))
     }
 
-    /// The active controller as this node knows it. A node that is alone never has another.
+    /// The active controller, as far as this node knows. The default, for a single node, never changes.
     fn leader(&self) -> watch::Receiver<Option<BrokerId>> {
         watch::channel(None).1
     }
 
-    /// What this node knows of the quorum.
+    /// This node's view of the quorum.
     fn quorum_status(&self) -> QuorumStatus;
 
-    /// Who may vote in the quorum, as far as this node knows. Nobody, if it does not know.
+    /// The quorum's voters, as far as this node knows. Empty if they are unknown.
     fn voters(&self) -> Voters {
         Voters::default()
     }
 
-    /// What the leader knows of the quorum, asked of it wherever it is, until `deadline`. A node that is alone knows it
-    /// itself.
+    /// Asks the quorum's leader for its view of the quorum, until `deadline`. The default, for a single node, returns
+    /// the local view.
     fn leader_quorum_status(&self, _deadline: Instant) -> BoxFuture<'_, Result<QuorumStatus, ControllerUnavailable>> {
         Box::pin(std::future::ready(Ok(self.quorum_status())))
     }
@@ -59,15 +59,15 @@ pub trait Controller: Send + Sync + 'static {
 #[error("no active controller answered in time")]
 pub struct ControllerUnavailable;
 
-/// The voters and where they answer.
+/// The voters and their endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
-    /// Sets of voters of which each may be the one whose majority is a quorum.
+    /// Every voter set that may currently be in use. A majority of any one of them is a quorum.
     pub sets: Vec<BTreeSet<BrokerId>>,
     pub endpoints: BTreeMap<BrokerId, Endpoint>,
 }
 
-/// The quorum's leader and how far each member has come.
+/// The quorum's leader and each member's progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
     pub leader: Option<BrokerId>,

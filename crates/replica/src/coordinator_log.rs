@@ -9,26 +9,26 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::partition::{Acks, AppendOptions, Isolation, Partition, ReadRequest, Subscription};
 
-/// What a coordinator needs of its partition. [`Partition`] is the one implementation besides that of the tests.
+/// What a coordinator needs from its partition. [`Partition`] is the only implementation outside tests.
 pub trait CoordinatorLog: Send + Sync + 'static {
     /// Keeps a waiter registered.
     type Subscription: Send;
 
-    /// Topic and index, for the process's own log.
+    /// The topic and partition index, for log messages.
     fn name(&self) -> String;
     /// The epoch under which this broker leads the partition, if it does.
     fn leader_epoch(&self) -> Option<LeaderEpoch>;
-    /// Whether no other broker can lead in our place, of which this one has not heard yet (trap 15).
+    /// Whether it is certain that no other broker has been elected in this one's place.
     fn is_serving(&self) -> bool;
     fn log_start_offset(&self) -> Offset;
     fn log_end_offset(&self) -> Offset;
     fn high_watermark(&self) -> Offset;
-    /// Whole batches below the high watermark from `offset` on; the first may begin below it. What is damaged is passed over, once
-    /// nobody is waited for any more who may have it. Blocks on the disk.
+    /// Reads whole batches from `offset` up to the high watermark; the first may begin below `offset`. Skips corrupt
+    /// batches once no other replica is expected to supply them. Blocks on the disk.
     fn read(&self, offset: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode>;
-    /// Appends one batch under this epoch and no other, and returns its last offset.
+    /// Appends one batch in this leader epoch only, and returns its last offset.
     fn append(self: &Arc<Self>, batch: &Bytes, leader_epoch: LeaderEpoch) -> Result<Offset, ErrorCode>;
-    /// Has `waiter` woken whenever the high watermark or the leadership changes.
+    /// Wakes `waiter` whenever the high watermark or the leadership changes.
     fn subscribe(self: &Arc<Self>, waiter: &Arc<Notify>) -> Self::Subscription;
 }
 
@@ -72,10 +72,13 @@ impl CoordinatorLog for Partition {
         };
         loop {
             match Self::read(self, &request) {
-                // It will not get better, and the groups whose offsets can be read need a coordinator.
-                Err(ErrorCode::CorruptMessage) if self.is_damage_final() => {
-                    let (from, to) = (request.offset, self.end_of_damage(request.offset)?);
-                    tracing::error!(partition = %Self::name(self), %from, %to, "a coordinator does without what is damaged");
+                // The records are lost for good, and the groups whose offsets are readable still need a coordinator.
+                Err(ErrorCode::CorruptMessage) if self.is_corruption_final() => {
+                    let (from, to) = (request.offset, self.end_of_corruption(request.offset)?);
+                    tracing::error!(
+                        partition = %Self::name(self), %from, %to,
+                        "a coordinator skips corrupt records: there is no other copy"
+                    );
                     request.offset = to;
                 }
                 read => return read.map(|result| result.records),

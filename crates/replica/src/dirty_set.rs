@@ -1,38 +1,38 @@
-//! What has news since somebody last looked: many mark, one takes.
+//! Tracks which subscriptions of a replica stream have changed. Many partitions mark ids, and one task takes them.
 
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// A set of numbers with a bell. A number is in it at most once, however often it is marked, so that its size is
-/// bounded by what can be marked.
+/// Dirty subscription ids, with a notifier. An id is stored once however often it is marked, so the number of
+/// subscriptions bounds the size.
 #[derive(Default)]
 pub struct DirtySet {
     marked: Mutex<BTreeSet<u32>>,
-    bell: Notify,
+    notify: Notify,
 }
 
 impl DirtySet {
-    /// Marks a number and wakes who waits. Cheap, and never blocks for long: may be called under other locks.
-    pub fn mark(&self, number: u32) {
-        if self.marked.lock().insert(number) {
-            self.bell.notify_one();
+    /// Marks an id and wakes the waiting task. It blocks only briefly, so it may be called under other locks.
+    pub fn mark(&self, id: u32) {
+        if self.marked.lock().insert(id) {
+            self.notify.notify_one();
         }
     }
 
-    /// Everything that was marked since the last call.
+    /// Takes the ids that were marked since the last call.
     pub fn take(&self) -> BTreeSet<u32> {
         std::mem::take(&mut *self.marked.lock())
     }
 
-    /// Waits until something was marked since the last [`DirtySet::take`]; may also wake for nothing.
+    /// Waits until an id has been marked since the last [`DirtySet::take`]. May wake spuriously.
     pub async fn wait(&self) {
-        self.bell.notified().await;
+        self.notify.notified().await;
     }
 
-    /// Wakes who waits, for another reason.
-    pub fn ring(&self) {
-        self.bell.notify_one();
+    /// Wakes the waiting task without marking an id.
+    pub fn wake(&self) {
+        self.notify.notify_one();
     }
 }

@@ -1,7 +1,7 @@
-//! A log directory in service: its logs' flusher, whether it has failed, and how much room is left.
+//! A log directory in service: its flusher, its failure state and its free space.
 //!
-//! Room and failure are different things. A disk that failed is given up for good. One that is full refuses what would
-//! grow it, goes on with everything else (reads, deletions, metadata), and takes records again when there is space.
+//! A full disk is not a failed disk. A failed disk stays offline until the broker restarts. A full one rejects appends,
+//! continues with reads, deletions and metadata, and accepts appends again when it has space.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,26 +15,32 @@ use vltava_storage::{Flusher, LogDir, StorageError};
 use vltava_types::TopicPartition;
 
 use crate::cold_reads::ColdReads;
+#[allow(deprecated)]
+pub use crate::compat::Room;
 
-/// A log directory in service, with what happens to all of its logs.
+/// A log directory in service, with the state that all of its logs share.
 pub struct Disk {
     pub log_dir: Arc<LogDir>,
     pub flusher: Flusher,
-    /// How long nothing may get flushed before others are to lead: as long as a follower may lag. A disk that is only slow may
-    /// take seconds for a large segment, and the other replicas' disks as well.
+    /// The flush timeout: the disk counts as hung if no flush completes for this long, and its leaders step down. It
+    /// equals `replica.lag.time.max.ms`, because a disk that is merely slow can take seconds for a large segment, and
+    /// so can the other replicas' disks.
     pub patience: Duration,
     pub cold_reads: ColdReads,
-    pub room: Room,
-    /// An I/O error was seen. Nothing on this disk is used any more (trap 27).
+    /// The free space.
+    pub room: FreeSpace,
+    /// An I/O error occurred, and the disk is no longer used. A retried flush could succeed without having written the
+    /// data.
     pub has_failed: AtomicBool,
-    /// Rung at the first failure.
+    /// Notified at the first failure.
     pub failure: Arc<Notify>,
-    /// Held while log starts are checkpointed, so that partitions are told in the order of the writes.
+    /// Held while log start offsets are checkpointed, so that partitions are notified in the order of the writes.
     pub log_start_checkpoint: Mutex<()>,
 }
 
 impl Disk {
-    /// Takes note of an error: an I/O error fails the disk, and a lack of room stops appends until the next look.
+    /// Handles a storage error. An I/O error fails the disk. A lack of space stops appends until the next
+    /// [`Disk::refresh_free_space`].
     pub fn on_error(&self, error: &StorageError) {
         if error.is_full() {
             self.room.exhaust();
@@ -42,7 +48,10 @@ impl Disk {
         match error {
             StorageError::Full { .. } => self.log_if_changed(true),
             StorageError::TooManyFiles { .. } => {
-                tracing::warn!(log_dir = %self.log_dir.path().display(), %error, "records are refused for a moment");
+                tracing::warn!(
+                    log_dir = %self.log_dir.path().display(), %error,
+                    "too many open files: rejecting appends temporarily"
+                );
             }
             _ => {}
         }
@@ -53,16 +62,16 @@ impl Disk {
         }
     }
 
-    /// Whether it gets nothing flushed any more. No error tells, perhaps for ever.
+    /// Whether flushes have stopped completing. A hung disk may never return an error.
     pub fn hangs(&self) -> bool {
         self.flusher.stalled_for() > self.patience
     }
 
-    /// Looks how much room there is.
-    pub fn look(&self) {
-        // A file system that does not tell is not full.
+    /// Measures the free space.
+    pub fn refresh_free_space(&self) {
+        // If the file system does not report its space, assume that it is not full.
         let space = vltava_host::fs::space(self.log_dir.path()).ok();
-        self.room.look(space.map(|space| space.available_bytes));
+        self.room.set_measured(space.map(|space| space.available_bytes));
         self.log_if_changed(self.room.refuses_clients());
     }
 
@@ -72,14 +81,16 @@ impl Disk {
         }
         let (log_dir, reserve_bytes) = (self.log_dir.path().display(), self.room.reserve_bytes);
         if is_full {
-            tracing::warn!(%log_dir, reserve_bytes, "the log directory is full: records are refused until there is room");
+            tracing::warn!(
+                %log_dir, reserve_bytes, "the log directory is full: rejecting appends until space is freed"
+            );
         } else {
-            tracing::info!(%log_dir, reserve_bytes, "the log directory has room again: records are taken");
+            tracing::info!(%log_dir, reserve_bytes, "the log directory has free space again: accepting appends");
         }
     }
 }
 
-/// Who wants to append.
+/// The source of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     Client,
@@ -96,31 +107,31 @@ impl From<Origin> for Writer {
     }
 }
 
-/// How much may still be written to a file system, as of the last look and what was appended since.
-pub struct Room {
+/// The free space of a file system: the last measurement, minus the bytes appended since.
+pub struct FreeSpace {
     free_bytes: AtomicI64,
     /// `vltava.disk.reserve.bytes`.
     reserve_bytes: i64,
-    /// As last logged.
+    /// The state that was logged last.
     is_full: AtomicBool,
-    /// The largest append that a client was refused since there was last room for it. Free space stops short of the reserve
-    /// by up to that much.
-    refused_bytes: AtomicUsize,
-    /// As of the last look.
+    /// The largest client append that was rejected and still does not fit. The free space can exceed the reserve by up
+    /// to this much while the disk is effectively full.
+    rejected_bytes: AtomicUsize,
+    /// As of the last measurement.
     refuses_clients: AtomicBool,
-    /// Followers that had no room for their leader's records.
+    /// The followers that had no space for their leader's records.
     stalled: Mutex<BTreeSet<TopicPartition>>,
 }
 
-impl Room {
-    /// Unlimited until the first look.
+impl FreeSpace {
+    /// The space is unlimited until the first measurement.
     #[must_use]
     pub fn new(reserve_bytes: u64) -> Self {
         Self {
             free_bytes: AtomicI64::new(i64::MAX),
             reserve_bytes: i64::try_from(reserve_bytes).unwrap_or(i64::MAX),
             is_full: AtomicBool::new(false),
-            refused_bytes: AtomicUsize::new(0),
+            rejected_bytes: AtomicUsize::new(0),
             refuses_clients: AtomicBool::new(false),
             stalled: Mutex::default(),
         }
@@ -132,21 +143,21 @@ impl Room {
         admits(self.free_bytes.load(Ordering::Acquire), self.reserve_bytes, writer, bytes)
     }
 
-    /// Like [`Room::admits`], and remembers the refusal of a client.
+    /// Like [`FreeSpace::admits`], and records the size of a rejected client append.
     pub(crate) fn admits_on_leader(&self, writer: Writer, bytes: usize) -> bool {
         let is_admitted = self.admits(writer, bytes);
         if !is_admitted && writer == Writer::Client {
-            self.refused_bytes.fetch_max(bytes, Ordering::AcqRel);
+            self.rejected_bytes.fetch_max(bytes, Ordering::AcqRel);
         }
         is_admitted
     }
 
-    /// Whether other brokers should lead the partitions here.
+    /// Whether the disk is too full for client appends, so that other brokers should lead its partitions.
     pub(crate) fn refuses_clients(&self) -> bool {
         self.refuses_clients.load(Ordering::Acquire)
     }
 
-    /// A follower has stopped fetching until there is room.
+    /// Records that a follower has stopped fetching until there is space.
     pub(crate) fn on_stalled(&self, partition: TopicPartition) {
         self.stalled.lock().insert(partition);
     }
@@ -155,34 +166,34 @@ impl Room {
         self.stalled.lock().contains(&partition)
     }
 
-    /// So many bytes were appended.
+    /// Subtracts appended bytes from the free space.
     pub fn on_appended(&self, bytes: usize) {
         self.free_bytes.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::AcqRel);
     }
 
-    fn look(&self, available_bytes: Option<u64>) {
+    fn set_measured(&self, available_bytes: Option<u64>) {
         let free_bytes = available_bytes.map_or(i64::MAX, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         self.free_bytes.store(free_bytes, Ordering::Release);
-        let has_room = self.admits(Writer::Client, self.refused_bytes.load(Ordering::Acquire));
-        self.refuses_clients.store(!has_room, Ordering::Release);
-        if has_room {
-            self.refused_bytes.store(0, Ordering::Release);
+        let has_free_space = self.admits(Writer::Client, self.rejected_bytes.load(Ordering::Acquire));
+        self.refuses_clients.store(!has_free_space, Ordering::Release);
+        if has_free_space {
+            self.rejected_bytes.store(0, Ordering::Release);
         }
         if self.admits(Writer::Follower, 0) {
             self.stalled.lock().clear();
         }
     }
 
-    /// The file system said that there is nothing left, whatever the last look saw.
+    /// Records that a write failed for lack of space, whatever the last measurement was.
     fn exhaust(&self) {
         self.free_bytes.store(-1, Ordering::Release);
     }
 }
 
-/// Clients leave the reserve alone. Coordinators and followers may use half of it: consumers commit their offsets while
-/// producers wait, and of replicas whose disks fill up alike the leader stops first, so that what it has taken is
-/// replicated and nobody leaves the ISR. The other half is for what keeps a broker going: indexes, checkpoints, and the
-/// metadata log where it shares the disk.
+/// Clients may not use the reserve. Coordinators and followers may use half of it, for two reasons. Consumers can
+/// commit offsets while producers are blocked. And if the replicas' disks fill at the same rate, the leader stops
+/// first, so its records are replicated and no follower leaves the ISR. The other half is for indexes, checkpoints, and
+/// the metadata log if it shares the disk.
 const fn admits(free_bytes: i64, reserve_bytes: i64, writer: Writer, bytes: usize) -> bool {
     let kept = match writer {
         Writer::Client => reserve_bytes,
@@ -194,10 +205,10 @@ const fn admits(free_bytes: i64, reserve_bytes: i64, writer: Writer, bytes: usiz
 
 #[cfg(test)]
 mod tests {
-    use super::{Room, Writer, admits};
+    use super::{FreeSpace, Writer, admits};
 
     #[test]
-    fn clients_leave_the_reserve_and_others_half_of_it() {
+    fn clients_may_not_use_the_reserve_and_other_writers_may_use_half() {
         for (free, client, other) in [(300, true, true), (200, true, true), (199, false, true), (99, false, false)] {
             assert_eq!(admits(free, 100, Writer::Client, 100), client, "{free}");
             assert_eq!(admits(free, 100, Writer::Coordinator, 100), other, "{free}");
@@ -208,43 +219,43 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_full_until_a_refused_batch_fits() {
-        let room = Room::new(100);
-        let refuses_at = |available_bytes| {
-            room.look(Some(available_bytes));
-            room.refuses_clients()
+    fn a_directory_is_full_until_a_rejected_batch_fits() {
+        let space = FreeSpace::new(100);
+        let rejects_at = |available_bytes| {
+            space.set_measured(Some(available_bytes));
+            space.refuses_clients()
         };
-        assert_eq!([99, 130].map(refuses_at), [true, false]);
-        assert!(!room.admits_on_leader(Writer::Client, 50));
-        assert_eq!([130, 149, 150, 130].map(refuses_at), [true, true, false, false]);
+        assert_eq!([99, 130].map(rejects_at), [true, false]);
+        assert!(!space.admits_on_leader(Writer::Client, 50));
+        assert_eq!([130, 149, 150, 130].map(rejects_at), [true, true, false, false]);
     }
 
     #[test]
-    fn appends_use_up_what_the_last_look_saw() {
-        let room = Room::new(100);
-        assert!(room.admits(Writer::Client, 1 << 40), "nobody has looked yet");
-        room.look(Some(1_000));
-        assert!(room.admits(Writer::Client, 900));
-        assert!(!room.admits(Writer::Client, 901));
-        room.on_appended(850);
-        assert!(!room.admits(Writer::Client, 100));
-        assert!(room.admits(Writer::Follower, 100));
-        room.look(Some(1_000));
-        assert!(room.admits(Writer::Client, 900));
-        room.look(None);
-        assert!(room.admits(Writer::Client, 1 << 40), "a file system that does not tell is not full");
+    fn appends_reduce_the_measured_free_space() {
+        let space = FreeSpace::new(100);
+        assert!(space.admits(Writer::Client, 1 << 40), "the space is not measured yet");
+        space.set_measured(Some(1_000));
+        assert!(space.admits(Writer::Client, 900));
+        assert!(!space.admits(Writer::Client, 901));
+        space.on_appended(850);
+        assert!(!space.admits(Writer::Client, 100));
+        assert!(space.admits(Writer::Follower, 100));
+        space.set_measured(Some(1_000));
+        assert!(space.admits(Writer::Client, 900));
+        space.set_measured(None);
+        assert!(space.admits(Writer::Client, 1 << 40), "unknown free space counts as unlimited");
     }
 
     #[test]
-    fn an_exhausted_disk_takes_nothing_until_the_next_look_even_without_a_reserve() {
-        let room = Room::new(0);
-        room.look(Some(1));
-        room.exhaust();
+    fn an_exhausted_disk_rejects_appends_until_the_next_measurement_even_without_a_reserve() {
+        let space = FreeSpace::new(0);
+        space.set_measured(Some(1));
+        space.exhaust();
         for writer in [Writer::Client, Writer::Coordinator, Writer::Follower] {
-            assert!(!room.admits(writer, 0));
+            assert!(!space.admits(writer, 0));
         }
-        room.look(Some(1));
-        assert!(room.admits(Writer::Client, 1));
-        assert!(!room.admits(Writer::Client, 2));
+        space.set_measured(Some(1));
+        assert!(space.admits(Writer::Client, 1));
+        assert!(!space.admits(Writer::Client, 2));
     }
 }

@@ -1,4 +1,5 @@
-//! ISR changes on their way to the controller: batched, one request at a time, at most one change a partition.
+//! Sends ISR changes to the controller. They are batched into one AlterPartition request at a time, with at most one
+//! change per partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,24 +17,24 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicPartition};
 use crate::controller::Controller;
 use crate::partition::Partition;
 
-/// How long the controller may take to answer. What is unanswered is asked again.
+/// The timeout of a request. Unanswered proposals are sent again.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause after a call that did not bring everything through.
+/// The backoff after a request in which any change failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Proposals that wait to be sent. A partition has at most one that is unanswered, so this is bounded by their number.
+/// The proposals that wait to be sent. Each partition has at most one, which bounds the size.
 #[derive(Default)]
 pub struct IsrProposals {
     waiting: Mutex<BTreeMap<TopicPartition, IsrProposal>>,
-    bell: Notify,
+    notify: Notify,
 }
 
 impl IsrProposals {
-    /// Sends a proposal soon. A later one of the same partition replaces one that was not sent yet.
+    /// Queues a proposal. It replaces an unsent one of the same partition.
     pub fn add(&self, partition: TopicPartition, proposal: IsrProposal) {
         self.waiting.lock().insert(partition, proposal);
-        self.bell.notify_one();
+        self.notify.notify_one();
     }
 
     fn take(&self) -> BTreeMap<TopicPartition, IsrProposal> {
@@ -41,8 +42,8 @@ impl IsrProposals {
     }
 }
 
-/// Sends proposals and hands the outcomes back, until it is dropped. A partition that is no longer hosted has no use for
-/// its outcome.
+/// Sends proposals and reports the outcomes to their partitions, until the future is dropped. Outcomes of partitions
+/// that are no longer hosted are discarded.
 pub(crate) async fn send_proposals(
     proposals: &IsrProposals,
     controller: Arc<dyn Controller>,
@@ -51,7 +52,7 @@ pub(crate) async fn send_proposals(
     partition: impl Fn(TopicPartition) -> Option<Arc<Partition>>,
 ) {
     loop {
-        proposals.bell.notified().await;
+        proposals.notify.notified().await;
         let sent = proposals.take();
         if sent.is_empty() {
             continue;
@@ -61,18 +62,20 @@ pub(crate) async fn send_proposals(
         let (outcomes, failure): (BTreeMap<_, _>, _) = match answer {
             Ok(ControllerResponse::AlterPartitions(Ok(outcomes))) => (outcomes.into_iter().collect(), None),
             Ok(ControllerResponse::AlterPartitions(Err(error))) => {
-                tracing::warn!(code = %error.code, message = %error.message, "the controller refused isr changes");
+                tracing::warn!(
+                    code = %error.code, message = %error.message, "the controller rejected a request for isr changes"
+                );
                 (BTreeMap::new(), Some(error.code))
             }
-            Ok(other) => unreachable!("responses have their request's kind, and this is {other:?}"),
+            Ok(other) => unreachable!("unexpected response to AlterPartitions: {other:?}"),
             Err(unavailable) => {
-                tracing::warn!(%unavailable, "isr changes were not answered");
+                tracing::warn!(%unavailable, "the controller did not answer a request for isr changes");
                 (BTreeMap::new(), None)
             }
         };
-        // What was refused may be asked again at once: give the images time to arrive.
+        // A rejected change may be proposed again at once, so give newer images time to arrive.
         let pause = sent.len() > outcomes.values().filter(|outcome| outcome.is_ok()).count();
-        hand_back(&sent, &outcomes, failure, &partition);
+        report_outcomes(&sent, &outcomes, failure, &partition);
         if pause {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -94,7 +97,7 @@ fn request(
     ControllerRequest::AlterPartitions(AlterPartitions { broker_id, broker_epoch, partitions: partitions.collect() })
 }
 
-fn hand_back(
+fn report_outcomes(
     sent: &BTreeMap<TopicPartition, IsrProposal>,
     outcomes: &BTreeMap<TopicPartition, Result<AlteredPartition, ErrorCode>>,
     failure: Option<ErrorCode>,
@@ -111,7 +114,7 @@ fn hand_back(
             }
             Some(Err(code)) => {
                 let leader_epoch = proposal.leader_epoch;
-                tracing::info!(partition = %partition.name(), %leader_epoch, %code, "isr change refused");
+                tracing::info!(partition = %partition.name(), %leader_epoch, %code, "isr change rejected");
                 partition.on_isr_rejected(leader_epoch, proposal.partition_epoch, Some(*code));
             }
             None => partition.on_isr_rejected(proposal.leader_epoch, proposal.partition_epoch, failure),

@@ -7,10 +7,10 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 /// Durations from 100 µs to about 13 s, each bucket twice as long as the one before.
 const DURATION_BUCKETS: (f64, f64, u16) = (0.0001, 2.0, 18);
 
-/// How long flushes took, by log directory: each flush makes durable what one log has appended.
+/// Flush durations by log directory. One flush makes one log's appends durable.
 pub type FlushDurations = Family<LogDirLabel, Histogram, fn() -> Histogram>;
 
-/// Which log directory.
+/// The label that names a log directory.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct LogDirLabel {
     pub log_dir: String,

@@ -1,25 +1,31 @@
-//! One hosted replica: the owner of its log and of its role.
+//! One replica on this broker: its log, its role, and the lock that orders all changes to them.
 //!
-//! Everything that changes a partition goes through one lock, so that its order needs no argument. What takes long
-//! happens outside of it: reads work on a snapshot of the log, flushes on file handles. Decisions are those of
-//! [`vltava_replication`]; this module executes them.
+//! Slow work runs outside the lock: reads use a snapshot of the log, and flushes use file handles.
+//! [`vltava_replication`] makes the replication decisions, and this module executes them.
+//!
+//! - `role` applies leader changes, and `leader` and `follower` hold the two write paths.
+//! - `read` serves fetches and offset queries.
+//! - `status` decides whether the replica is online and serves clients.
+//! - `corruption` decides when a corrupt log is reset and when it is kept.
+//! - `maintenance`, `cleaning` and `relocation` do retention, checkpoints and flushes; compaction; and moves between
+//!   disks.
 
 mod append;
 mod cleaning;
-mod damage;
+mod context;
+mod corruption;
 mod follower;
 #[cfg(vltava_sim)]
 mod inspection;
 mod leader;
 mod lock;
+mod maintenance;
 mod read;
 mod recent;
 mod relocation;
 mod role;
 mod status;
-mod surroundings;
 mod transactions;
-mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -29,7 +35,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 use vltava_host::clock;
 use vltava_metadata::controller::LogEnd;
-use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets, Resumption, TransactionGate};
+use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets, SequenceGapTracker, TransactionGate};
 use vltava_storage::{Log, PartitionName};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
@@ -37,23 +43,25 @@ use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
 use crate::partition_config::PartitionConfig;
 
+#[allow(deprecated)]
+pub use crate::compat::{Damage, LeaderNewsError, Surroundings, on_damage};
 pub use append::{Acks, AppendError, AppendOptions, Appended, ProduceError};
 pub(crate) use cleaning::AfterFailure;
-pub use damage::{Damage, on_damage};
-pub use follower::LeaderNewsError;
+pub use context::PartitionContext;
+pub use corruption::{CorruptionResponse, corruption_response};
+pub use follower::LeaderUpdateError;
 #[cfg(vltava_sim)]
-pub use inspection::{Glance, Inspection, Leads};
+pub use inspection::{Inspection, InspectionSummary, LeaderInspection};
 pub use leader::{FollowerRead, NotLeading};
-pub(crate) use leader::{Reach, ThrottledSides};
+pub(crate) use leader::{ReadSource, ThrottledSides};
 use lock::PartitionLock;
 pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
 use status::{Event, Status};
-pub use surroundings::Surroundings;
 pub use transactions::OpenTransactions;
 
-/// Who leads, as this replica knows it.
+/// The partition's leader, as far as this replica knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     pub leader: Option<BrokerId>,
@@ -62,12 +70,12 @@ pub struct Leadership {
     pub is_local: bool,
 }
 
-/// How well a partition that is led here is replicated.
+/// The replication health of a partition that this broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
-    /// Members of the ISR beyond `min.insync.replicas`; below zero acks=all is refused.
+    /// The ISR size minus `min.insync.replicas`. While it is negative, acks=all is rejected.
     pub spare_in_sync_replicas: isize,
-    /// Offsets that followers have yet to store. Those that have not come to this leader yet are not in it.
+    /// The lag in offsets of each follower that has subscribed in this leader epoch.
     pub follower_lags: Vec<(BrokerId, i64)>,
 }
 
@@ -75,14 +83,14 @@ pub struct Replication {
 pub struct Partition {
     id: TopicPartition,
     name: PartitionName,
-    /// Another one after the log was moved. Taken within the lock of `state`, never around it.
+    /// Changes when the log is moved. Lock order: `state` first, then `disk`.
     disk: RwLock<Arc<Disk>>,
-    surroundings: Arc<Surroundings>,
+    context: Arc<PartitionContext>,
     /// Locked only within [`Partition::status`] and [`Partition::transition`], never over I/O.
     status: Mutex<Status>,
-    myself: Weak<Partition>,
+    weak_self: Weak<Partition>,
     state: PartitionLock<State>,
-    /// Rung, for everybody, whenever an acknowledgement may have become possible or impossible.
+    /// Notifies all waiting produce requests whenever their outcome may have changed.
     acknowledged: Notify,
     traffic: Traffic,
 }
@@ -95,61 +103,62 @@ pub struct Traffic {
     pub fetched_bytes: AtomicU64,
 }
 
-/// What changes, in one place and under one lock.
+/// The mutable state, guarded by the partition lock.
 struct State {
-    /// `None` once the replica was given up: its disk failed, its log is corrupt, or the partition was deleted. See
-    /// [`Partition::take_log`].
+    /// `None` once the log is closed: its disk failed, or the partition was deleted. See [`Partition::take_log`].
     log: Option<Log>,
     role: Role,
-    /// As a leader: the first epoch since this replica followed last. Nothing was cut off its log since.
-    leads_since: LeaderEpoch,
+    /// On a leader: the first of its consecutive leader epochs. The log has not been truncated since.
+    leader_since_epoch: LeaderEpoch,
     config: Arc<PartitionConfig>,
-    /// The log start as the checkpoint file has it.
+    /// The log start offset in the checkpoint file.
     checkpointed_log_start: Offset,
-    /// Readers that wait for news, by subscription.
+    /// The readers that wait for a change, by subscription id.
     waiters: BTreeMap<u64, Arc<Notify>>,
     next_waiter: u64,
-    /// As a leader: the streams of the followers that subscribed in this epoch.
-    streams: BTreeMap<BrokerId, Listener>,
-    /// What followers are held against whenever this replica leads.
+    /// On a leader: the streams of the followers that subscribed in this epoch.
+    streams: BTreeMap<BrokerId, StreamWaker>,
+    /// The compaction history that subscriptions are checked against whenever this replica leads.
     completeness: Completeness,
-    /// As a leader: whose batches may come ahead of a retry.
-    resumption: Resumption,
-    /// As a leader: which producers may append to a transaction.
+    /// On a leader: the producers whose batches may overtake a retry.
+    sequence_gaps: SequenceGapTracker,
+    /// On a leader: which producers may append to a transaction.
     transactions: TransactionGate,
-    /// As a leader: a leader epoch and high watermark, and where the data below it ends. Spares lag queries the disk.
+    /// On a leader: a leader epoch and high watermark, and the end of the last data batch below it. It saves lag
+    /// queries a disk read.
     end_of_data: Option<((LeaderEpoch, Offset), Offset)>,
-    /// As a follower: the stream to the leader, for acknowledgements.
-    upstream: Option<Listener>,
+    /// On a follower: the subscription to the leader, which carries acknowledgements.
+    upstream: Option<StreamWaker>,
     /// The records last read for a follower, which the other followers are about to need.
     last_chunk: Option<leader::Chunk>,
-    /// As a leader: what was appended last in this epoch.
+    /// On a leader: the batches appended last in this epoch.
     recent: recent::RecentBatches,
-    /// Since when there have been records that are not on disk, for `flush.ms`.
+    /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
 }
 
 impl State {
-    /// What [`recent::RecentBatches::read`] finds in the active segment. Compaction may have changed the others.
+    /// Reads recent batches from memory, but only those of the active segment. Compaction may have changed the other
+    /// segments.
     fn read_recent(&self, offset: Offset, end_offset: Offset, max_bytes: usize) -> Option<recent::Run> {
         let is_active = self.log.as_ref()?.active_base_offset() <= offset;
         is_active.then(|| self.recent.read(offset, end_offset, max_bytes))?
     }
 
-    /// What lies below is gone, even after a crash.
+    /// The log start offset that survives a crash.
     fn durable_log_start(&self) -> Offset {
         self.checkpointed_log_start.min(self.role.offsets().log_start_offset)
     }
 }
 
-/// Somebody who wants to hear that a subscription has news.
+/// A handle that wakes one subscription of a replica stream.
 #[derive(Clone)]
-struct Listener {
+struct StreamWaker {
     dirty: Arc<DirtySet>,
     subscription: u32,
 }
 
-impl Listener {
+impl StreamWaker {
     fn mark(&self) {
         self.dirty.mark(self.subscription);
     }
@@ -159,13 +168,13 @@ impl Listener {
     }
 }
 
-/// The replica was given up on this broker.
+/// The replica is offline on this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the replica is offline")]
 pub struct ReplicaOffline;
 
 impl Partition {
-    /// A replica over an open log. It follows nobody until the first image says otherwise.
+    /// Creates a replica from an open log. It is a follower without a leader until an image gives it a role.
     #[must_use]
     pub fn new(
         id: TopicPartition,
@@ -174,10 +183,10 @@ impl Partition {
         high_watermark: Offset,
         config: Arc<PartitionConfig>,
         disk: Arc<Disk>,
-        surroundings: Arc<Surroundings>,
+        context: Arc<PartitionContext>,
     ) -> Arc<Self> {
         config.configure(&mut log);
-        Self::withdraw_voucher_if_cached(&config, &disk);
+        Self::remove_flushed_marker_in_page_cache_mode(&config, &disk);
         let offsets = LogOffsets {
             log_start_offset: log.log_start_offset(),
             high_watermark: high_watermark.clamp(log.log_start_offset(), log.log_end_offset()),
@@ -186,19 +195,19 @@ impl Partition {
         };
         log.producers_mut().on_high_watermark(offsets.high_watermark);
         let is_unflushed = log.begin_flush().is_some();
-        let role = Role::Follower(FollowerState::new(surroundings.node_id, None, LeaderEpoch::NONE, offsets));
+        let role = Role::Follower(FollowerState::new(context.node_id, None, LeaderEpoch::NONE, offsets));
         let checkpointed_log_start = log.missing_from().unwrap_or(offsets.log_start_offset);
         let state = State {
             log: Some(log),
             role,
-            leads_since: LeaderEpoch::NONE,
+            leader_since_epoch: LeaderEpoch::NONE,
             config,
             checkpointed_log_start,
             waiters: BTreeMap::new(),
             next_waiter: 0,
             streams: BTreeMap::new(),
             completeness: Completeness::default(),
-            resumption: Resumption::default(),
+            sequence_gaps: SequenceGapTracker::default(),
             transactions: TransactionGate::default(),
             end_of_data: None,
             upstream: None,
@@ -206,19 +215,19 @@ impl Partition {
             recent: recent::RecentBatches::default(),
             unflushed_since_ms: None,
         };
-        let partition = Arc::new_cyclic(|myself| Self {
+        let partition = Arc::new_cyclic(|weak_self| Self {
             id,
             name,
             disk: RwLock::new(disk),
-            surroundings,
+            context,
             status: Mutex::new(Status::OPENED),
-            myself: Weak::clone(myself),
+            weak_self: Weak::clone(weak_self),
             state: PartitionLock::new(state),
             acknowledged: Notify::new(),
             traffic: Traffic::default(),
         });
         if is_unflushed {
-            // Recovery had no room for that, and nobody else may ever ask for it.
+            // Recovery could not flush because the disk was full, and no append may follow to trigger a flush.
             partition.mark_dirty();
         }
         partition
@@ -249,11 +258,9 @@ impl Partition {
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         match &self.state.lock().role {
-            Role::Leader(state) => Leadership {
-                leader: Some(self.surroundings.node_id),
-                leader_epoch: state.leader_epoch(),
-                is_local: true,
-            },
+            Role::Leader(state) => {
+                Leadership { leader: Some(self.context.node_id), leader_epoch: state.leader_epoch(), is_local: true }
+            }
             Role::Follower(state) => {
                 Leadership { leader: state.leader(), leader_epoch: state.leader_epoch(), is_local: false }
             }
@@ -267,7 +274,7 @@ impl Partition {
         leadership.is_local.then_some(leadership.leader_epoch)
     }
 
-    /// How well the partition is replicated, if this broker leads it.
+    /// The partition's replication health, if this broker leads it.
     #[must_use]
     pub fn replication(&self) -> Option<Replication> {
         match &self.state.lock().role {
@@ -279,8 +286,8 @@ impl Partition {
         }
     }
 
-    /// Whether the replica works: its disk and log are sound, and everybody knows what is in it. Heartbeats ask this of every
-    /// partition, and the session must not end because one of them waits for its disk: the lock is not taken.
+    /// Whether the controller may elect this replica or count it as in sync. Heartbeats call this for every partition.
+    /// It does not take the partition lock, so that one slow disk cannot make the broker's session expire.
     #[must_use]
     pub fn is_online(&self) -> bool {
         self.status().is_online() && !self.has_disk_failed()
@@ -291,7 +298,8 @@ impl Partition {
         self.state.lock().role.offsets().log_start_offset
     }
 
-    /// As this replica knows it; a new leader's may lie behind (see [`Partition::latest_offset`]).
+    /// This replica's high watermark. A new leader's may be lower than the previous leader's; see
+    /// [`Partition::latest_offset`].
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.state.lock().role.offsets().high_watermark
@@ -302,43 +310,46 @@ impl Partition {
         self.state.lock().role.offsets().log_end_offset
     }
 
-    /// How far the log reaches, if it works, and nobody is busy with it: heartbeats tell of it, which cannot wait.
+    /// The log end that heartbeats report for an election. `None` if the replica is offline or locked, because
+    /// heartbeats cannot wait.
     pub(crate) fn log_end(&self, leader_epoch: LeaderEpoch) -> Option<LogEnd> {
         if !self.is_online() {
             return None;
         }
         let state = self.state.try_lock()?;
         let log = state.log.as_ref()?;
-        // Under the lock, as whoever is about to empty the log notes it first.
-        let is_whole = !self.disk.read().log_dir.is_doubtful(&self.name);
-        // Not the latest epoch: its leader may have written nothing.
+        // Read under the partition lock. A reset sets the mark under that lock before it empties the log.
+        let is_whole = !self.disk.read().log_dir.is_possibly_incomplete(&self.name);
+        // Not the latest epoch in the cache, whose leader may have written nothing.
         let last_epoch = log.epochs().epoch_of(log.log_end_offset().plus(-1)).unwrap_or(LeaderEpoch::NONE);
         Some(LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset: log.log_end_offset(), is_whole })
     }
 
-    /// In the mode that is about to be in force, what is acknowledged may be in the page cache only.
-    pub(super) fn withdraw_voucher_if_cached(config: &PartitionConfig, disk: &Disk) {
+    /// Removes the directory's flushed marker if `config` acknowledges records from the page cache. Call this before
+    /// `config` takes effect.
+    pub(super) fn remove_flushed_marker_in_page_cache_mode(config: &PartitionConfig, disk: &Disk) {
         if config.replication.durability == Durability::PageCache
-            && let Err(error) = disk.log_dir.withdraw_voucher()
+            && let Err(error) = disk.log_dir.remove_flushed_marker()
         {
             disk.on_error(&error);
         }
     }
 
-    /// Everything below is on disk.
+    /// All records below this offset are flushed.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.state.lock().role.offsets().durable_offset
     }
 
-    /// Bytes of all segments.
+    /// The total size of the segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.state.lock().log.as_ref().map_or(0, Log::size_bytes)
     }
 
-    /// Has `waiter` woken (`notify_one`) whenever high watermark, last stable offset, log start, low watermark or
-    /// leadership change, until the subscription is dropped. Subscribe first and check then, and no change is missed.
+    /// Wakes `waiter` (`notify_one`) whenever the high watermark, last stable offset, log start offset, low watermark
+    /// or leadership changes, until the subscription is dropped. Subscribe first and then check, so that no change is
+    /// missed.
     #[must_use]
     pub fn subscribe(self: &Arc<Self>, waiter: &Arc<Notify>) -> Subscription {
         let mut state = self.state.lock();
@@ -348,29 +359,29 @@ impl Partition {
         Subscription { partition: Arc::clone(self), id }
     }
 
-    /// Has the log flushed soon.
+    /// Asks the flusher to flush the log.
     fn mark_dirty(&self) {
-        if let Some(partition) = self.myself.upgrade() {
+        if let Some(partition) = self.weak_self.upgrade() {
             self.disk.read().flusher.mark_dirty(partition);
         }
     }
 
-    /// To be called after every change that may make time matter: a follower may become late or join, or a flush become
-    /// due.
-    fn stir_unless_at_rest(&self, state: &State) {
-        let is_role_at_rest = match &state.role {
-            Role::Leader(leader) => leader.is_at_rest(),
+    /// Schedules a timer tick if time alone can change something: a follower may start to lag or join the ISR, a flush
+    /// may become due, or a repair is pending. Call this after every change.
+    fn schedule_tick_unless_idle(&self, state: &State) {
+        let is_role_idle = match &state.role {
+            Role::Leader(leader) => leader.is_idle(),
             Role::Follower(_) => true,
         };
         let awaits_flush = state.unflushed_since_ms.is_some() && state.config.topic.flush_ms < i64::MAX;
-        if !is_role_at_rest || awaits_flush || self.is_damaged() {
-            self.stir();
+        if !is_role_idle || awaits_flush || self.needs_repair() {
+            self.schedule_tick();
         }
     }
 
-    fn stir(&self) {
+    fn schedule_tick(&self) {
         if self.transition(Event::TickScheduled) {
-            self.surroundings.restless.lock().push(Weak::clone(&self.myself));
+            self.context.scheduled.lock().push(Weak::clone(&self.weak_self));
         }
     }
 
@@ -385,21 +396,23 @@ impl Partition {
         self.wake_all(state);
     }
 
-    /// Has a log start that others wait for checkpointed at once.
+    /// Requests an immediate checkpoint if the log start offset has changed. DeleteRecords and ISR expansion wait for
+    /// it.
     fn checkpoint_log_start_if_moved(&self, state: &State) {
         if state.checkpointed_log_start != state.role.offsets().log_start_offset {
-            self.surroundings.log_starts_moved.notify_one();
+            self.context.log_starts_moved.notify_one();
         }
     }
 
-    /// No leader has what the log may be [missing](Log::missing_from): it begins where it does.
+    /// Accepts the log's actual start, although its first records may be [missing](Log::missing_from). Called when no
+    /// leader can supply them.
     fn accept_log_start(&self, state: &mut State) {
         if state.log.as_mut().is_some_and(Log::accept_start) {
             self.checkpoint_log_start_if_moved(state);
         }
     }
 
-    /// Wakes everybody who may want to look again.
+    /// Wakes all readers, replica streams and waiting produce requests.
     fn wake_all(&self, state: &State) {
         self.wake_waiters(state);
         for stream in state.streams.values() {
@@ -417,16 +430,16 @@ impl Partition {
         }
     }
 
-    /// Looks at the log and the high watermark, if the replica works.
-    pub(crate) fn with_log<T>(&self, look: impl FnOnce(&Log, Offset) -> T) -> Option<T> {
+    /// Calls `inspect` with the log and the high watermark, if the log is usable.
+    pub(crate) fn with_log<T>(&self, inspect: impl FnOnce(&Log, Offset) -> T) -> Option<T> {
         let state = self.state.lock();
         let high_watermark = state.role.offsets().high_watermark;
-        state.log.as_ref().filter(|_| !self.is_unusable()).map(|log| look(log, high_watermark))
+        state.log.as_ref().filter(|_| !self.is_unusable()).map(|log| inspect(log, high_watermark))
     }
 
-    /// Whether clients may be answered, also from what is remembered of the log.
+    /// Whether this replica may answer clients, including from state that a coordinator has in memory.
     pub fn is_serving(&self) -> bool {
-        self.surroundings.is_serving() && self.status().is_serving() && !self.has_disk_failed()
+        self.context.is_serving() && self.status().is_serving() && !self.has_disk_failed()
     }
 
     fn status(&self) -> Status {
@@ -442,7 +455,7 @@ impl Partition {
     }
 }
 
-/// A waiter's registration with a partition; ends when dropped.
+/// A waiter's registration with a partition. It ends when dropped.
 pub struct Subscription {
     partition: Arc<Partition>,
     id: u64,

@@ -12,7 +12,7 @@ use vltava_types::TimestampMs;
 
 use vltava_config::BrokerConfig;
 
-/// A topic's settings, and what follows from them for the log and for replication.
+/// A topic's settings, and the log and replication settings derived from them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionConfig {
     pub topic: TopicConfig,

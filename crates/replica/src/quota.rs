@@ -1,49 +1,50 @@
-//! A limit of bytes per second that may change at any time: of replication to replicas that are not in sync (KIP-73), and
-//! of moves between log directories (KIP-113).
+//! A byte-rate limiter whose rate may change at any time. It throttles replication to out-of-sync replicas (KIP-73) and
+//! moves between log directories (KIP-113).
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What is not worth a timer, and is made up for by the next pause.
-const SHORTEST: Duration = Duration::from_millis(1);
+/// A shorter pause is not worth a timer. It is carried over to the next pause.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// However low the limit is.
-const LONGEST: Duration = Duration::from_secs(3600);
+/// The longest pause, however low the rate is.
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
-/// Who has a quota first asks for the pause, waits until there is none, and records what was moved then.
-pub struct Quota(Mutex<Owed>);
+/// A rate limiter. The caller waits until [`Quota::pause`] returns zero, transfers data, and then calls
+/// [`Quota::record`].
+pub struct Quota(Mutex<Debt>);
 
-/// Bytes that were moved ahead of the limit.
+/// The bytes transferred in excess of the rate.
 #[derive(Clone, Copy, Debug)]
-struct Owed {
+struct Debt {
     bytes: f64,
     at: Instant,
 }
 
 impl Default for Quota {
     fn default() -> Self {
-        Self(Mutex::new(Owed { bytes: 0.0, at: Instant::now() }))
+        Self(Mutex::new(Debt { bytes: 0.0, at: Instant::now() }))
     }
 }
 
 impl Quota {
-    /// These bytes were moved.
+    /// Records transferred bytes.
     pub fn record(&self, bytes: u64) {
         self.0.lock().bytes += bytes as f64;
     }
 
-    /// How long until all that was recorded is within the limit, by what the limit is now.
+    /// How long to wait until the recorded bytes are within the current rate.
     pub fn pause(&self, bytes_per_second: u64) -> Duration {
-        let mut owed = self.0.lock();
-        *owed = owed.after(Instant::now(), bytes_per_second);
-        owed.pause(bytes_per_second)
+        let mut debt = self.0.lock();
+        *debt = debt.after(Instant::now(), bytes_per_second);
+        debt.pause(bytes_per_second)
     }
 }
 
-impl Owed {
-    /// Time pays; time that nothing was owed in is not saved up.
+impl Debt {
+    /// Reduces the debt by the elapsed time. Idle time earns no credit.
     fn after(self, now: Instant, bytes_per_second: u64) -> Self {
         let elapsed = now.saturating_duration_since(self.at).as_secs_f64();
         Self { bytes: (self.bytes - elapsed * bytes_per_second as f64).max(0.0), at: now }
@@ -51,8 +52,8 @@ impl Owed {
 
     fn pause(self, bytes_per_second: u64) -> Duration {
         let seconds = self.bytes / bytes_per_second.max(1) as f64;
-        let pause = Duration::try_from_secs_f64(seconds).unwrap_or(LONGEST).min(LONGEST);
-        if pause < SHORTEST { Duration::ZERO } else { pause }
+        let pause = Duration::try_from_secs_f64(seconds).unwrap_or(MAX_PAUSE).min(MAX_PAUSE);
+        if pause < MIN_PAUSE { Duration::ZERO } else { pause }
     }
 }
 
@@ -62,35 +63,35 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::{LONGEST, Owed};
+    use super::{Debt, MAX_PAUSE};
 
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn what_is_owed_is_paid_by_time() {
+    fn debt_decreases_with_time() {
         let start = Instant::now();
-        let owed = Owed { bytes: 3000.0, at: start };
-        assert_eq!(owed.pause(1000), 3 * SECOND);
-        let owed = owed.after(start + SECOND, 1000);
-        assert_eq!(owed.pause(1000), 2 * SECOND);
-        assert_eq!(owed.after(start + 10 * SECOND, 1000).pause(1000), Duration::ZERO);
+        let debt = Debt { bytes: 3000.0, at: start };
+        assert_eq!(debt.pause(1000), 3 * SECOND);
+        let debt = debt.after(start + SECOND, 1000);
+        assert_eq!(debt.pause(1000), 2 * SECOND);
+        assert_eq!(debt.after(start + 10 * SECOND, 1000).pause(1000), Duration::ZERO);
     }
 
     #[test]
-    fn idle_time_is_not_saved_up() {
+    fn idle_time_earns_no_credit() {
         let start = Instant::now();
-        let mut owed = Owed { bytes: 0.0, at: start }.after(start + 60 * SECOND, 1000);
-        owed.bytes += 2000.0;
-        assert_eq!(owed.pause(1000), 2 * SECOND);
+        let mut debt = Debt { bytes: 0.0, at: start }.after(start + 60 * SECOND, 1000);
+        debt.bytes += 2000.0;
+        assert_eq!(debt.pause(1000), 2 * SECOND);
     }
 
     #[test]
-    fn a_new_limit_counts_at_once() {
+    fn a_new_rate_applies_at_once() {
         let start = Instant::now();
-        let owed = Owed { bytes: 1e9, at: start };
-        assert_eq!(owed.pause(0), LONGEST);
-        let owed = owed.after(start + SECOND, 0);
-        assert_eq!(owed.pause(1_000_000_000), SECOND);
-        assert_eq!(owed.after(start + 2 * SECOND, i64::MAX.unsigned_abs()).pause(1), Duration::ZERO);
+        let debt = Debt { bytes: 1e9, at: start };
+        assert_eq!(debt.pause(0), MAX_PAUSE);
+        let debt = debt.after(start + SECOND, 0);
+        assert_eq!(debt.pause(1_000_000_000), SECOND);
+        assert_eq!(debt.after(start + 2 * SECOND, i64::MAX.unsigned_abs()).pause(1), Duration::ZERO);
     }
 }

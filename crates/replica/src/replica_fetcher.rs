@@ -1,8 +1,7 @@
-//! The following side of replica streams: one stream to each broker that leads partitions replicated here.
+//! The follower side of replica streams: one stream to each broker that leads a partition replicated here.
 //!
-//! A stream is opened when there is something to follow, and opened again after a short pause when it breaks. All
-//! partitions subscribe anew in a new stream, each from where its log stands, so that nothing has to be remembered
-//! across streams.
+//! A stream is opened when there is a partition to follow, and reopened after a backoff when it breaks. In a new stream
+//! every partition subscribes again from its log end offset, so no state is kept across streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -16,44 +15,44 @@ use tokio::time::Instant;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::Endpoint;
 use vltava_peer::replica::{
-    FollowerFrame, Hello, LeaderFrame, LeaderFrames, News, Subscribe, SubscriptionId, Update, follow,
+    FollowerFrame, Hello, LeaderFrame, LeaderFrames, Subscribe, SubscriptionId, Update, UpdateKind, follow,
 };
 use vltava_peer::{Plane, client};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition, mutation};
 
 use crate::dirty_set::DirtySet;
-use crate::partition::{LeaderNewsError, Partition};
+use crate::partition::{LeaderUpdateError, Partition};
 
-/// The pause after a stream broke; it doubles up to [`MAX_BACKOFF`] as long as no stream can be opened.
+/// The backoff after a stream breaks. It doubles up to [`MAX_BACKOFF`] while no stream can be opened.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How long opening a stream may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause before a partition asks again that was refused because one side has yet to hear of an election.
+/// The pause before a partition resubscribes when one side has not learned of an election yet.
 const ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
-/// A partition whose log the leader has not created yet waits one more [`ELECTION_PAUSE`] for every 40 partitions that already
-/// wait. Otherwise thousands of retries would slow the creation down.
+/// A partition whose log the leader has not created yet waits one more [`ELECTION_PAUSE`] for every 40 partitions that
+/// already wait. Otherwise thousands of retries would slow the creation down.
 const PAUSED_PER_STEP: usize = 40;
 const MAX_CREATION_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause before a partition asks again that was refused for another reason, or could not store what it got.
-const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
+/// The pause before a partition resubscribes after any other rejection, or after it failed to apply an update.
+const REJECTION_PAUSE: Duration = Duration::from_millis(200);
 
-/// The pause before a partition asks again whose disk had no room for more, or hangs.
+/// The pause before a partition resubscribes when its disk is full or hangs.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
 
-/// What fetchers need to know of their broker.
+/// What fetchers need from their broker.
 pub(crate) trait FetcherContext: Send + Sync + 'static {
     fn node_id(&self) -> BrokerId;
     fn cluster_id(&self) -> String;
-    /// This broker's registration (trap 10).
+    /// This broker's current epoch, which subscriptions carry (KIP-903).
     fn broker_epoch(&self) -> BrokerEpoch;
-    /// Where another broker's gRPC answers, as of the newest image.
+    /// Another broker's gRPC endpoint, from the latest image.
     fn peer(&self, broker: BrokerId) -> Option<Endpoint>;
-    /// Bytes of records that may be under way in one stream.
+    /// The most bytes of records that may be in flight in one stream.
     fn credit_bytes(&self) -> u64;
 }
 
@@ -61,27 +60,28 @@ pub(crate) trait FetcherContext: Send + Sync + 'static {
 pub(crate) struct Fetchers {
     context: Arc<dyn FetcherContext>,
     by_leader: Mutex<BTreeMap<BrokerId, Fetcher>>,
-    /// How many streams were opened. By its number a leader tells which one is the last.
+    /// The number of streams opened so far. A leader uses a stream's number to recognize the latest one.
     streams: Arc<AtomicU64>,
 }
 
 struct Fetcher {
-    wanted: Arc<Wanted>,
+    assignment: Arc<Assignment>,
     task: JoinHandle<()>,
 }
 
-/// What a fetcher should follow.
+/// The partitions assigned to one fetcher.
 #[derive(Default)]
-struct Wanted {
-    lists: Mutex<Lists>,
+struct Assignment {
+    assigned: Mutex<AssignedPartitions>,
     changed: Notify,
 }
 
 #[derive(Default)]
-struct Lists {
+struct AssignedPartitions {
     partitions: BTreeMap<TopicPartition, Arc<Partition>>,
-    /// What was added, changed or removed since the stream last looked: an image costs what it changes.
-    news: BTreeSet<TopicPartition>,
+    /// The partitions added, changed or removed since the stream last checked, so that the cost of an image is
+    /// proportional to its changes.
+    changes: BTreeSet<TopicPartition>,
 }
 
 impl Fetchers {
@@ -89,39 +89,40 @@ impl Fetchers {
         Self { context, by_leader: Mutex::default(), streams: Arc::default() }
     }
 
-    /// Follows `leader` from now on, and nobody else.
+    /// Assigns the partition to the fetcher for `leader`, and removes it from all others.
     pub(crate) fn follow(&self, leader: BrokerId, partition: &Arc<Partition>) {
         let mut by_leader = self.by_leader.lock();
         for (_, fetcher) in by_leader.iter().filter(|(other, _)| **other != leader) {
-            fetcher.wanted.remove(partition.id());
+            fetcher.assignment.remove(partition.id());
         }
         let fetcher = by_leader.entry(leader).or_insert_with(|| {
-            let wanted = Arc::<Wanted>::default();
+            let assignment = Arc::<Assignment>::default();
             let (context, streams) = (Arc::clone(&self.context), Arc::clone(&self.streams));
-            let task = task::spawn(task::vital("replica fetcher", run(context, leader, Arc::clone(&wanted), streams)));
-            Fetcher { wanted, task }
+            let task =
+                task::spawn(task::critical("replica fetcher", run(context, leader, Arc::clone(&assignment), streams)));
+            Fetcher { assignment, task }
         });
-        fetcher.wanted.add(partition);
+        fetcher.assignment.add(partition);
     }
 
-    /// Follows nobody.
+    /// Removes the partition from all fetchers.
     pub(crate) fn unfollow(&self, partition: TopicPartition) {
         for fetcher in self.by_leader.lock().values() {
-            fetcher.wanted.remove(partition);
+            fetcher.assignment.remove(partition);
         }
     }
 
-    /// The partition can follow again, whomever it has to follow by now.
-    pub(crate) fn look_again(&self, partition: TopicPartition) {
+    /// Makes the partition subscribe again to its current leader, as after a log reset.
+    pub(crate) fn recheck(&self, partition: TopicPartition) {
         for fetcher in self.by_leader.lock().values() {
-            fetcher.wanted.look_again(partition);
+            fetcher.assignment.recheck(partition);
         }
     }
 
-    /// This broker was registered anew: streams are opened again under the new epoch.
+    /// Reopens the streams with the broker epoch of a new registration.
     pub(crate) fn on_registered(&self) {
         for fetcher in self.by_leader.lock().values() {
-            fetcher.wanted.changed.notify_one();
+            fetcher.assignment.changed.notify_one();
         }
     }
 
@@ -139,56 +140,56 @@ impl Drop for Fetchers {
     }
 }
 
-impl Wanted {
+impl Assignment {
     fn add(&self, partition: &Arc<Partition>) {
-        let mut lists = self.lists.lock();
-        lists.partitions.insert(partition.id(), Arc::clone(partition));
-        lists.news.insert(partition.id());
+        let mut assigned = self.assigned.lock();
+        assigned.partitions.insert(partition.id(), Arc::clone(partition));
+        assigned.changes.insert(partition.id());
         self.changed.notify_one();
     }
 
     fn remove(&self, partition: TopicPartition) {
-        let mut lists = self.lists.lock();
-        if lists.partitions.remove(&partition).is_some() {
-            lists.news.insert(partition);
+        let mut assigned = self.assigned.lock();
+        if assigned.partitions.remove(&partition).is_some() {
+            assigned.changes.insert(partition);
             self.changed.notify_one();
         }
     }
 
-    fn look_again(&self, partition: TopicPartition) {
-        let mut lists = self.lists.lock();
-        if lists.partitions.contains_key(&partition) {
-            lists.news.insert(partition);
+    fn recheck(&self, partition: TopicPartition) {
+        let mut assigned = self.assigned.lock();
+        if assigned.partitions.contains_key(&partition) {
+            assigned.changes.insert(partition);
             self.changed.notify_one();
         }
     }
 
     fn get(&self, partition: TopicPartition) -> Option<Arc<Partition>> {
-        self.lists.lock().partitions.get(&partition).cloned()
+        self.assigned.lock().partitions.get(&partition).cloned()
     }
 
-    fn take_news(&self) -> BTreeSet<TopicPartition> {
-        std::mem::take(&mut self.lists.lock().news)
+    fn take_changes(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.assigned.lock().changes)
     }
 
-    /// Everything, as news to a new stream.
+    /// Returns all partitions, for a new stream, and clears the changes.
     fn take_all(&self) -> BTreeSet<TopicPartition> {
-        let mut lists = self.lists.lock();
-        lists.news.clear();
-        lists.partitions.keys().copied().collect()
+        let mut assigned = self.assigned.lock();
+        assigned.changes.clear();
+        assigned.partitions.keys().copied().collect()
     }
 
     fn is_empty(&self) -> bool {
-        self.lists.lock().partitions.is_empty()
+        self.assigned.lock().partitions.is_empty()
     }
 }
 
-/// Keeps a stream to `leader` open as long as anything is wanted of it.
-async fn run(context: Arc<dyn FetcherContext>, leader: BrokerId, wanted: Arc<Wanted>, streams: Arc<AtomicU64>) {
+/// Keeps a stream to `leader` open while any partition is assigned to it.
+async fn run(context: Arc<dyn FetcherContext>, leader: BrokerId, assignment: Arc<Assignment>, streams: Arc<AtomicU64>) {
     let mut backoff = MIN_BACKOFF;
     loop {
-        while wanted.is_empty() {
-            wanted.changed.notified().await;
+        while assignment.is_empty() {
+            assignment.changed.notified().await;
         }
         if let Some(peer) = context.peer(leader) {
             let hello = Hello {
@@ -199,14 +200,14 @@ async fn run(context: Arc<dyn FetcherContext>, leader: BrokerId, wanted: Arc<Wan
             };
             match follow(client::connect(&peer, Plane::Data), hello, OPEN_TIMEOUT).await {
                 Ok((frames, updates)) => {
-                    tracing::debug!(%leader, "following");
+                    tracing::debug!(%leader, "opened a replica stream");
                     let number = streams.fetch_add(1, Ordering::Relaxed);
-                    let was_useful = Stream::new(&*context, leader, number, &wanted, frames).run(updates).await;
-                    if was_useful {
+                    let has_received = Stream::new(&*context, leader, number, &assignment, frames).run(updates).await;
+                    if has_received {
                         backoff = MIN_BACKOFF;
                     }
                 }
-                Err(error) => tracing::debug!(%leader, %error, "cannot follow"),
+                Err(error) => tracing::debug!(%leader, %error, "cannot open a replica stream"),
             }
         }
         tokio::time::sleep(backoff).await;
@@ -220,19 +221,19 @@ struct Stream<'a> {
     leader: BrokerId,
     /// Greater than those of all earlier streams.
     number: u64,
-    wanted: &'a Wanted,
+    assignment: &'a Assignment,
     frames: mpsc::Sender<FollowerFrame>,
-    /// The registration under which everything in this stream subscribes.
+    /// The broker epoch of all subscriptions in this stream.
     broker_epoch: BrokerEpoch,
     /// Marked by partitions that have something to acknowledge, or whose leadership changed.
     dirty: Arc<DirtySet>,
     subscriptions: BTreeMap<SubscriptionId, Following>,
     /// Partitions that are subscribed.
     subscribed: BTreeMap<TopicPartition, SubscriptionId>,
-    /// Partitions that were refused, and when they ask again.
+    /// The partitions that wait to resubscribe, and until when.
     paused: BTreeMap<TopicPartition, Instant>,
-    /// Partitions whose disk had no room for what the leader sent.
-    refused_for_room: BTreeSet<TopicPartition>,
+    /// The partitions whose disk had no space for the leader's records.
+    out_of_space: BTreeSet<TopicPartition>,
     next_id: SubscriptionId,
     received_bytes: u64,
     reported_bytes: u64,
@@ -249,21 +250,21 @@ impl<'a> Stream<'a> {
         context: &'a dyn FetcherContext,
         leader: BrokerId,
         number: u64,
-        wanted: &'a Wanted,
+        assignment: &'a Assignment,
         frames: mpsc::Sender<FollowerFrame>,
     ) -> Self {
         Self {
             context,
             leader,
             number,
-            wanted,
+            assignment,
             frames,
             broker_epoch: context.broker_epoch(),
             dirty: Arc::default(),
             subscriptions: BTreeMap::new(),
             subscribed: BTreeMap::new(),
             paused: BTreeMap::new(),
-            refused_for_room: BTreeSet::new(),
+            out_of_space: BTreeSet::new(),
             next_id: 1,
             received_bytes: 0,
             reported_bytes: 0,
@@ -271,62 +272,63 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Runs until the stream breaks or is no longer needed. Returns whether anything ever came over it.
+    /// Runs until the stream breaks or is no longer needed. Returns whether the backoff may be reset: a frame arrived,
+    /// or this side closed the stream.
     async fn run(mut self, mut updates: LeaderFrames) -> bool {
-        let mut was_useful = false;
-        self.look_at(self.wanted.take_all());
+        let mut has_received = false;
+        self.reconcile(self.assignment.take_all());
         loop {
             if self.send().await.is_break() {
-                return was_useful;
+                return has_received;
             }
             let next_retry = self.paused.values().min().copied();
             tokio::select! {
                 biased;
                 () = self.dirty.wait() => self.acknowledge(),
-                () = self.wanted.changed.notified() => {
-                    if self.wanted.is_empty() || self.context.broker_epoch() != self.broker_epoch {
+                () = self.assignment.changed.notified() => {
+                    if self.assignment.is_empty() || self.context.broker_epoch() != self.broker_epoch {
                         return true;
                     }
-                    self.look_at(self.wanted.take_news());
+                    self.reconcile(self.assignment.take_changes());
                 }
-                // Before what the leader sends, of which there may always be more.
+                // Retries come before the leader's frames, which could otherwise starve them.
                 () = sleep_until(next_retry) => {
                     let now = Instant::now();
                     let is_due = |(_, until): &(&TopicPartition, &Instant)| **until <= now;
-                    self.look_at(self.paused.iter().filter(is_due).map(|(partition, _)| *partition).collect());
+                    self.reconcile(self.paused.iter().filter(is_due).map(|(partition, _)| *partition).collect());
                 }
                 frame = updates.next() => match frame {
                     Some(Ok(frame)) => {
-                        was_useful = true;
+                        has_received = true;
                         self.receive(frame);
                     }
                     Some(Err(error)) => {
                         tracing::debug!(leader = %self.leader, %error, "replica stream broke");
-                        return was_useful;
+                        return has_received;
                     }
-                    None => return was_useful,
+                    None => return has_received,
                 },
             }
         }
     }
 
-    /// Brings the subscriptions of these partitions in step with what is wanted.
-    fn look_at(&mut self, partitions: BTreeSet<TopicPartition>) {
+    /// Subscribes or unsubscribes these partitions to match the assignment.
+    fn reconcile(&mut self, partitions: BTreeSet<TopicPartition>) {
         for partition in partitions {
             self.paused.remove(&partition);
             let subscribed = self.subscribed.get(&partition).copied();
-            match (self.wanted.get(partition), subscribed) {
-                (Some(partition), None) if self.is_without_room(&partition) || partition.is_held_up() => {
+            match (self.assignment.get(partition), subscribed) {
+                (Some(partition), None) if self.is_out_of_space(&partition) || partition.is_disk_hung() => {
                     self.paused.insert(partition.id(), Instant::now() + DISK_PAUSE);
                 }
                 (Some(partition), None) => self.subscribe(partition),
                 (None, Some(_)) if mutation::is_off("subscription") => {}
                 (None, Some(id)) => {
-                    self.forget(id);
+                    self.remove_subscription(id);
                     self.outgoing.unsubscribe.push(id);
                 }
                 (Some(partition), Some(id)) if mutation::is_off("subscription") => {
-                    self.forget(id);
+                    self.remove_subscription(id);
                     self.outgoing.unsubscribe.push(id);
                     self.subscribe(partition);
                 }
@@ -335,18 +337,18 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Whether the partition had no room for what it was sent, and has none yet. One that has not tried subscribes: it may
-    /// have everything already, and is then in sync.
-    fn is_without_room(&mut self, partition: &Partition) -> bool {
-        if partition.has_room() {
-            self.refused_for_room.remove(&partition.id());
+    /// Whether the partition ran out of space and still has none. A partition on a full disk subscribes until that
+    /// happens, because it may have every record already and then stays in sync.
+    fn is_out_of_space(&mut self, partition: &Partition) -> bool {
+        if partition.has_free_space() {
+            self.out_of_space.remove(&partition.id());
         }
-        self.refused_for_room.contains(&partition.id())
+        self.out_of_space.contains(&partition.id())
     }
 
     fn subscribe(&mut self, partition: Arc<Partition>) {
         let id = self.next_id;
-        // If the image has moved on, so does the list of what is wanted.
+        // `None` means that a newer image has changed the role. The assignment then changes too.
         let subscription = partition.subscription_to(self.leader, self.broker_epoch, self.number, &self.dirty, id);
         let Some(subscription) = subscription else { return };
         self.next_id += 1;
@@ -355,13 +357,13 @@ impl<'a> Stream<'a> {
         self.subscriptions.insert(id, Following { partition, leader_epoch: subscription.leader_epoch });
     }
 
-    fn forget(&mut self, id: SubscriptionId) -> Option<Following> {
+    fn remove_subscription(&mut self, id: SubscriptionId) -> Option<Following> {
         let following = self.subscriptions.remove(&id)?;
         self.subscribed.remove(&following.partition.id());
         Some(following)
     }
 
-    /// Collects what partitions have to say. Those whose leadership has changed subscribe again.
+    /// Collects the acknowledgements of dirty subscriptions. Partitions whose subscription has ended subscribe again.
     fn acknowledge(&mut self) {
         for id in self.dirty.take() {
             let Some(following) = self.subscriptions.get(&id) else { continue };
@@ -369,9 +371,9 @@ impl<'a> Stream<'a> {
                 Some(acknowledge) => self.outgoing.acknowledge.push(acknowledge),
                 None if mutation::is_off("subscription") => {}
                 None => {
-                    let following = self.forget(id).expect("it was found above");
+                    let following = self.remove_subscription(id).expect("it was found above");
                     self.outgoing.unsubscribe.push(id);
-                    self.look_at(BTreeSet::from([following.partition.id()]));
+                    self.reconcile(BTreeSet::from([following.partition.id()]));
                 }
             }
         }
@@ -379,31 +381,32 @@ impl<'a> Stream<'a> {
 
     fn receive(&mut self, frame: LeaderFrame) {
         for update in frame.updates {
-            // Bytes count even if nobody wants them any more: the leader's credit is over all that it sent.
-            if let News::Records(records) = &update.news {
+            // Count the bytes even if the subscription has ended, because the leader's credit covers everything that it
+            // sent.
+            if let UpdateKind::Records(records) = &update.news {
                 self.received_bytes += records.len() as u64;
             }
-            if let ControlFlow::Break((following, pause)) = self.take(&update) {
-                self.again(&following, pause);
+            if let ControlFlow::Break((following, pause)) = self.apply(&update) {
+                self.resubscribe_after(&following, pause);
             }
         }
     }
 
-    /// Takes one update. Breaks with the subscription if it is over, and with the pause before the next one.
+    /// Applies one update. If that ends the subscription, breaks with it and with the pause before the next one.
     ///
-    /// The partition may have gone on to another epoch, on another thread, before this stream was told: it looks once more
-    /// (trap 3).
-    fn take(&mut self, update: &Update) -> ControlFlow<(Following, Duration)> {
+    /// Another thread may have moved the partition to a new leader epoch, so the partition checks the epoch again under
+    /// its lock.
+    fn apply(&mut self, update: &Update) -> ControlFlow<(Following, Duration)> {
         let Some(Following { partition, leader_epoch }) = self.subscriptions.get(&update.id) else {
             return ControlFlow::Continue(());
         };
-        if !matches!(update.news, News::Refused(_)) && partition.drop_if_outdated(*leader_epoch) {
+        if !matches!(update.news, UpdateKind::Refused(_)) && partition.reset_if_stale(*leader_epoch) {
             self.outgoing.unsubscribe.push(update.id);
-            let following = self.forget(update.id).expect("it was found above");
+            let following = self.remove_subscription(update.id).expect("it was found above");
             return ControlFlow::Break((following, Duration::ZERO));
         }
         let (outcome, is_over, mut pause) = match &update.news {
-            News::Records(records) => {
+            UpdateKind::Records(records) => {
                 let outcome = partition.on_leader_records(
                     *leader_epoch,
                     records,
@@ -416,57 +419,63 @@ impl<'a> Stream<'a> {
                 }
                 (outcome, false, Duration::ZERO)
             }
-            News::Diverging(end) => (partition.on_leader_diverging(*leader_epoch, *end), true, Duration::ZERO),
-            News::OutOfRange { log_start_offset, log_end_offset } => {
+            UpdateKind::Diverging(end) => (partition.on_leader_diverging(*leader_epoch, *end), true, Duration::ZERO),
+            UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
                 let outcome = partition.on_leader_out_of_range(*leader_epoch, *log_start_offset, *log_end_offset);
                 (outcome, true, Duration::ZERO)
             }
-            News::Refused(code) => {
-                tracing::debug!(partition = %partition.name(), leader = %self.leader, %code, "subscription refused");
+            UpdateKind::Refused(code) => {
+                tracing::debug!(
+                    partition = %partition.name(), leader = %self.leader, %code, "the leader rejected a subscription"
+                );
                 if *code == ErrorCode::PositionOutOfRange {
                     partition.on_found_incomplete();
                 }
-                (Ok(()), true, refusal_pause(*code, self.paused.len()))
+                (Ok(()), true, rejection_pause(*code, self.paused.len()))
             }
         };
-        if matches!(outcome, Err(LeaderNewsError::Full)) {
-            tracing::debug!(partition = %partition.name(), leader = %self.leader, "no room for the leader's records");
-            self.refused_for_room.insert(partition.id());
+        if matches!(outcome, Err(LeaderUpdateError::Full)) {
+            tracing::debug!(
+                partition = %partition.name(), leader = %self.leader, "no free space for the leader's records"
+            );
+            self.out_of_space.insert(partition.id());
             partition.disk().room.on_stalled(partition.id());
             pause = DISK_PAUSE;
             self.outgoing.unsubscribe.push(update.id);
         } else if let Err(error) = outcome {
-            tracing::warn!(partition = %partition.name(), leader = %self.leader, %error, "news of the leader refused");
-            pause = REFUSAL_PAUSE;
-            // The leader must not go on sending.
+            tracing::warn!(
+                partition = %partition.name(), leader = %self.leader, %error, "rejected an update from the leader"
+            );
+            pause = REJECTION_PAUSE;
+            // Stop the leader from sending more.
             self.outgoing.unsubscribe.push(update.id);
         } else if !is_over {
             return ControlFlow::Continue(());
         }
-        match self.forget(update.id) {
+        match self.remove_subscription(update.id) {
             Some(following) => ControlFlow::Break((following, pause)),
             None => ControlFlow::Continue(()),
         }
     }
 
-    fn again(&mut self, following: &Following, pause: Duration) {
+    fn resubscribe_after(&mut self, following: &Following, pause: Duration) {
         let id = following.partition.id();
         if pause > Duration::ZERO {
             self.paused.insert(id, Instant::now() + pause);
         } else {
-            self.look_at(BTreeSet::from([id]));
+            self.reconcile(BTreeSet::from([id]));
         }
     }
 
-    /// Sends what has been collected, if it is worth a frame.
+    /// Sends the collected messages, or only the received byte count once it has grown by a quarter of the credit.
     async fn send(&mut self) -> ControlFlow<()> {
         let unreported = self.received_bytes - self.reported_bytes;
         let outgoing = &mut self.outgoing;
-        let is_worth_it = !outgoing.subscribe.is_empty()
+        let should_send = !outgoing.subscribe.is_empty()
             || !outgoing.unsubscribe.is_empty()
             || !outgoing.acknowledge.is_empty()
             || unreported * 4 >= self.context.credit_bytes();
-        if !is_worth_it {
+        if !should_send {
             return ControlFlow::Continue(());
         }
         self.reported_bytes = self.received_bytes;
@@ -479,16 +488,16 @@ impl<'a> Stream<'a> {
 }
 
 /// `paused` is the number of the stream's partitions that already wait to retry.
-fn refusal_pause(code: ErrorCode, paused: usize) -> Duration {
+fn rejection_pause(code: ErrorCode, paused: usize) -> Duration {
     match code {
-        // The leader's retention was quicker. Ask where its log starts now.
+        // The leader's retention has passed this follower. Resubscribe at once to learn its log start offset.
         ErrorCode::OffsetOutOfRange => Duration::ZERO,
         ErrorCode::UnknownLeaderEpoch | ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch => ELECTION_PAUSE,
         ErrorCode::UnknownTopicOrPartition => {
             let steps = u32::try_from(1 + paused / PAUSED_PER_STEP).unwrap_or(u32::MAX);
             ELECTION_PAUSE.saturating_mul(steps).min(MAX_CREATION_PAUSE)
         }
-        _ => REFUSAL_PAUSE,
+        _ => REJECTION_PAUSE,
     }
 }
 
@@ -501,11 +510,11 @@ async fn sleep_until(deadline: Option<Instant>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{ErrorCode, refusal_pause};
+    use super::{ErrorCode, rejection_pause};
 
     #[test]
     fn only_retries_for_missing_logs_slow_down_with_their_number() {
-        let pauses_ms = |code| [0, 39, 400, 10_000].map(|paused| refusal_pause(code, paused).as_millis());
+        let pauses_ms = |code| [0, 39, 400, 10_000].map(|paused| rejection_pause(code, paused).as_millis());
         assert_eq!(pauses_ms(ErrorCode::UnknownTopicOrPartition), [20, 20, 220, 500]);
         assert_eq!(pauses_ms(ErrorCode::NotLeaderOrFollower), [20; 4]);
     }

@@ -1,15 +1,15 @@
-//! The leading side of a replica stream: what one follower subscribed to, and what is sent to it.
+//! The leader side of a replica stream: one follower's subscriptions, and the updates sent to it.
 //!
-//! Partitions mark a subscription when it has news (records, a high watermark, the end of the leadership). The sender
-//! looks at marked subscriptions only, so that idle partitions cost nothing, and sends ahead of the follower's word by
-//! a limited number of bytes. Receiving and sending run side by side: neither waits for the other.
+//! A partition marks its subscription dirty when it has new records, a new high watermark or a new leader. The sender
+//! checks only dirty subscriptions, so idle partitions cost nothing. It sends at most the follower's credit ahead of
+//! the bytes that the follower has confirmed. Receiving and sending run concurrently.
 //!
-//! What a follower missed may be on the disk only. It is read on threads that may wait, while all else of the stream goes on;
-//! what was written lately is in the page cache, and read at once.
+//! Recent records are in the page cache and are read inline. A follower that is catching up may need records from the
+//! disk. Those are read on blocking threads, while the rest of the stream continues.
 //!
-//! A new high watermark alone is not worth a frame. It waits a moment for records of any partition to travel with.
+//! An update with only a new high watermark waits briefly, to share a frame with the records of any partition.
 //!
-//! What an operator throttles (KIP-73) waits beside the backlog, and holds up nothing else of the stream.
+//! A throttled subscription (KIP-73) waits outside the backlog and does not delay the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,48 +23,49 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use vltava_host::task;
 use vltava_peer::replica::{
-    Acknowledge, FollowerFrame, FollowerFrames, Hello, LeaderFrame, News, Subscribe, SubscriptionId, Update,
+    Acknowledge, FollowerFrame, FollowerFrames, Hello, LeaderFrame, Subscribe, SubscriptionId, Update, UpdateKind,
 };
 use vltava_replication::FetchPosition;
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 
 use crate::dirty_set::DirtySet;
-use crate::partition::{FollowerRead, Partition, Reach, ThrottledSides};
+use crate::partition::{FollowerRead, Partition, ReadSource, ThrottledSides};
 use crate::quota::Quota;
 
-/// Bytes read of one partition at a time. Larger pieces fall out of the processor's caches between the socket and the
-/// follower's log.
+/// The most bytes read from one partition at a time. Larger chunks fall out of the CPU caches between the socket and
+/// the follower's log.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Bytes of records after which a frame is sent, even if more is at hand.
+/// A frame is sent once it has this many bytes of records, even if more are available.
 const FRAME_BYTES: usize = 1024 * 1024;
 
-/// Updates after which a frame is sent.
+/// A frame is sent once it has this many updates.
 const FRAME_UPDATES: usize = 1024;
 
-/// Subscriptions of one stream; a follower with more is sent away.
+/// The most subscriptions per stream. A stream with more is closed.
 const MAX_SUBSCRIPTIONS: usize = 1_000_000;
 
-/// Reads of one stream that wait for disks at the same time. Each holds [`CHUNK_BYTES`] until they are sent.
+/// The most concurrent disk reads per stream. Each holds up to [`CHUNK_BYTES`] until they are sent.
 const DISK_READS: usize = 4;
 
-/// What is throttled is looked at again this often at least: its limit may be another by then, or the replica in sync.
+/// A throttled subscription is rechecked at least this often, because its rate may have changed or the replica may be
+/// in sync.
 const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a new high watermark may wait for a frame, unless consumers are sent to followers.
 pub(crate) const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(50);
 
-/// Bytes per second.
+/// The throttle rates, in bytes per second.
 pub(crate) struct Rates {
     pub leader: u64,
     pub follower: u64,
 }
 
-/// What limits replication to replicas that are not in sync.
+/// The throttles on replication to out-of-sync replicas.
 pub(crate) struct Throttle<'a> {
-    /// Of all streams of this broker together.
+    /// Shared by all streams of this broker.
     pub leader: &'a Quota,
-    /// Of this stream. A follower of several leaders receives so much from each.
+    /// For this stream only. A follower of several leaders receives the full rate from each.
     pub follower: Quota,
     pub rates: &'a (dyn Fn() -> Rates + Sync),
 }
@@ -90,7 +91,7 @@ impl Throttle<'_> {
     }
 }
 
-/// Serves one follower until its stream ends. `partition` finds what is hosted here.
+/// Serves one follower until its stream ends. `partition` looks up a local replica.
 ///
 /// Boxed, so that it is compiled and optimized with this crate, and not with the one that polls it.
 #[inline(never)]
@@ -137,9 +138,9 @@ async fn exchange(
             let (done, dirty) = (&done, &stream.dirty);
             async move {
                 let read = task::blocking(move || read.run()).await;
-                // Waits until what was read before is sent. Refused only when the stream ends.
+                // Waits until the sender has taken the previous read. Fails only when the stream ends.
                 let _ = done.send(read).await;
-                dirty.ring();
+                dirty.wake();
             }
         });
     let send = async {
@@ -170,9 +171,9 @@ struct FollowerStream {
     credit_bytes: u64,
     dirty: Arc<DirtySet>,
     subscriptions: Mutex<BTreeMap<SubscriptionId, Subscribed>>,
-    /// Ends of subscriptions, to be sent before anything else.
+    /// Updates that end subscriptions. They are sent first.
     ends: Mutex<Vec<Update>>,
-    /// Bytes of records that the follower has taken.
+    /// The bytes of records that the follower has confirmed.
     received_bytes: AtomicU64,
 }
 
@@ -182,18 +183,18 @@ struct Subscribed {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
     next_offset: Offset,
-    /// What was last told besides records: high watermark, log start, and whether flushes are awaited.
-    told: Option<(Offset, Offset, bool)>,
+    /// The high watermark, log start offset and `awaits_flush` of the last update.
+    last_sent: Option<(Offset, Offset, bool)>,
 }
 
-/// The next read of a subscription, where it may wait for the disk.
+/// A subscription's next read, which may block on the disk.
 struct DiskRead {
     id: SubscriptionId,
     subscribed: Subscribed,
     sides: ThrottledSides,
 }
 
-/// What a [`DiskRead`] gave.
+/// The result of a [`DiskRead`].
 struct ReadFromDisk {
     id: SubscriptionId,
     sides: ThrottledSides,
@@ -201,14 +202,14 @@ struct ReadFromDisk {
 }
 
 impl Subscribed {
-    fn read(&self, reach: Reach) -> Result<Option<FollowerRead>, ErrorCode> {
-        self.partition.read_for_follower(self.leader_epoch, self.next_offset, CHUNK_BYTES, reach)
+    fn read(&self, source: ReadSource) -> Result<Option<FollowerRead>, ErrorCode> {
+        self.partition.read_for_follower(self.leader_epoch, self.next_offset, CHUNK_BYTES, source)
     }
 }
 
 impl DiskRead {
     fn run(self) -> ReadFromDisk {
-        ReadFromDisk { id: self.id, sides: self.sides, read: self.subscribed.read(Reach::Disk) }
+        ReadFromDisk { id: self.id, sides: self.sides, read: self.subscribed.read(ReadSource::Disk) }
     }
 }
 
@@ -224,10 +225,10 @@ impl FollowerStream {
         }
     }
 
-    /// Returns whether the stream goes on.
+    /// Handles a follower's frame. Returns false if the stream must be closed.
     fn receive(&self, frame: &FollowerFrame, partition: impl Fn(TopicPartition) -> Option<Arc<Partition>>) -> bool {
         for id in &frame.unsubscribe {
-            self.forget(*id);
+            self.remove_subscription(*id);
         }
         for acknowledge in &frame.acknowledge {
             self.acknowledge(acknowledge);
@@ -240,32 +241,33 @@ impl FollowerStream {
             self.subscribe(subscribe, &partition);
         }
         if self.received_bytes.swap(frame.received_bytes, Ordering::Relaxed) != frame.received_bytes {
-            self.dirty.ring();
+            self.dirty.wake();
         }
         true
     }
 
     fn subscribe(&self, subscribe: &Subscribe, partition: impl Fn(TopicPartition) -> Option<Arc<Partition>>) {
         let Subscribe { id, subscription, .. } = *subscribe;
-        // It may be deleted, or not be created here yet; the follower asks again as long as it is told to follow.
+        // The partition may be deleted or not created yet. The follower retries for as long as its metadata says to
+        // follow.
         let Some(partition) = partition(subscribe.partition) else {
-            return self.end(id, News::Refused(ErrorCode::UnknownTopicOrPartition));
+            return self.end(id, UpdateKind::Refused(ErrorCode::UnknownTopicOrPartition));
         };
-        // Entered before the partition can mark it.
+        // Insert the subscription before the partition can mark it dirty.
         let subscribed = Subscribed {
             partition: Arc::clone(&partition),
             leader_epoch: subscription.leader_epoch,
             next_offset: subscription.fetch_offset,
-            told: None,
+            last_sent: None,
         };
         self.subscriptions.lock().insert(id, subscribed);
         match partition.on_follower_subscribed(&subscription, &self.dirty, id) {
             Ok(FetchPosition::Matches) => self.dirty.mark(id),
-            Ok(FetchPosition::Diverging(end)) => self.end(id, News::Diverging(end)),
+            Ok(FetchPosition::Diverging(end)) => self.end(id, UpdateKind::Diverging(end)),
             Ok(FetchPosition::OutOfRange { log_start_offset, log_end_offset }) => {
-                self.end(id, News::OutOfRange { log_start_offset, log_end_offset });
+                self.end(id, UpdateKind::OutOfRange { log_start_offset, log_end_offset });
             }
-            Err(code) => self.end(id, News::Refused(code)),
+            Err(code) => self.end(id, UpdateKind::Refused(code)),
         }
     }
 
@@ -273,31 +275,31 @@ impl FollowerStream {
         let id = acknowledge.id;
         let Some(subscribed) = self.subscriptions.lock().get(&id).cloned() else { return };
         let Subscribed { partition, leader_epoch, .. } = subscribed;
-        let taken = partition.on_follower_acknowledged(self.follower, leader_epoch, acknowledge, &self.dirty);
-        if let Err(code) = taken {
-            self.end(id, News::Refused(code));
+        let outcome = partition.on_follower_acknowledged(self.follower, leader_epoch, acknowledge, &self.dirty);
+        if let Err(code) = outcome {
+            self.end(id, UpdateKind::Refused(code));
         }
     }
 
     /// Ends a subscription and tells the follower why.
-    fn end(&self, id: SubscriptionId, news: News) {
-        self.forget(id);
-        let update = last_update(id, news);
+    fn end(&self, id: SubscriptionId, kind: UpdateKind) {
+        self.remove_subscription(id);
+        let update = last_update(id, kind);
         self.ends.lock().push(update);
-        self.dirty.ring();
+        self.dirty.wake();
     }
 
-    fn forget(&self, id: SubscriptionId) {
+    fn remove_subscription(&self, id: SubscriptionId) {
         let subscribed = self.subscriptions.lock().remove(&id);
         if let Some(subscribed) = subscribed {
-            subscribed.partition.on_follower_left(self.follower, &self.dirty, id);
+            subscribed.partition.on_follower_unsubscribed(self.follower, &self.dirty, id);
         }
     }
 
     fn close(&self) {
         let subscriptions = std::mem::take(&mut *self.subscriptions.lock());
         for (id, subscribed) in subscriptions {
-            subscribed.partition.on_follower_left(self.follower, &self.dirty, id);
+            subscribed.partition.on_follower_unsubscribed(self.follower, &self.dirty, id);
         }
     }
 }
@@ -307,18 +309,18 @@ struct Sender<'a> {
     stream: &'a FollowerStream,
     /// Subscriptions that have, or may have, something to send.
     backlog: BTreeSet<SubscriptionId>,
-    /// Where the last frame stopped: the next one goes on from there, so that all get their turn.
-    turn: SubscriptionId,
+    /// Where the last frame stopped. The next frame starts there, so that subscriptions are served round-robin.
+    cursor: SubscriptionId,
     sent_bytes: u64,
     throttle: Throttle<'a>,
-    /// Subscriptions that have to wait, and how long.
+    /// The throttled subscriptions, and the shortest of their pauses.
     throttled: BTreeSet<SubscriptionId>,
     pause: Duration,
-    /// Subscriptions whose next records are being read from the disk. Until these are sent, nothing else of them is.
+    /// The subscriptions with a disk read in progress. They send nothing else until its records are sent.
     reading: BTreeSet<SubscriptionId>,
     to_disk: mpsc::UnboundedSender<DiskRead>,
     from_disk: mpsc::Receiver<ReadFromDisk>,
-    /// Updates that bring only a high watermark, and when they are sent at the latest.
+    /// The updates that carry only a high watermark, and the deadline for sending them.
     held: BTreeMap<SubscriptionId, Update>,
     held_until: Option<Instant>,
     high_watermark_delay: Duration,
@@ -335,7 +337,7 @@ impl<'a> Sender<'a> {
         Self {
             stream,
             backlog: BTreeSet::new(),
-            turn: 0,
+            cursor: 0,
             sent_bytes: 0,
             throttle,
             throttled: BTreeSet::new(),
@@ -349,7 +351,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// How long there is nothing to do unless the stream has news; `None` if nothing is throttled or held.
+    /// How long the sender may sleep unless a subscription becomes dirty. `None` if nothing is throttled or held.
     fn pause(&self) -> Option<Duration> {
         let held = self.held_until.map(|until| until.saturating_duration_since(Instant::now()));
         (!self.throttled.is_empty()).then_some(self.pause).into_iter().chain(held).min()
@@ -362,19 +364,19 @@ impl<'a> Sender<'a> {
         self.pause = THROTTLE_PAUSE;
         let mut updates = std::mem::take(&mut *self.stream.ends.lock());
         let frame_end = self.sent_bytes + FRAME_BYTES as u64;
-        let from_turn = self.backlog.range(self.turn..).chain(self.backlog.range(..self.turn));
-        let ids: Vec<SubscriptionId> = from_turn.filter(|id| !self.reading.contains(id)).copied().collect();
-        while self.has_room(frame_end, &updates)
+        let from_cursor = self.backlog.range(self.cursor..).chain(self.backlog.range(..self.cursor));
+        let ids: Vec<SubscriptionId> = from_cursor.filter(|id| !self.reading.contains(id)).copied().collect();
+        while self.frame_has_space(frame_end, &updates)
             && let Ok(ReadFromDisk { id, sides, read }) = self.from_disk.try_recv()
         {
             self.reading.remove(&id);
-            // It has its turn again in the next frame: there may be more.
+            // Check it again for the next frame, because it may have more records.
             self.stream.dirty.mark(id);
             updates.extend(read.transpose().and_then(|read| self.update(id, sides, read)));
         }
         for id in ids {
-            if !self.has_room(frame_end, &updates) {
-                self.turn = id;
+            if !self.frame_has_space(frame_end, &updates) {
+                self.cursor = id;
                 break;
             }
             updates.extend(self.next_update(id));
@@ -391,17 +393,17 @@ impl<'a> Sender<'a> {
         (!updates.is_empty()).then_some(LeaderFrame { updates })
     }
 
-    /// Whether more may go into the frame that is to end at `frame_end`, in bytes sent.
-    fn has_room(&self, frame_end: u64, updates: &[Update]) -> bool {
+    /// Whether more fits into the current frame, which ends when `sent_bytes` reaches `frame_end`.
+    fn frame_has_space(&self, frame_end: u64, updates: &[Update]) -> bool {
         self.has_credit() && self.sent_bytes < frame_end && updates.len() + self.held.len() < FRAME_UPDATES
     }
 
     fn has_credit(&self) -> bool {
-        let under_way = self.sent_bytes.saturating_sub(self.stream.received_bytes.load(Ordering::Relaxed));
-        under_way < self.stream.credit_bytes
+        let in_flight = self.sent_bytes.saturating_sub(self.stream.received_bytes.load(Ordering::Relaxed));
+        in_flight < self.stream.credit_bytes
     }
 
-    /// What is new of one subscription; takes it off the backlog unless there is more.
+    /// Reads one subscription's next update, and removes it from the backlog unless it has more.
     fn next_update(&mut self, id: SubscriptionId) -> Option<Update> {
         self.backlog.remove(&id);
         let subscribed = self.stream.subscriptions.lock().get(&id).cloned()?;
@@ -412,18 +414,19 @@ impl<'a> Sender<'a> {
             self.pause = self.pause.min(pause);
             return None;
         }
-        match subscribed.read(Reach::PageCache).transpose() {
+        match subscribed.read(ReadSource::PageCache).transpose() {
             Some(read) => self.update(id, sides, read),
             None => {
                 self.reading.insert(id);
-                // Refused only when the stream ends.
+                // Fails only when the stream ends.
                 let _ = self.to_disk.send(DiskRead { id, subscribed, sides });
                 None
             }
         }
     }
 
-    /// What to tell of a read, if the subscription has not ended meanwhile.
+    /// Turns a read into an update. `None` if the subscription has ended, nothing has changed, or the update is held
+    /// for a later frame.
     fn update(
         &mut self,
         id: SubscriptionId,
@@ -433,22 +436,22 @@ impl<'a> Sender<'a> {
         let read = match read {
             Ok(read) => read,
             Err(code) => {
-                self.stream.forget(id);
-                let news = News::Refused(code);
-                return Some(last_update(id, news));
+                self.stream.remove_subscription(id);
+                let kind = UpdateKind::Refused(code);
+                return Some(last_update(id, kind));
             }
         };
-        let news = (read.high_watermark, read.log_start_offset, read.awaits_flush);
-        let told = {
+        let offsets = (read.high_watermark, read.log_start_offset, read.awaits_flush);
+        let last_sent = {
             let mut subscriptions = self.stream.subscriptions.lock();
             let subscribed = subscriptions.get_mut(&id)?;
             subscribed.next_offset = read.next_offset;
-            subscribed.told.replace(news)
+            subscribed.last_sent.replace(offsets)
         };
         if read.has_more {
             self.backlog.insert(id);
         }
-        if read.records.is_empty() && told == Some(news) {
+        if read.records.is_empty() && last_sent == Some(offsets) {
             return None;
         }
         let bytes = read.records.len() as u64;
@@ -460,9 +463,11 @@ impl<'a> Sender<'a> {
             log_start_offset: read.log_start_offset,
             replicated_offset: read.replicated_offset,
             awaits_flush: read.awaits_flush,
-            news: News::Records(read.records),
+            news: UpdateKind::Records(read.records),
         };
-        if bytes == 0 && told.is_some_and(|(_, start, awaits_flush)| (start, awaits_flush) == (news.1, news.2)) {
+        if bytes == 0
+            && last_sent.is_some_and(|(_, start, awaits_flush)| (start, awaits_flush) == (offsets.1, offsets.2))
+        {
             self.held.insert(id, update);
             self.held_until.get_or_insert_with(|| Instant::now() + self.high_watermark_delay);
             return None;
@@ -471,8 +476,15 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The offsets of an update that ends its subscription say nothing.
-const fn last_update(id: SubscriptionId, news: News) -> Update {
+/// An update that ends its subscription. Its offsets are unused.
+const fn last_update(id: SubscriptionId, kind: UpdateKind) -> Update {
     let zero = Offset(0);
-    Update { id, high_watermark: zero, log_start_offset: zero, replicated_offset: zero, awaits_flush: false, news }
+    Update {
+        id,
+        high_watermark: zero,
+        log_start_offset: zero,
+        replicated_offset: zero,
+        awaits_flush: false,
+        news: kind,
+    }
 }

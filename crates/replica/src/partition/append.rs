@@ -1,18 +1,18 @@
-//! What an append asks for, and what it comes to.
+//! The options, results and errors of an append.
 
 use vltava_protocol::batch::{InvalidBatch, Origin};
 use vltava_replication::{FencingError, NotEnoughReplicas, SequenceError, TransactionError};
 use vltava_storage::StorageError;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-/// Which replicas must have a record before its produce is answered (`acks`).
+/// Which replicas must have a record before the produce response is sent (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: the client does not even wait for an answer.
+    /// `acks=0`: the client does not wait for a response.
     None,
-    /// 1.
+    /// `acks=1`.
     Leader,
-    /// -1.
+    /// `acks=all` (-1).
     All,
 }
 
@@ -20,28 +20,29 @@ pub enum Acks {
 #[derive(Clone, Copy, Debug)]
 pub struct AppendOptions {
     pub origin: Origin,
-    /// [`Acks::All`] asks for `min.insync.replicas` before anything is written (trap 16).
+    /// [`Acks::All`] checks `min.insync.replicas` before anything is written.
     pub acks: Acks,
-    /// Append only under this leader epoch. Coordinators pass the epoch that they loaded their state under, clients none.
+    /// Append only in this leader epoch. A coordinator passes the epoch in which it loaded its state. Clients pass
+    /// none.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// Where records went.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     pub base_offset: Offset,
     /// Inclusive.
     pub last_offset: Offset,
-    /// When the topic stamps records with the time of their append, else [`TimestampMs::NONE`].
+    /// The append time if the topic uses `LogAppendTime`, else [`TimestampMs::NONE`].
     pub log_append_time: TimestampMs,
     pub log_start_offset: Offset,
-    /// The epoch of the leadership that appended. Acknowledgements are waited for under this one only.
+    /// The leader epoch of the append. The wait for acknowledgements fails if this replica has been a follower since.
     pub leader_epoch: LeaderEpoch,
-    /// The producer sent this batch before; these are the offsets of the first time (trap 20).
+    /// The batch is a retry, and the offsets are those of the original append.
     pub duplicate: bool,
 }
 
-/// Why nothing was appended, or, for [`AppendError::Storage`], perhaps something.
+/// Why an append failed. Nothing was appended, except possibly with [`AppendError::Storage`].
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     #[error("this broker does not lead the partition")]
@@ -63,7 +64,7 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// The error under Kafka's number.
+    /// The Kafka error code.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
@@ -72,7 +73,7 @@ impl AppendError {
             Self::NotEnoughReplicas(_) => ErrorCode::NotEnoughReplicas,
             Self::Invalid(error) => error.error_code(),
             Self::Sequence(error) => error.code(),
-            // Retriable, and true: this replica cannot take more for now.
+            // Clients retry this error.
             Self::DiskFull | Self::Storage(_) | Self::Offline => ErrorCode::KafkaStorageError,
         }
     }

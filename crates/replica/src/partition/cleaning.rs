@@ -1,5 +1,5 @@
-//! A partition's log under the cleaner: what may be compacted, and putting the result in place. Leaders and followers
-//! compact alike, each its own log, and only what is committed.
+//! The partition's side of compaction: finds the cleanable range and swaps in cleaned segments. Every replica compacts
+//! its own log, and only committed records.
 
 use vltava_storage::{
     CleanableRange, CleanedSegment, CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, Log, StorageError,
@@ -15,30 +15,30 @@ use crate::disk::Writer;
 /// What a failed pass means for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AfterFailure {
-    /// Nothing: the log was truncated or deleted, its disk is full, or has failed and is being given up.
+    /// Retry later: the log was truncated, moved or deleted, or its disk is full or has failed.
     TryLater,
-    /// It would fail again.
+    /// Another pass would fail too.
     Uncleanable,
 }
 
 impl Partition {
-    /// What may be cleaned now, and `min.cleanable.dirty.ratio`. `None` if the topic is not compacted, or the log is out of
-    /// use or on its way to another disk. A disk that is nearly full has no room for a segment's new copy.
+    /// The range that may be cleaned now, and `min.cleanable.dirty.ratio`. `None` if the topic is not compacted, the
+    /// log is unusable or being moved, or the disk lacks space for a copy of a segment.
     pub(crate) fn cleanable_range(&self, now: TimestampMs) -> Option<(CleanableRange, f64)> {
         let range = {
             let state = self.state.lock();
             let log = self.compacted_log(&state)?;
             self.range_of(&state, log, now)
         };
-        self.unless_failed(range)
+        self.ok_or_report(range)
     }
 
-    /// Whether the log is in use, and of a topic that is compacted.
+    /// Whether the log is usable and its topic is compacted.
     pub(crate) fn is_compacted(&self) -> bool {
         self.state.lock().log.as_ref().is_some_and(|log| log.config().is_compacted && !self.is_unusable())
     }
 
-    /// Begins to clean what may be cleaned now.
+    /// Starts a pass over the cleanable range, if one is due.
     pub(crate) fn begin_cleaning(&self, options: CleanerOptions, now: TimestampMs) -> Option<CleaningPass> {
         let pass = {
             let mut state = self.state.lock();
@@ -57,30 +57,30 @@ impl Partition {
             state.completeness.on_cleaning(replicated_offset.min(last_stable_offset));
             pass
         };
-        self.unless_failed(pass).flatten()
+        self.ok_or_report(pass).flatten()
     }
 
-    /// The leader says that what lies below is on the disk of every replica.
+    /// Records the leader's report that every replica has flushed the records below this offset.
     pub(crate) fn on_replicated(&self, replicated_offset: Offset) {
         self.transition(Event::Replicated(replicated_offset));
     }
 
-    /// Whether so many bytes may be written to new copies of segments. The reserve is not for them.
-    pub(crate) fn has_room_to_clean(&self, bytes: u64) -> bool {
+    /// Whether cleaned segments of this size may be written. They must not use the disk reserve.
+    pub(crate) fn has_space_to_clean(&self, bytes: u64) -> bool {
         self.disk.read().room.admits(Writer::Client, usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// Puts a cleaned segment in the place of its sources. False if the log has changed or is being moved, so that the pass is
-    /// over.
+    /// Replaces the source segments with a cleaned one. Returns false if the log has changed or is being moved, which
+    /// ends the pass.
     pub(crate) fn replace_segments(&self, cleaned: &CleanedSegment, now: TimestampMs) -> Result<bool, StorageError> {
         let mut state = self.state.lock();
         match &mut state.log {
             Some(log) if !self.is_unusable() => {
-                // Half of a swap leaves memory and disk different: any failure is the disk's.
+                // A partial swap leaves memory and disk inconsistent, so any failure is reported as a disk error.
                 let outcome = log.replace_segments(cleaned, now);
                 let replaced = outcome.inspect_err(|error| self.disk.read().on_error(error))?;
                 if replaced {
-                    // Its files stay open until everything is flushed.
+                    // The new segment's files stay open until the log is fully flushed.
                     self.mark_dirty();
                 }
                 Ok(replaced)
@@ -89,9 +89,9 @@ impl Partition {
         }
     }
 
-    /// A pass got to its end.
+    /// Checkpoints the progress of a completed pass.
     pub(crate) fn on_cleaned(&self, cleaned: &CleanedUpTo) {
-        // The checkpoints of a log that was given up were forgotten.
+        // A closed log's checkpoints have been removed, and must not be written again.
         let state = self.state.lock();
         if state.log.is_some()
             && let Err(error) = self.disk.read().log_dir.checkpoint_cleaned(&self.name, cleaned)
@@ -100,9 +100,9 @@ impl Partition {
         }
     }
 
-    /// A pass failed. Damage and failed disks are dealt with as a read or write by anybody would find them.
+    /// Handles a failed pass. Corruption and disk failures are treated as in any other read or write.
     pub(crate) fn on_cleaning_failed(&self, error: &CleaningError) -> AfterFailure {
-        // A deletion renames the directory under the pass, whose files then cannot be found; and so does a move.
+        // A deletion or a move renames the directory during the pass, which then cannot find its files.
         let is_elsewhere = |log: &Log| match error {
             CleaningError::Storage(StorageError::Io { path, .. }) => !path.starts_with(log.directory()),
             _ => false,
@@ -114,7 +114,9 @@ impl Partition {
             CleaningError::Truncated | CleaningError::Deleted => AfterFailure::TryLater,
             CleaningError::Storage(error) if error.is_full() => {
                 self.disk.read().on_error(error);
-                tracing::warn!(partition = %self.name, %error, "no room to compact the log; trying again later");
+                tracing::warn!(
+                    partition = %self.name, %error, "not enough free space to compact the log; will retry later"
+                );
                 AfterFailure::TryLater
             }
             CleaningError::Storage(error) => {
@@ -127,7 +129,7 @@ impl Partition {
         }
     }
 
-    /// Changes whenever something is taken back from the log; what was uncleanable may be gone then.
+    /// The number of truncations. A truncation may remove whatever made the log uncleanable.
     pub(crate) fn truncation_count(&self) -> u64 {
         self.state.lock().log.as_ref().map_or(0, Log::truncation_count)
     }
@@ -140,19 +142,19 @@ impl Partition {
         // `segment.bytes` may have been lowered since.
         let largest = log.segments().iter().map(|segment| segment.size_bytes).max().unwrap_or(0);
         let copy_bytes = log.size_bytes().min(largest.max(u64::from(log.config().segment_bytes)));
-        self.has_room_to_clean(copy_bytes).then_some(log)
+        self.has_space_to_clean(copy_bytes).then_some(log)
     }
 
     fn range_of(&self, state: &State, log: &Log, now: TimestampMs) -> Result<(CleanableRange, f64), StorageError> {
         let cleaned_up_to = self.disk.read().log_dir.cleaned_up_to(&self.name);
         let last_stable_offset = last_stable_offset(log, state.role.offsets().high_watermark);
-        // A swap is durable at once. What supersedes the records that it drops must be on disk by then.
+        // A swap is durable at once, so the records that supersede the dropped ones must already be flushed.
         let facts = log.cleaning_facts(last_stable_offset.min(log.recovery_point()), cleaned_up_to)?;
         Ok((cleanable_range(&facts, cleaned_up_to, now), facts.min_cleanable_dirty_ratio))
     }
 
-    /// Deals with an error, after the partition's lock was let go of: damage takes it again.
-    fn unless_failed<T>(&self, found: Result<T, StorageError>) -> Option<T> {
+    /// Reports an error as a read error. Call it without the partition lock, which the handling of corruption takes.
+    fn ok_or_report<T>(&self, found: Result<T, StorageError>) -> Option<T> {
         match found {
             Ok(found) => Some(found),
             Err(error) => {

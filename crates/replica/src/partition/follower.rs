@@ -1,4 +1,8 @@
-//! What only a follower does: take what the leader sends, in order and checked.
+//! The follower's write path: subscribes, checks and appends the leader's batches, acknowledges them, and truncates or
+//! resets the log.
+//!
+//! [`FollowerState`] decides where to truncate. Before any reset, the log is durably marked as possibly incomplete, so
+//! that an election after a crash does not take the empty log for a complete one.
 
 use std::sync::Arc;
 
@@ -14,23 +18,25 @@ use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use super::leader::must_flush;
 use super::status::Event;
-use super::{Listener, Partition, ReplicaOffline, Role, State};
+use super::{Partition, ReplicaOffline, Role, State, StreamWaker};
 use crate::dirty_set::DirtySet;
 use crate::disk::Writer;
 
-/// Why news from the leader was not taken. The stream's subscription is over; a new one starts from what stands here.
+/// Why a follower rejected an update from its leader. This ends the subscription, and the follower subscribes again
+/// from its log end offset.
 #[derive(Debug, thiserror::Error)]
-pub enum LeaderNewsError {
-    #[error("this replica does not follow that leader in that epoch")]
+pub enum LeaderUpdateError {
+    #[error("this replica is not following that leader in that epoch")]
     NotFollowing,
     #[error(transparent)]
     Message(#[from] LeaderMessageError),
-    /// Damaged on its way, or on the leader's disk: it must not be written here (trap 26).
-    #[error("damaged records: {0}")]
+    /// A batch was corrupted in transit or on the leader's disk, and must not be appended.
+    #[error("corrupt batch: {0}")]
     Damaged(#[from] BatchError),
-    #[error("the last records here seemed to be newer than what follows them, and are fetched again")]
+    /// The last local records had a corrupt leader epoch, and were truncated.
+    #[error("truncated the last local records, whose leader epoch was newer than that of the next batch")]
     Older,
-    /// To be tried again when there is room ([`Partition::has_room`]).
+    /// Retry when the disk has free space.
     #[error("the log directory is full")]
     Full,
     #[error(transparent)]
@@ -39,27 +45,28 @@ pub enum LeaderNewsError {
     Offline(#[from] ReplicaOffline),
 }
 
-impl From<StorageError> for LeaderNewsError {
+impl From<StorageError> for LeaderUpdateError {
     fn from(error: StorageError) -> Self {
         if error.is_full() { Self::Full } else { Self::Storage(error) }
     }
 }
 
 impl Partition {
-    /// Whether there is room for more of the leader's records. Without it there is no use in asking for them.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Whether the disk has space for more of the leader's records.
+    pub(crate) fn has_free_space(&self) -> bool {
         self.disk.read().room.admits(Writer::Follower, 0)
     }
 
-    /// Whether the disk hangs, so that nothing would be acknowledged. The leader would wait for a replica that asks for records and
-    /// has had them all until now. Does not wait for the lock, which somebody may hold who waits for the disk.
-    pub(crate) fn is_held_up(&self) -> bool {
+    /// Whether the disk hangs, so that this replica could acknowledge nothing. It must not subscribe then: it may seem
+    /// caught up, and the leader would wait for it. Does not wait for the partition lock, whose holder may be blocked
+    /// on the disk.
+    pub(crate) fn is_disk_hung(&self) -> bool {
         self.disk().hangs()
             && self.state.try_lock().is_none_or(|state| state.config.replication.durability == Durability::Flush)
     }
 
-    /// What to ask of `leader`, if this replica follows it. From now on `dirty` is marked with `id` whenever there is
-    /// something to acknowledge, or the leadership has changed.
+    /// Builds the subscription to `leader`, if this replica follows it. From now on, `id` is marked in `dirty` whenever
+    /// there is something to acknowledge or the leadership changes.
     pub(crate) fn subscription_to(
         &self,
         leader: BrokerId,
@@ -76,8 +83,8 @@ impl Partition {
         }
         let log = state.log.as_ref()?;
         let mut subscription = follower.subscription(log.epochs(), broker_epoch, stream, state.durable_log_start());
-        if self.status().is_outdated {
-            // Nothing that is here counts, and nothing is acknowledged, until the leader has answered.
+        if self.status().is_stale {
+            // Subscribe as if the log were empty, and acknowledge nothing. The log is reset when the leader responds.
             state.upstream = None;
             return Some(FollowerSubscription {
                 fetch_offset: Offset(0),
@@ -90,44 +97,49 @@ impl Partition {
         if log.missing_from().is_some() {
             subscription.missing_below = log.log_start_offset();
         }
-        let upstream = Listener { dirty: Arc::clone(dirty), subscription: id };
+        let upstream = StreamWaker { dirty: Arc::clone(dirty), subscription: id };
         if subscription.durable_offset < subscription.fetch_offset {
-            // The leader counts what is on disk. In the page-cache mode the rest is to be acknowledged too.
+            // The leader counts only the flushed records of a subscription. In `page-cache` mode, acknowledge the rest
+            // next.
             upstream.mark();
         }
         state.upstream = Some(upstream);
         Some(subscription)
     }
 
-    /// Whether the log of a compacted topic may hold what was deleted and never hear of that: it is from before this replica was
-    /// taken away and given back, or half of it from an earlier leader. It is dropped as soon as there is a leader to fetch from,
-    /// and not before: it may be the last copy.
-    pub(crate) fn set_outdated(&self, is_outdated: bool) {
-        self.transition(Event::Outdated(is_outdated));
+    /// Sets whether the log is stale: it is compacted and may have missed tombstones, so that it would keep deleted
+    /// records forever.
+    ///
+    /// That happens if the replica was removed and added again, or if the leader changed during its first copy. A stale
+    /// log is reset only once a leader has responded, because until then it may be the last copy.
+    pub(crate) fn set_stale(&self, is_stale: bool) {
+        self.transition(Event::Stale(is_stale));
     }
 
-    /// The leader has answered in this epoch. Returns whether the log was outdated and is gone: the replica subscribes again.
-    pub(crate) fn drop_if_outdated(&self, leader_epoch: LeaderEpoch) -> bool {
-        let is_outdated = || self.status().is_outdated;
-        if !is_outdated() {
+    /// Resets a stale log, now that the leader of this epoch has responded. If it returns true, the replica must
+    /// subscribe again.
+    pub(crate) fn reset_if_stale(&self, leader_epoch: LeaderEpoch) -> bool {
+        let is_stale = || self.status().is_stale;
+        if !is_stale() {
             return false;
         }
         let mut state = self.state.lock();
         let is_followed = matches!(&state.role, Role::Follower(follower) if follower.leader_epoch() == leader_epoch);
-        // With an upstream, the answer is to an earlier subscription, which told of the log. Or it has just been elected.
-        if !is_followed || state.upstream.is_some() || self.is_unusable() || !is_outdated() {
+        // If `upstream` is set, the response belongs to an earlier subscription, which reported the real log. The
+        // replica may also have just been elected.
+        if !is_followed || state.upstream.is_some() || self.is_unusable() || !is_stale() {
             return false;
         }
-        let is_gone = self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
-        if is_gone {
-            tracing::info!(partition = %self.name, "begins anew: its log may lack what was deleted meanwhile");
-            self.set_outdated(false);
+        let is_reset = self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
+        if is_reset {
+            tracing::info!(partition = %self.name, "reset the log to fetch it again: it may have missed tombstones");
+            self.set_stale(false);
         }
-        is_gone
+        is_reset
     }
 
-    /// What to acknowledge in the subscription under `leader_epoch` that goes by `dirty` and `id`. `None` if it is over:
-    /// another leadership began, or the log was begun anew.
+    /// The acknowledgement for the subscription that `dirty` and `id` identify. `None` if that subscription has ended,
+    /// because the leader epoch changed or the log was reset.
     pub(crate) fn acknowledgement(
         &self,
         leader_epoch: LeaderEpoch,
@@ -143,14 +155,15 @@ impl Partition {
             return None;
         }
         let LogOffsets { log_end_offset, durable_offset, .. } = follower.offsets();
-        // The leader may be in the page-cache mode, and would count what is lost here with the power.
+        // In `flush` mode, report only flushed records. A leader in `page-cache` mode would otherwise count records
+        // that a power failure can lose.
         let log_end_offset = state.config.replication.durability.acknowledged(log_end_offset, durable_offset);
         let log_start_offset = state.durable_log_start();
         Some(Acknowledge { id, log_end_offset, durable_offset, log_start_offset })
     }
 
-    /// The leader sent batches, which may be none, and its offsets. `awaits_flush`: it counts only what is on disk here, whatever
-    /// the mode of this replica.
+    /// Appends the leader's batches, if there are any, and applies its offsets. `awaits_flush` means that the leader
+    /// counts only flushed records, whatever this replica's durability mode.
     pub(crate) fn on_leader_records(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
@@ -158,8 +171,8 @@ impl Partition {
         high_watermark: Offset,
         log_start_offset: Offset,
         awaits_flush: bool,
-    ) -> Result<(), LeaderNewsError> {
-        // Outside of the lock: this reads every byte.
+    ) -> Result<(), LeaderUpdateError> {
+        // The CRC check reads every byte, so it runs outside the lock.
         let first = check_batches(records)?;
         let mut state = self.state.lock();
         if let Some(first) = first {
@@ -169,10 +182,10 @@ impl Partition {
         for action in actions {
             self.execute(&mut state, action)?;
         }
-        // The leader answers a subscription, and so knows what this log holds.
+        // The leader has accepted the subscription, so it knows what this log holds.
         self.accept_log_start(&mut state);
         if self.transition(Event::LeaderResponded) {
-            self.surroundings.offline_changed.notify_one();
+            self.context.offline_changed.notify_one();
         }
         let LogOffsets { log_end_offset, durable_offset, .. } = state.role.offsets();
         let is_cached = state.config.replication.durability == Durability::PageCache;
@@ -182,34 +195,35 @@ impl Partition {
         Ok(())
     }
 
-    /// The leader's log parts from ours. Afterwards, subscribe again.
+    /// Truncates to the leader's diverging epoch. The caller must then subscribe again.
     pub(crate) fn on_leader_diverging(
         &self,
         leader_epoch: LeaderEpoch,
         diverging: EpochEndOffset,
-    ) -> Result<(), LeaderNewsError> {
+    ) -> Result<(), LeaderUpdateError> {
         let mut state = self.state.lock();
         let (follower, log) = following_with_log(&state)?;
         let action = follower.on_diverging(leader_epoch, diverging, log.epochs())?;
         tracing::info!(
             partition = %self.name, epoch = %diverging.epoch, end_offset = %diverging.end_offset, ?action,
-            "log diverges from the leader's"
+            "the log diverges from the leader's log"
         );
         self.execute(&mut state, action)
     }
 
-    /// The leader's log does not contain our end. Afterwards, subscribe again.
+    /// Truncates or resets a log whose end is out of the leader's range. The caller must then subscribe again.
     pub(crate) fn on_leader_out_of_range(
         &self,
         leader_epoch: LeaderEpoch,
         log_start_offset: Offset,
         log_end_offset: Offset,
-    ) -> Result<(), LeaderNewsError> {
+    ) -> Result<(), LeaderUpdateError> {
         let mut state = self.state.lock();
         let (follower, log) = following_with_log(&state)?;
         let action = follower.on_out_of_range(leader_epoch, log_start_offset, log_end_offset, log.epochs())?;
         tracing::warn!(
-            partition = %self.name, %log_start_offset, %log_end_offset, ?action, "log is outside of the leader's"
+            partition = %self.name, %log_start_offset, %log_end_offset, ?action,
+            "the log end is out of the leader's range"
         );
         self.execute(&mut state, action)
     }
@@ -220,7 +234,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         records: &Bytes,
         first: &BatchHeader,
-    ) -> Result<(), LeaderNewsError> {
+    ) -> Result<(), LeaderUpdateError> {
         if self.is_unusable() {
             return Err(ReplicaOffline.into());
         }
@@ -229,20 +243,20 @@ impl Partition {
             action => self.execute(state, action)?,
         }
         let (follower, log) = following_with_log(state)?;
-        if let Some(cut) = follower.cut_before(first.partition_leader_epoch, log.epochs()) {
-            self.execute(state, cut)?;
-            return Err(LeaderNewsError::Older);
+        if let Some(truncation) = follower.truncation_for_older_epoch(first.partition_leader_epoch, log.epochs()) {
+            self.execute(state, truncation)?;
+            return Err(LeaderUpdateError::Older);
         }
         if !self.disk.read().room.admits(Writer::Follower, records.len()) {
-            return Err(LeaderNewsError::Full);
+            return Err(LeaderUpdateError::Full);
         }
         let config = Arc::clone(&state.config);
         let log = state.log.as_mut().ok_or(ReplicaOffline)?;
-        let appended = log.append_as_follower(records).inspect_err(|error| self.on_change_failed(error));
+        let appended = log.append_as_follower(records).inspect_err(|error| self.on_write_failed(error));
         let log_end_offset = log.log_end_offset();
         let follower = following(state)?;
         if log_end_offset > follower.offsets().log_end_offset {
-            // If the room ran out in between, a part of them.
+            // If the disk filled up, this covers only some of the batches.
             follower.on_appended(log_end_offset);
         }
         let has_rolled = appended.as_ref().is_ok_and(|appended| appended.rolled);
@@ -251,10 +265,10 @@ impl Partition {
         }
         appended?;
         self.disk.read().room.on_appended(records.len());
-        state.unflushed_since_ms.get_or_insert(self.surroundings.now_ms());
-        self.stir_unless_at_rest(state);
-        let is_enough = config.replication.durability == Durability::PageCache;
-        if (is_enough || mutation::is_off("flush"))
+        state.unflushed_since_ms.get_or_insert(self.context.now_ms());
+        self.schedule_tick_unless_idle(state);
+        let is_cached = config.replication.durability == Durability::PageCache;
+        if (is_cached || mutation::is_off("flush"))
             && let Some(upstream) = &state.upstream
         {
             upstream.mark();
@@ -262,18 +276,19 @@ impl Partition {
         Ok(())
     }
 
-    pub(super) fn execute(&self, state: &mut State, action: FollowerAction) -> Result<(), LeaderNewsError> {
+    pub(super) fn execute(&self, state: &mut State, action: FollowerAction) -> Result<(), LeaderUpdateError> {
         let log = state.log.as_mut().ok_or(ReplicaOffline)?;
-        let Role::Follower(follower) = &mut state.role else { return Err(LeaderNewsError::NotFollowing) };
+        let Role::Follower(follower) = &mut state.role else { return Err(LeaderUpdateError::NotFollowing) };
         let outcome = match action {
             FollowerAction::TruncateTo(offset) => {
                 let truncated = block_in_place(|| log.truncate_to(offset));
-                // If something is damaged, that is told when the log is the shorter one already.
+                // The log may be shorter even if the truncation reported corruption, so update the state in either
+                // case.
                 let log_end_offset = log.log_end_offset();
                 if follower.on_truncated(log_end_offset) {
                     tracing::error!(
                         partition = %self.name, %log_end_offset,
-                        "truncated below the high watermark: an unclean election has lost committed records"
+                        "truncated below the high watermark: an unclean election lost committed records"
                     );
                 }
                 // The producer state was replayed, and counts every marker as unreplicated.
@@ -281,8 +296,8 @@ impl Partition {
                 truncated.map(drop)
             }
             FollowerAction::RestartAt(offset) => {
-                self.doubt()?;
-                block_in_place(|| log.truncate_fully_and_start_at(offset)).map(|()| follower.on_restarted(offset))
+                self.mark_possibly_incomplete()?;
+                block_in_place(|| log.truncate_fully_and_start_at(offset)).map(|()| follower.on_reset(offset))
             }
             FollowerAction::Append => Ok(()),
             FollowerAction::AdvanceHighWatermark(high_watermark) => {
@@ -294,8 +309,8 @@ impl Partition {
                 log.advance_log_start_offset(log_start_offset).map(|_| ())
             }
         };
-        outcome.inspect_err(|error| self.on_change_failed(error))?;
-        // A cut takes the checkpoint down with it.
+        outcome.inspect_err(|error| self.on_write_failed(error))?;
+        // A truncation or reset also lowers the checkpointed log start offset.
         let log_start_offset = state.log.as_ref().ok_or(ReplicaOffline)?.log_start_offset();
         state.checkpointed_log_start = state.checkpointed_log_start.min(log_start_offset);
         self.checkpoint_log_start_if_moved(state);
@@ -303,27 +318,28 @@ impl Partition {
     }
 }
 
-/// Without a subscription, what arrives is about a log that was here before.
-fn following(state: &mut State) -> Result<&mut FollowerState, LeaderNewsError> {
+/// The follower state, if a subscription is open. Without one, an update refers to the log as it was before a reset or
+/// role change.
+fn following(state: &mut State) -> Result<&mut FollowerState, LeaderUpdateError> {
     if state.upstream.is_none() {
-        return Err(LeaderNewsError::NotFollowing);
+        return Err(LeaderUpdateError::NotFollowing);
     }
     match &mut state.role {
         Role::Follower(follower) => Ok(follower),
-        Role::Leader(_) => Err(LeaderNewsError::NotFollowing),
+        Role::Leader(_) => Err(LeaderUpdateError::NotFollowing),
     }
 }
 
-/// The same to look at only, with the log that follows.
-fn following_with_log(state: &State) -> Result<(&FollowerState, &Log), LeaderNewsError> {
+/// Like [`following`], but read-only and with the log.
+fn following_with_log(state: &State) -> Result<(&FollowerState, &Log), LeaderUpdateError> {
     let log = state.log.as_ref().ok_or(ReplicaOffline)?;
     match &state.role {
         Role::Follower(follower) if state.upstream.is_some() => Ok((follower, log)),
-        Role::Follower(_) | Role::Leader(_) => Err(LeaderNewsError::NotFollowing),
+        Role::Follower(_) | Role::Leader(_) => Err(LeaderUpdateError::NotFollowing),
     }
 }
 
-/// Checks what came over the network: whole batches, undamaged. Returns the header of the first.
+/// Checks that `records` holds whole batches with valid CRCs. Returns the header of the first.
 fn check_batches(records: &Bytes) -> Result<Option<BatchHeader>, BatchError> {
     let mut first = None;
     for batch in batches(records) {

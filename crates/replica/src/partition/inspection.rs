@@ -1,4 +1,4 @@
-//! What the simulator sees of a replica, from outside of the broker that hosts it.
+//! Exposes a replica's state to the simulator's invariant checks.
 
 use std::collections::BTreeSet;
 
@@ -8,43 +8,43 @@ use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 use super::{Partition, Role};
 
-/// One replica at one moment.
+/// A snapshot of one replica.
 #[derive(Clone, Debug)]
 pub struct Inspection {
     pub offsets: LogOffsets,
     pub leader_epoch: LeaderEpoch,
     /// `None` for a follower.
-    pub leads: Option<Leads>,
-    /// `None` once the replica was given up.
+    pub leads: Option<LeaderInspection>,
+    /// `None` once the log is closed.
     pub log: Option<LogReader>,
 }
 
-/// What a leader believes.
+/// A leader's view of the partition.
 #[derive(Clone, Debug)]
-pub struct Leads {
+pub struct LeaderInspection {
     pub isr: BTreeSet<BrokerId>,
     pub maximal_isr: BTreeSet<BrokerId>,
     pub has_proposal: bool,
-    /// The controller's change that this builds upon.
+    /// The partition epoch of the last applied image.
     pub partition_epoch: PartitionEpoch,
-    /// Where a client is told that the partition ends; `None` if it is told to ask again.
+    /// The latest offset that ListOffsets returns. `None` if it returns an error.
     pub latest_offset: Option<Offset>,
 }
 
-/// What of an inspection moves: as long as a glance shows the same, so would an inspection.
+/// A cheap summary of an [`Inspection`]. While the summary stays the same, so does the inspection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Glance {
+pub struct InspectionSummary {
     pub offsets: LogOffsets,
     pub leader_epoch: LeaderEpoch,
-    /// Of a leader: what it builds upon, whether it has proposed a change, and whether it serves clients.
+    /// On a leader: its partition epoch, whether an ISR change is pending, and whether it serves clients.
     pub leads: Option<(PartitionEpoch, bool, bool)>,
     pub has_log: bool,
 }
 
 impl Partition {
-    /// Costs next to nothing.
+    /// Much cheaper than [`Partition::inspect`].
     #[must_use]
-    pub fn glance(&self) -> Glance {
+    pub fn inspection_summary(&self) -> InspectionSummary {
         let state = self.state.lock();
         let (leader_epoch, leads) = match &state.role {
             Role::Follower(follower) => (follower.leader_epoch(), None),
@@ -53,7 +53,7 @@ impl Partition {
                 (leader.leader_epoch(), Some(leads))
             }
         };
-        Glance { offsets: state.role.offsets(), leader_epoch, leads, has_log: state.log.is_some() }
+        InspectionSummary { offsets: state.role.offsets(), leader_epoch, leads, has_log: state.log.is_some() }
     }
 
     #[must_use]
@@ -62,7 +62,7 @@ impl Partition {
         let (leader_epoch, leads) = match &state.role {
             Role::Follower(follower) => (follower.leader_epoch(), None),
             Role::Leader(leader) => {
-                let leads = Leads {
+                let leads = LeaderInspection {
                     isr: leader.isr().clone(),
                     maximal_isr: leader.maximal_isr().collect(),
                     has_proposal: leader.has_proposal(),

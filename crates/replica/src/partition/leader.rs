@@ -1,4 +1,4 @@
-//! What only a leader does: append for clients, wait for replicas, and serve followers' streams.
+//! The leader's write path: appends client batches, waits for acknowledgements, and serves followers' subscriptions.
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -16,49 +16,52 @@ use vltava_storage::{ReadLimits, StorageError, WarmRead};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, mutation};
 
 use super::status::Event;
-use super::{Acks, AppendError, AppendOptions, Appended, Listener, Partition, ProduceError, Role, State, wall_clock};
+use super::{
+    Acks, AppendError, AppendOptions, Appended, Partition, ProduceError, Role, State, StreamWaker, wall_clock,
+};
 use crate::dirty_set::DirtySet;
 use crate::partition_config::PartitionConfig;
 
-/// This replica does not lead, or not in the epoch asked for.
+/// This replica is not the leader in the requested epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this replica does not lead in that epoch")]
+#[error("this replica is not the leader in the requested epoch")]
 pub struct NotLeading;
 
-/// What a follower's stream sends next.
+/// The next update for a follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerRead {
-    /// Whole batches; empty if the follower has everything.
+    /// Whole batches. Empty if the follower is at the log end.
     pub records: Bytes,
     /// Where the next read begins.
     pub next_offset: Offset,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
-    /// What lies below is on the disk of every replica.
+    /// Every replica has flushed the records below this offset.
     pub replicated_offset: Offset,
-    /// The leader counts only what is on the follower's disk.
+    /// Whether the leader counts only the records that the follower has flushed.
     pub awaits_flush: bool,
-    /// There is more to send already.
+    /// Whether more records are ready to send.
     pub has_more: bool,
 }
 
-/// Where a read for a follower may get records from.
+/// Whether a read for a follower may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// From the page cache, or from what was read for another follower just now.
+pub(crate) enum ReadSource {
+    /// Read only from memory or the page cache.
     PageCache,
-    /// From the disk too, which may take long.
+    /// Read from the disk if necessary.
     Disk,
 }
 
-/// Which limits count for what is sent to a follower (KIP-73).
+/// Which replication throttles apply to a follower (KIP-73).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ThrottledSides {
     pub leader: bool,
     pub follower: bool,
 }
 
-/// Records as read for one follower, kept for the others: all of them need the same bytes at about the same time.
+/// Records that were read for one follower and are kept for the others, which need the same bytes at about the same
+/// time.
 #[derive(Clone)]
 pub(super) struct Chunk {
     base_offset: Offset,
@@ -73,9 +76,8 @@ impl Chunk {
 }
 
 impl Partition {
-    /// Appends one batch of a client or coordinator: routing, fencing, validation, stamping, append. Blocks for a write
-    /// to the page cache. `records` holds exactly one batch (see `validate_produce_format`).
-    /// Does not check transactions.
+    /// Validates and appends one batch from a client or a coordinator. Blocks for a write to the page cache. `records`
+    /// holds exactly one batch (see `validate_produce_format`). Does not check transactions.
     pub fn append_as_leader(
         self: &Arc<Self>,
         records: &Bytes,
@@ -84,7 +86,7 @@ impl Partition {
         let appended = self
             .validate_inline(records, options)
             .and_then(|batch| self.append_validated(batch, options, |_, _, _| Ok(())));
-        appended.inspect_err(|error| self.on_append_refused(error))
+        appended.inspect_err(|error| self.on_append_rejected(error))
     }
 
     /// As [`Partition::append_as_leader`], but a transactional batch must be [verified](Partition::begin_verification).
@@ -107,11 +109,11 @@ impl Partition {
     ) -> Result<Appended, ProduceError> {
         let append = async {
             let rules = self.validation_rules(options, records.len())?;
-            let batch = self.surroundings.validator.validate(records, rules).await.map_err(AppendError::from)?;
+            let batch = self.context.validator.validate(records, rules).await.map_err(AppendError::from)?;
             self.append_validated(batch, options, |state, header, epoch| self.check_transaction(state, header, epoch))
         };
         append.await.inspect_err(|error| match error {
-            ProduceError::Append(error) => self.on_append_refused(error),
+            ProduceError::Append(error) => self.on_append_rejected(error),
             ProduceError::Transaction(TransactionError::Unverified) => self.on_interrupted(),
             ProduceError::Transaction(_) => {}
         })
@@ -121,19 +123,19 @@ impl Partition {
         Ok(validate(records, &self.validation_rules(options, records.len())?)?)
     }
 
-    fn on_append_refused(&self, error: &AppendError) {
+    fn on_append_rejected(&self, error: &AppendError) {
         if let AppendError::NotLeader | AppendError::NotEnoughReplicas(_) | AppendError::DiskFull = error {
             self.on_interrupted();
         }
     }
 
-    /// A batch was refused that its producer will send again.
+    /// Records the rejection of a batch that its producer will retry.
     pub(super) fn on_interrupted(&self) {
         let state = &mut *self.state.lock();
-        state.resumption.on_interrupted(state.role.offsets().log_end_offset);
+        state.sequence_gaps.on_interrupted(state.role.offsets().log_end_offset);
     }
 
-    /// Fails if the append would be refused anyway, before validation costs anything.
+    /// Fails early if the append would be rejected anyway, which saves the cost of validation.
     fn validation_rules(&self, options: &AppendOptions, size: usize) -> Result<ValidationRules, AppendError> {
         let state = self.state.lock();
         self.admit(&state, options, size)?;
@@ -163,14 +165,16 @@ impl Partition {
         Ok(appended)
     }
 
-    /// Waits until `appended` is as safe as `acks` asks: [`Acks::Leader`] for the leader's own log in the sense of its
-    /// durability mode, [`Acks::All`] for the high watermark. The caller bounds the wait. Fails with
-    /// NOT_LEADER_OR_FOLLOWER when the leadership that appended ends, or may have ended unheard (trap 15), and with
-    /// NOT_ENOUGH_REPLICAS_AFTER_APPEND when the ISR has become too small (trap 16) or can only become so.
+    /// Waits until `appended` satisfies `acks`. [`Acks::Leader`] waits for the leader's own log, as its durability mode
+    /// requires, and [`Acks::All`] for the high watermark. The caller sets the timeout.
+    ///
+    /// Fails with NOT_LEADER_OR_FOLLOWER if this replica has lost the leadership, or may have lost it without knowing.
+    /// Fails with NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR is below `min.insync.replicas`, or too many of its
+    /// members are dead.
     pub async fn wait_for_acks(&self, acks: Acks, appended: &Appended) -> Result<(), ErrorCode> {
         loop {
             let mut changed = pin!(self.acknowledged.notified());
-            // Registered first and checked then, so that no change is missed.
+            // Register before the check, so that no change is missed.
             changed.as_mut().enable();
             if let ControlFlow::Break(outcome) = self.check_acks(acks, appended) {
                 return outcome;
@@ -179,14 +183,15 @@ impl Partition {
         }
     }
 
-    /// A follower wants to follow. From a match on, `dirty` is marked with `id` whenever there is something to send.
+    /// Handles a follower's subscription. If the logs match, `id` is marked in `dirty` whenever there is something to
+    /// send.
     pub(crate) fn on_follower_subscribed(
         &self,
         subscription: &FollowerSubscription,
         dirty: &Arc<DirtySet>,
         id: u32,
     ) -> Result<FetchPosition, ErrorCode> {
-        let now_ms = self.surroundings.now_ms();
+        let now_ms = self.context.now_ms();
         let mut guard = self.state.lock();
         let state = &mut *guard;
         if self.is_unusable() {
@@ -195,7 +200,7 @@ impl Partition {
         let Some(log) = &state.log else { return Err(ErrorCode::KafkaStorageError) };
         let leader = match &mut state.role {
             Role::Leader(leader) => leader,
-            // This broker may not have heard yet of its election.
+            // This broker may not have learned of its own election yet.
             Role::Follower(follower) if follower.leader_epoch() < subscription.leader_epoch => {
                 return Err(ErrorCode::UnknownLeaderEpoch);
             }
@@ -207,34 +212,37 @@ impl Partition {
             && !mutation::is_off("completeness")
             && let Err(reason) = state.completeness.on_subscribe(subscription, log.log_start_offset())
         {
-            tracing::warn!(partition = %self.name, %follower, %reason, "a follower has to fetch everything again");
+            tracing::warn!(
+                partition = %self.name, %follower, %reason, "a follower's log is incomplete and must be reset"
+            );
             return Err(ErrorCode::PositionOutOfRange);
         }
         let (position, actions) =
             leader.on_subscribe(subscription, log.epochs(), now_ms).map_err(FollowerError::code)?;
         if position == FetchPosition::Matches {
-            state.streams.insert(follower, Listener { dirty: Arc::clone(dirty), subscription: id });
+            state.streams.insert(follower, StreamWaker { dirty: Arc::clone(dirty), subscription: id });
         }
-        self.act(&mut guard, actions);
-        // It has told where its log starts.
+        self.execute_leader_actions(&mut guard, actions);
+        // The follower has reported its log start offset, which may move the low watermark.
         self.wake_waiters(&guard);
         Ok(position)
     }
 
-    /// A follower no longer wants to hear of this partition.
-    pub(crate) fn on_follower_left(&self, follower: BrokerId, dirty: &Arc<DirtySet>, id: u32) {
+    /// Ends a follower's subscription.
+    pub(crate) fn on_follower_unsubscribed(&self, follower: BrokerId, dirty: &Arc<DirtySet>, id: u32) {
         let mut state = self.state.lock();
         if state.streams.get(&follower).is_some_and(|stream| stream.is(dirty, id)) {
             state.streams.remove(&follower);
             if let Role::Leader(leader) = &mut state.role {
-                leader.on_left(follower);
+                leader.on_unsubscribed(follower);
             }
         }
     }
 
-    /// A follower that subscribed in `leader_epoch`, with `dirty` and the id that it names, has stored or deleted more.
-    /// Only its last subscription counts: what is left in an earlier stream may be the word of an incarnation whose log
-    /// is gone (trap 10).
+    /// Handles a follower's acknowledgement. `dirty` and the acknowledgement's id identify the subscription.
+    ///
+    /// Only the follower's latest subscription counts. A delayed message from an earlier stream may describe a log that
+    /// has since been wiped or reset.
     pub(crate) fn on_follower_acknowledged(
         &self,
         follower: BrokerId,
@@ -255,16 +263,16 @@ impl Partition {
         leader.on_follower_log_start(follower, log_start_offset).map_err(FollowerError::code)?;
         let has_low_watermark_moved = leader.low_watermark(own_log_start) != low_watermark;
         let actions = leader
-            .on_acknowledged(follower, log_end_offset, durable_offset, self.surroundings.now_ms())
+            .on_acknowledged(follower, log_end_offset, durable_offset, self.context.now_ms())
             .map_err(FollowerError::code)?;
-        self.act(&mut guard, actions);
+        self.execute_leader_actions(&mut guard, actions);
         if has_low_watermark_moved {
             self.wake_waiters(&guard);
         }
         Ok(())
     }
 
-    /// The limits for this follower as long as it is not in sync.
+    /// The throttles that apply to this follower. None apply while it is in the ISR.
     pub(crate) fn throttled_sides(&self, follower: BrokerId) -> ThrottledSides {
         let state = self.state.lock();
         let Role::Leader(leader) = &state.role else { return ThrottledSides::default() };
@@ -273,18 +281,19 @@ impl Partition {
         }
         let (topic, partition) = (&state.config.topic, self.id.partition);
         ThrottledSides {
-            leader: topic.leader_throttled_replicas.contains(partition, self.surroundings.node_id),
+            leader: topic.leader_throttled_replicas.contains(partition, self.context.node_id),
             follower: topic.follower_throttled_replicas.contains(partition, follower),
         }
     }
 
-    /// What comes next for a follower that has everything below `next_offset`; `None` if that is out of `reach`.
+    /// Reads from `next_offset` for a follower. Returns `None` if the read would block and `source` does not allow
+    /// that.
     pub(crate) fn read_for_follower(
         &self,
         leader_epoch: LeaderEpoch,
         next_offset: Offset,
         max_bytes: usize,
-        reach: Reach,
+        source: ReadSource,
     ) -> Result<Option<FollowerRead>, ErrorCode> {
         loop {
             let (reader, offsets, replicated_offset, awaits_flush, cached, recent) = {
@@ -308,7 +317,7 @@ impl Partition {
                 (reader, offsets, replicated_offset, awaits_flush, cached, recent)
             };
             if next_offset < offsets.log_start_offset {
-                // Retention overtook the follower. It subscribes again and is told where the log starts.
+                // Retention has passed the follower. It subscribes again and learns the log start offset.
                 return Err(ErrorCode::OffsetOutOfRange);
             }
             let recent = recent.map(|run| Chunk {
@@ -321,9 +330,9 @@ impl Partition {
                 (None, None) => Chunk { base_offset: next_offset, end_offset: next_offset, records: Bytes::new() },
                 (None, Some(reader)) => {
                     let limits = ReadLimits { max_bytes, end_offset: offsets.log_end_offset, at_least_one_batch: true };
-                    let read = match reach {
-                        Reach::PageCache => reader.read_warm(next_offset, limits, usize::MAX, usize::MAX),
-                        Reach::Disk => reader.read(next_offset, limits).map(WarmRead::Bytes),
+                    let read = match source {
+                        ReadSource::PageCache => reader.read_warm(next_offset, limits, usize::MAX, usize::MAX),
+                        ReadSource::Disk => reader.read(next_offset, limits).map(WarmRead::Bytes),
                     };
                     match read {
                         Ok(WarmRead::Bytes(records)) => self.remember_chunk(leader_epoch, next_offset, records),
@@ -345,7 +354,7 @@ impl Partition {
         }
     }
 
-    /// The controller accepted an ISR change. It is counted here, and comes into force with the image that brings it.
+    /// Counts an accepted ISR change for the metrics. The change itself takes effect when its image is applied.
     pub(crate) fn on_isr_accepted(&self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch, isr: &[BrokerId]) {
         let state = self.state.lock();
         if let Role::Leader(leader) = &state.role
@@ -353,14 +362,14 @@ impl Partition {
             && leader.partition_epoch() < partition_epoch
         {
             match isr.len().cmp(&leader.isr().len()) {
-                std::cmp::Ordering::Less => self.surroundings.isr_shrinks.fetch_add(1, Ordering::Relaxed),
-                std::cmp::Ordering::Greater => self.surroundings.isr_expansions.fetch_add(1, Ordering::Relaxed),
+                std::cmp::Ordering::Less => self.context.isr_shrinks.fetch_add(1, Ordering::Relaxed),
+                std::cmp::Ordering::Greater => self.context.isr_expansions.fetch_add(1, Ordering::Relaxed),
                 std::cmp::Ordering::Equal => 0,
             };
         }
     }
 
-    /// The controller refused an ISR change, or did not answer.
+    /// Handles an ISR change that the controller rejected or did not answer.
     pub(crate) fn on_isr_rejected(
         &self,
         leader_epoch: LeaderEpoch,
@@ -370,17 +379,19 @@ impl Partition {
         let rejection = IsrRejection::from_code(code);
         let mut state = self.state.lock();
         if let Role::Leader(leader) = &mut state.role {
-            // It may be long until this broker has stored the image that says so, and its session lasts meanwhile. The next
-            // leader commits without us once we have left the ISR, so nobody may be told anything here (trap 15).
+            // A newer leader epoch exists, so stop serving now. The image with that epoch may arrive much later, while
+            // the session is still valid. Once this replica has left the ISR the new leader commits without it, and its
+            // answers would be stale.
             if code == Some(ErrorCode::FencedLeaderEpoch) && leader_epoch == leader.leader_epoch() {
                 self.transition(Event::Deposed);
             }
-            let actions = leader.on_isr_rejected(leader_epoch, partition_epoch, rejection, self.surroundings.now_ms());
-            self.act(&mut state, actions);
+            let actions = leader.on_isr_rejected(leader_epoch, partition_epoch, rejection, self.context.now_ms());
+            self.execute_leader_actions(&mut state, actions);
         }
     }
 
-    /// Whether an append may go ahead: routing, fencing, `min.insync.replicas` where it matters (trap 16), and room.
+    /// Checks that an append may proceed: leadership, session, leader epoch, `min.insync.replicas` for acks=all, and
+    /// free space.
     pub(super) fn admit<'a>(
         &self,
         state: &'a State,
@@ -407,9 +418,10 @@ impl Partition {
         Ok(leader)
     }
 
-    /// While the controller is silent: whether too few of the ISR are alive, and nobody else can be made leader.
+    /// For a leader whose session has expired: the error to return if no other leader can be elected and too few ISR
+    /// members are alive.
     fn too_few_alive(&self, leader: &LeaderState) -> Option<NotEnoughReplicas> {
-        leader.too_few_alive(&*self.surroundings.cut_off()?, self.surroundings.now_ms())
+        leader.too_few_alive(&*self.context.isolated()?, self.context.now_ms())
     }
 
     pub(super) fn append(
@@ -428,9 +440,9 @@ impl Partition {
         })?;
         self.disk.read().room.on_appended(bytes.len());
         let log_end_offset = log.log_end_offset();
-        assert_eq!(log_end_offset, appended.last_offset.plus(1), "the log ends where the append ended");
-        let now_ms = self.surroundings.now_ms();
-        let cache = &self.surroundings.batch_cache;
+        assert_eq!(log_end_offset, appended.last_offset.plus(1), "the log ends right after the appended batch");
+        let now_ms = self.context.now_ms();
+        let cache = &self.context.batch_cache;
         state.recent.push(cache, appended.base_offset..log_end_offset, bytes.freeze(), now_ms);
         let Role::Leader(leader) = &mut state.role else { unreachable!("an append was admitted") };
         let actions = leader.on_appended(log_end_offset, now_ms);
@@ -440,7 +452,7 @@ impl Partition {
             stream.mark();
         }
         state.unflushed_since_ms.get_or_insert(now_ms);
-        self.act(state, actions);
+        self.execute_leader_actions(state, actions);
         let records = appended.last_offset.value() + 1 - appended.base_offset.value();
         self.traffic.produced_records.fetch_add(records.unsigned_abs(), Ordering::Relaxed);
         self.traffic.produced_bytes.fetch_add(batch.header.size() as u64, Ordering::Relaxed);
@@ -465,8 +477,8 @@ impl Partition {
             return ControlFlow::Break(Err(ErrorCode::KafkaStorageError));
         }
         let leader = match &state.role {
-            // Another epoch of the same leader, as after a reassignment, takes nothing back.
-            Role::Leader(leader) if state.leads_since <= appended.leader_epoch => leader,
+            // A new epoch with the same leader, as after a reassignment, truncates nothing.
+            Role::Leader(leader) if state.leader_since_epoch <= appended.leader_epoch => leader,
             Role::Leader(_) | Role::Follower(_) => return ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
         };
         if acks == Acks::Leader || mutation::is_off("trap-16") {
@@ -479,8 +491,8 @@ impl Partition {
             AckState::Pending if self.too_few_alive(leader).is_some() => {
                 ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend))
             }
-            // Clients send nothing to the next leader before they have this answer.
-            AckState::Pending if self.surroundings.may_be_replaced() => {
+            // Respond now, because clients send nothing to the next leader until they have this response.
+            AckState::Pending if self.context.may_be_replaced() => {
                 ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower))
             }
             AckState::Pending => ControlFlow::Continue(()),
@@ -495,7 +507,7 @@ impl Partition {
         let chunk = Chunk { base_offset, end_offset, records };
         let mut state = self.state.lock();
         let is_same_epoch = matches!(&state.role, Role::Leader(leader) if leader.leader_epoch() == leader_epoch);
-        // Kept until it is committed, when all followers that matter have it.
+        // Keep it until it is committed, when every in-sync follower has it.
         if is_same_epoch && state.streams.len() > 1 && state.role.offsets().high_watermark < end_offset {
             state.last_chunk = Some(chunk.clone());
         }
@@ -503,7 +515,8 @@ impl Partition {
     }
 }
 
-/// Refuses what its producer should not have sent, and answers what it sent before with the first outcome (trap 20).
+/// Checks an idempotent producer's epoch and sequence. For a duplicate batch, returns the result of the original
+/// append.
 fn check_sequence(
     state: &mut State,
     header: &BatchHeader,
@@ -523,8 +536,8 @@ fn check_sequence(
         timestamp: header.max_timestamp,
         is_transactional: header.is_transactional(),
     };
-    let refusal = |error| state.resumption.on_refused(batch.producer_id, error, log.producers());
-    Ok(match log.producers().check(&batch).map_err(refusal)? {
+    let rejection = |error| state.sequence_gaps.on_refused(batch.producer_id, error, log.producers());
+    Ok(match log.producers().check(&batch).map_err(rejection)? {
         SequenceCheck::New => None,
         SequenceCheck::Duplicate(first) => Some(Appended {
             base_offset: first.base_offset,
@@ -544,8 +557,8 @@ fn log_append_time(header: &BatchHeader) -> TimestampMs {
     }
 }
 
-/// In the flush mode every append is flushed before it is acknowledged. Otherwise `flush.messages` and full segments
-/// cause flushes; `flush.ms` is the manager's business.
+/// Whether an append needs a flush. In `flush` mode it always does. Otherwise `flush.messages` and a segment roll
+/// trigger one. [`Partition::on_tick`] handles `flush.ms`.
 pub(super) fn must_flush(
     config: &PartitionConfig,
     log_end_offset: Offset,

@@ -8,7 +8,8 @@ use vltava_host::task::block_in_place;
 /// Longer than an append holds the lock.
 const MAX_WORKER_WAIT: Duration = Duration::from_millis(1);
 
-/// A mutex that blocks a worker of the runtime only briefly. After that, another thread takes over the worker's other tasks.
+/// A mutex that blocks a worker of the runtime only briefly. After that, another thread takes over the worker's other
+/// tasks.
 pub(super) struct PartitionLock<T>(Mutex<T>);
 
 impl<T> PartitionLock<T> {

@@ -1,9 +1,9 @@
-//! What clients may see: reads and offset queries.
+//! The client read path: fetches, offset queries and DeleteRecords.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use vltava_peer::positions::Standing;
+use vltava_peer::positions::LagInfo;
 use vltava_protocol::batch::{BatchHeader, batches, without_empty_batches};
 use vltava_replication::{
     ActiveProducer, EpochEndOffset, FencingError, FetchPosition, OffsetNotAvailable, check_leader_epoch, fetch_position,
@@ -14,28 +14,28 @@ use vltava_storage::{
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TimestampMs, mutation};
 
 use super::recent::Run;
-use super::{Damage, Partition, Role, State};
+use super::{CorruptionResponse, Partition, Role, State};
 
 /// Shorter runs of records are copied into the response: a system call of their own would cost more.
 const MIN_REGION_BYTES: usize = 16 << 10;
 
-/// Up to this much is copied from the recent batches, which is cheaper than finding it in the file.
+/// Up to this many bytes are copied from the recent batches, which is cheaper than finding them in the file.
 const MAX_RECENT_BYTES: usize = 64 << 10;
 
-/// Where the records of a read are.
+/// The source of a read's records.
 struct Readable {
     reader: LogReader,
     limits: ReadLimits,
-    /// All of them, if they are in memory and within the request's limits.
+    /// The records, if all of them are in memory and within the request's limits.
     recent: Option<Run>,
 }
 
-/// Up to where a reader may see.
+/// The isolation level of a read, which sets the offset where it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// The high watermark.
     ReadUncommitted,
-    /// The last stable offset: nothing of a transaction that is under way.
+    /// The last stable offset, which excludes open transactions.
     ReadCommitted,
 }
 
@@ -44,12 +44,12 @@ pub enum Isolation {
 pub struct ReadRequest {
     pub offset: Offset,
     pub max_bytes: usize,
-    /// Of what has to pass through memory, at most this.
+    /// The limit for records that must be copied into memory.
     pub max_copied_bytes: usize,
-    /// Return the first batch even if it is larger than these (KIP-74).
+    /// Return the first batch even if it exceeds these limits (KIP-74).
     pub at_least_one_batch: bool,
     pub isolation: Isolation,
-    /// The epoch that the reader believes in (KIP-320).
+    /// The current leader epoch in the reader's metadata (KIP-320).
     pub current_leader_epoch: Option<LeaderEpoch>,
     /// The epoch of the last record that the reader has, to detect truncation (KIP-320, KIP-595).
     pub last_fetched_epoch: Option<LeaderEpoch>,
@@ -57,24 +57,24 @@ pub struct ReadRequest {
     pub allow_follower: bool,
 }
 
-/// What one partition of a Fetch gets.
+/// The result of a Fetch for one partition.
 #[derive(Clone, Debug)]
 pub struct ReadResult {
-    /// Whole batches; the first may begin below the requested offset. Empty if there is nothing to see, or if the
+    /// Whole batches; the first may begin below the requested offset. Empty if there is nothing to read, or if the
     /// reader's log diverges.
     pub records: Bytes,
-    /// Or whole batches in their file, and `records` is empty. Only of [`Partition::read_warm`].
+    /// Whole batches as a file region, in which case `records` is empty. Only warm reads return one.
     pub region: Option<FileRegion>,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start_offset: Offset,
-    /// The reader has records that this log has not: it truncates to here and asks again.
+    /// The reader has records that this log lacks. It truncates to this offset and fetches again.
     pub diverging: Option<EpochEndOffset>,
     pub leader_epoch: LeaderEpoch,
 }
 
 impl ReadResult {
-    /// Bytes of records, wherever they are.
+    /// The size of the records, in memory or in the file region.
     #[must_use]
     pub fn record_bytes(&self) -> usize {
         self.records.len() + self.region.as_ref().map_or(0, FileRegion::len)
@@ -126,8 +126,8 @@ impl Partition {
         }
     }
 
-    /// Reads for a client what can be read without waiting for the disk; `None` if [`Partition::fetch`] has to be called
-    /// where that may block. Long runs of records stay in their file, to be sent from there.
+    /// Reads for a client without waiting for the disk. If it returns `None`, call [`Partition::fetch`] on a thread
+    /// that may block. Long runs of records are returned as a file region.
     pub fn fetch_warm(&self, request: &ReadRequest) -> Result<Option<FetchResult>, ErrorCode> {
         loop {
             let (read, readable) = self.prepare_read(request)?;
@@ -174,8 +174,7 @@ impl Partition {
         Ok(FetchResult { read, aborted })
     }
 
-    /// The followers that could serve a consumer at `offset` as well, each with its log end; none if this replica does not
-    /// lead (KIP-392).
+    /// The followers that can serve a consumer at `offset`, with their log end offsets (KIP-392). Empty on a follower.
     pub fn followers_with(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
         match &self.state.lock().role {
             Role::Leader(leader) => leader.followers_with(offset).collect(),
@@ -183,7 +182,7 @@ impl Partition {
         }
     }
 
-    /// Everything about a read but the records, and where to get those, if there are any to see.
+    /// Returns the result without its records, and the source of the records if there are any to read.
     fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Option<Readable>), ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, request.current_leader_epoch, request.allow_follower)?;
@@ -201,7 +200,8 @@ impl Partition {
         let last_fetched_epoch = request.last_fetched_epoch.unwrap_or(LeaderEpoch::NONE);
         match fetch_position(log.epochs(), offsets, request.offset, last_fetched_epoch) {
             FetchPosition::Diverging(end) => return Ok((ReadResult { diverging: Some(end), ..result }, None)),
-            // A follower lags: what it lacks may exist on the leader, so that nobody may reset (trap 18).
+            // The leader may have this offset. Return a retriable error, so that the consumer does not reset its
+            // position (KIP-392).
             FetchPosition::OutOfRange { log_end_offset, .. }
                 if is_follower(&state) && log_end_offset < request.offset =>
             {
@@ -239,12 +239,12 @@ impl Partition {
         let state = self.state.lock();
         let log = self.readable(&state, current_leader_epoch, false)?;
         let offset = state.role.offsets().log_start_offset;
-        // Kafka answers with the epoch of the record there.
+        // Kafka returns the epoch of the record at that offset.
         Ok((offset, log.epochs().epoch_of(offset).unwrap_or(LeaderEpoch::NONE)))
     }
 
-    /// The end of what may be read (ListOffsets with timestamp -1). OFFSET_NOT_AVAILABLE while a new leader's high
-    /// watermark may lie behind what was committed (trap 5).
+    /// The end of the readable records (ListOffsets with timestamp -1). Fails with OFFSET_NOT_AVAILABLE while a new
+    /// leader's high watermark may be lower than the previous leader's (KIP-207).
     pub fn latest_offset(
         &self,
         isolation: Isolation,
@@ -252,7 +252,7 @@ impl Partition {
     ) -> Result<(Offset, LeaderEpoch), ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, current_leader_epoch, false)?;
-        let high_watermark = certain_high_watermark(&state)?;
+        let high_watermark = visible_high_watermark(&state)?;
         let offset = match isolation {
             Isolation::ReadUncommitted => high_watermark,
             Isolation::ReadCommitted => last_stable_offset(log, high_watermark),
@@ -289,8 +289,8 @@ impl Partition {
         Ok(log.epochs().end_offset_for(requested, log.log_end_offset()))
     }
 
-    /// DeleteRecords: moves the log start to `offset`, or to the high watermark if `None`. Returns the new log start, which
-    /// is that of all replicas that may lead, and survives crashes, once [`Partition::low_watermark`] has reached it.
+    /// DeleteRecords: raises the log start offset to `offset`, or to the high watermark if `None`, and returns the new
+    /// value. The deletion survives crashes and elections once [`Partition::low_watermark`] has reached that value.
     pub fn delete_records_before(&self, offset: Option<Offset>) -> Result<Offset, ErrorCode> {
         let mut state = self.state.lock();
         self.readable(&state, None, false)?;
@@ -299,7 +299,7 @@ impl Partition {
         if offset < Offset(0) || offsets.high_watermark < offset {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        let log = state.log.as_mut().expect("it is readable");
+        let log = state.log.as_mut().expect("the log was checked above");
         if let Err(error) = log.advance_log_start_offset(offset) {
             return Err(self.on_read_error(&error));
         }
@@ -309,14 +309,15 @@ impl Partition {
         Ok(log_start_offset)
     }
 
-    /// The least durable log start among the replicas that may lead (see `LeaderState::low_watermark`), which DeleteRecords
-    /// waits for and answers with. `None` as long as one of them has not told its own.
+    /// The lowest checkpointed log start offset among the replicas that may become leader (see
+    /// `LeaderState::low_watermark`). DeleteRecords waits for it and returns it. `None` until all of them have reported
+    /// theirs.
     pub fn low_watermark(&self) -> Result<Option<Offset>, ErrorCode> {
         let state = self.state.lock();
         self.readable(&state, None, false)?;
         Ok(match &state.role {
             Role::Leader(leader) => leader.low_watermark(state.durable_log_start()),
-            Role::Follower(_) => unreachable!("it would not be readable"),
+            Role::Follower(_) => unreachable!("the role was checked above"),
         })
     }
 
@@ -327,15 +328,16 @@ impl Partition {
         Ok(log.producers().active_producers().collect())
     }
 
-    /// Where to read on after what is damaged at `offset`, if there is no other copy. May wait for the disk.
-    pub(crate) fn end_of_damage(&self, offset: Offset) -> Result<Offset, ErrorCode> {
+    /// The next readable offset after the corruption at `offset`, for skipping it when there is no other copy. May wait
+    /// for the disk.
+    pub(crate) fn end_of_corruption(&self, offset: Offset) -> Result<Offset, ErrorCode> {
         let reader = self.readable(&self.state.lock(), None, false)?.reader();
-        reader.end_of_damage(offset).map_err(|error| self.on_read_error(&error))
+        reader.end_of_corruption(offset).map_err(|error| self.on_read_error(&error))
     }
 
-    /// What a failed read means for the reader. Corrupt data are never served (trap 26).
+    /// Handles a failed read and returns the error code for the reader. Corrupt records are never served.
     pub(crate) fn on_read_error(&self, error: &StorageError) -> ErrorCode {
-        // Whoever writes may have its files open.
+        // A read that ran out of descriptors must not stop appends, whose files may already be open.
         if !matches!(error, StorageError::TooManyFiles { .. }) {
             self.disk.read().on_error(error);
         }
@@ -343,9 +345,9 @@ impl Partition {
             StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             StorageError::Corrupt { .. } => match self.on_corrupt(error) {
                 // Retriable: another replica is about to lead.
-                Damage::GiveUp => ErrorCode::KafkaStorageError,
-                // It will not get better: the reader has to know.
-                Damage::Refuse => ErrorCode::CorruptMessage,
+                CorruptionResponse::GiveUp => ErrorCode::KafkaStorageError,
+                // Permanent: no other copy exists, so the reader must be told.
+                CorruptionResponse::Refuse => ErrorCode::CorruptMessage,
             },
             StorageError::Io { .. }
             | StorageError::Full { .. }
@@ -361,25 +363,26 @@ impl Partition {
         }
     }
 
-    /// How far the leader's log goes beyond `offset`, and if asked for, since when it does. May wait for the disk.
+    /// The end of the leader's committed data, for computing a consumer's lag, and optionally the timestamp of the
+    /// first record from `offset` on. May wait for the disk.
     ///
     /// Trailing transaction markers do not count: many consumers commit the offset after their last record.
-    pub fn standing(&self, offset: Offset, with_timestamp: bool) -> Result<Standing, ErrorCode> {
+    pub fn lag_info(&self, offset: Offset, with_timestamp: bool) -> Result<LagInfo, ErrorCode> {
         loop {
             let (reader, high_watermark, epoch) = {
                 let state = self.state.lock();
-                (self.readable(&state, None, false)?.reader(), certain_high_watermark(&state)?, current_epoch(&state))
+                (self.readable(&state, None, false)?.reader(), visible_high_watermark(&state)?, current_epoch(&state))
             };
             if high_watermark <= offset {
-                return Ok(Standing { high_watermark, timestamp: None });
+                return Ok(LagInfo { high_watermark, timestamp: None });
             }
-            let standing = self.end_of_data(&reader, epoch, high_watermark).and_then(|end| {
+            let lag_info = self.end_of_data(&reader, epoch, high_watermark).and_then(|end| {
                 let timestamp = if with_timestamp && offset < end { reader.timestamp_at(offset, end)? } else { None };
-                Ok(Standing { high_watermark: end, timestamp })
+                Ok(LagInfo { high_watermark: end, timestamp })
             });
-            match standing {
+            match lag_info {
                 Err(StorageError::Truncated) => {}
-                standing => return standing.map_err(|error| self.on_read_error(&error)),
+                lag_info => return lag_info.map_err(|error| self.on_read_error(&error)),
             }
         }
     }
@@ -407,7 +410,7 @@ impl Partition {
             let (reader, visible_end) = {
                 let state = self.state.lock();
                 let log = self.readable(&state, current_leader_epoch, false)?;
-                let high_watermark = certain_high_watermark(&state)?;
+                let high_watermark = visible_high_watermark(&state)?;
                 let visible_end = match isolation {
                     Isolation::ReadUncommitted => high_watermark,
                     Isolation::ReadCommitted => last_stable_offset(log, high_watermark),
@@ -422,7 +425,7 @@ impl Partition {
         }
     }
 
-    /// Routing and fencing of reads (trap 3).
+    /// Returns the log if this replica may serve the read: checks its health, leader epoch, lease and role.
     fn readable<'a>(
         &self,
         state: &'a State,
@@ -434,11 +437,12 @@ impl Partition {
         }
         let log = state.log.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
         check_leader_epoch(current_leader_epoch, current_epoch(state)).map_err(FencingError::code)?;
-        // Who may have been replaced must not answer with what may be stale (trap 15).
+        // A replica that may have been replaced as leader could return stale offsets.
         if !self.is_serving() || (is_follower(state) && !allow_follower) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        // A consumer that is told OFFSET_OUT_OF_RANGE skips records which the leader may have (trap 18).
+        // The log may have lost its first records. On OFFSET_OUT_OF_RANGE a consumer would skip records that the leader
+        // may have.
         if log.missing_from().is_some() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -484,7 +488,7 @@ pub(super) fn last_stable_offset(log: &Log, high_watermark: Offset) -> Offset {
     first_unstable.map_or(high_watermark, |unstable| unstable.min(high_watermark))
 }
 
-fn certain_high_watermark(state: &State) -> Result<Offset, ErrorCode> {
+fn visible_high_watermark(state: &State) -> Result<Offset, ErrorCode> {
     match &state.role {
         Role::Leader(leader) => leader.latest_offset().map_err(|OffsetNotAvailable| ErrorCode::OffsetNotAvailable),
         Role::Follower(follower) => Ok(follower.high_watermark()),

@@ -1,5 +1,5 @@
-//! The batches that leaders appended last, in memory. Followers and consumers at the log end read them from here, without
-//! a system call and without another CRC check. Whatever is not here is read from the log.
+//! An in-memory cache of the batches that leaders appended last. Followers and consumers at the log end read from it
+//! without a system call or another CRC check. Other reads go to the log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use vltava_types::Offset;
 
-/// The most that one broker keeps, with [`ENTRY_BYTES`] for each batch.
+/// The cache's size limit per broker. Each batch also counts [`ENTRY_BYTES`].
 const MAX_BYTES: usize = 16 << 20;
 const ENTRY_BYTES: usize = 128;
 
@@ -83,7 +83,7 @@ impl Cached {
 }
 
 impl RecentBatches {
-    /// `batch` is now the last one of the log, and holds `offsets`.
+    /// Adds the batch that was just appended at `offsets`.
     pub(super) fn push(&mut self, cache: &BatchCache, offsets: std::ops::Range<Offset>, batch: Bytes, now_ms: i64) {
         let is_large = batch.len() >= LARGE_BATCH_BYTES;
         let batch = Arc::new(batch);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_batches_go_by_size_count_and_age() {
+    fn the_oldest_batches_are_evicted_by_size_count_and_age() {
         let cache = BatchCache::default();
         let first = appended(&cache, &[MAX_BYTES / 2]);
         let second = appended(&cache, &[MAX_BYTES / 2]);

@@ -1,4 +1,4 @@
-//! Moving the log to another disk while it is in use.
+//! Moves a log to another log directory while it is in use (KIP-113).
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use vltava_storage::{Copied, FutureLog, Log, StorageError};
 use super::{Partition, Role};
 use crate::disk::Disk;
 
-/// Bytes copied at a time. When nothing may be appended any more, no more than this is left.
+/// The bytes copied per step. The last step blocks appends, and also copies at most this much.
 pub(crate) const COPY_BYTES: usize = 1 << 20;
 
-/// Why a log is not moved, with whose fault it is.
+/// Why a move failed, and on which side.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RelocationError {
     #[error("the replica is offline or gone")]
@@ -23,13 +23,13 @@ pub(crate) enum RelocationError {
 }
 
 impl Partition {
-    /// Begins a copy on another disk.
+    /// Creates the future log on the target disk.
     pub(crate) fn begin_relocation(&self, target: &Disk) -> Result<FutureLog, RelocationError> {
         let created = self.with_log(|log, _| target.log_dir.create_future(&self.name, log));
         created.ok_or(RelocationError::Offline)?.map_err(RelocationError::Target)
     }
 
-    /// Copies a part of what the copy lacks, without the lock.
+    /// Copies the next records to the future log, without holding the lock.
     pub(crate) fn copy_to(&self, future: &mut FutureLog) -> Result<Copied, RelocationError> {
         let (reader, truncations) =
             self.with_log(|log, _| (log.reader(), log.truncation_count())).ok_or(RelocationError::Offline)?;
@@ -42,8 +42,9 @@ impl Partition {
         }
     }
 
-    /// Copies the rest and puts the copy into the log's place. Nothing is appended meanwhile. Afterwards the old log is
-    /// deleted. Gives the copy back if it lacks more than others should wait for: then copy on first.
+    /// Copies the remaining records and replaces the log with the future log, while appends are blocked. Then deletes
+    /// the old log. If too much remains to copy under the lock, returns the future log so that the caller copies more
+    /// first.
     pub(crate) fn relocate(
         self: &Arc<Self>,
         mut future: FutureLog,
@@ -67,17 +68,17 @@ impl Partition {
                 Ok((false, _)) => return Ok(Some(future)),
                 Err(error) => {
                     drop(guard);
-                    // What remains of it is removed at the next start.
+                    // If this fails, the next start removes the remains.
                     let _ = target.log_dir.remove_future(future);
                     return Err(error);
                 }
             };
-            target.log_dir.doubt_as(&source.log_dir, &self.name).map_err(RelocationError::Target)?;
+            target.log_dir.inherit_incomplete_mark(&source.log_dir, &self.name).map_err(RelocationError::Target)?;
             let directory_id = source.log_dir.directory_id();
             let taken = target.log_dir.take_over(future, &self.name, log, directory_id, high_watermark);
             let mut new = taken.map_err(|error| match &error {
                 StorageError::Io { path, .. } if path.starts_with(source.log_dir.path()) => {
-                    // At once: nothing may be appended here any more.
+                    // Fail the disk at once, because nothing may be appended to the old log any more.
                     source.on_error(&error);
                     RelocationError::Source(error)
                 }
@@ -86,25 +87,25 @@ impl Partition {
             new.producers_mut().on_high_watermark(high_watermark);
             state.config.configure(&mut new);
             let old = std::mem::replace(log, new);
-            Self::withdraw_voucher_if_cached(&state.config, target);
+            Self::remove_flushed_marker_in_page_cache_mode(&state.config, target);
             *self.disk.write() = Arc::clone(target);
             let durable_offset = old.log_end_offset();
             state.unflushed_since_ms = None;
             match &mut state.role {
                 Role::Leader(leader) => {
-                    let actions = leader.on_flushed(durable_offset, self.surroundings.now_ms());
-                    self.act(&mut guard, actions);
+                    let actions = leader.on_flushed(durable_offset, self.context.now_ms());
+                    self.execute_leader_actions(&mut guard, actions);
                 }
                 Role::Follower(follower) => follower.on_flushed(durable_offset),
             }
             self.wake_all(&guard);
             (source, old)
         };
-        // From here on the move has happened; what fails now is completed at the next start.
+        // The move is complete. If the cleanup fails, the next start finishes it.
         let deleted = source.log_dir.delete(old, clock::now());
         if let Err(error) = &deleted {
             source.on_error(error);
-            tracing::warn!(partition = %self.name, %error, "the log was moved, and its old directory cannot be deleted");
+            tracing::warn!(partition = %self.name, %error, "moved the log, but cannot delete its old directory");
         } else if let Err(error) = target.log_dir.forget_replaced(&self.name) {
             target.on_error(&error);
         }
@@ -112,7 +113,7 @@ impl Partition {
     }
 }
 
-/// Copies what is left, if it is little. Returns whether that was all.
+/// Copies up to [`COPY_BYTES`]. Returns whether the future log is now complete.
 fn copy_rest(log: &Log, future: &mut FutureLog) -> Result<bool, RelocationError> {
     if !future.is_continued_by(log) {
         return Ok(false);

@@ -11,17 +11,18 @@ pub(super) struct Status {
     pub service: Service,
     /// False once the log is closed: its directory failed, or the partition was deleted.
     pub has_log: bool,
-    /// The log was emptied, and the leader may still count on its former records.
+    /// The log was reset or recreated, and the leader may still count its former records. The replica stays offline
+    /// until the leader accepts a new subscription.
     pub awaits_leader: bool,
-    /// The compacted log may have missed tombstones, and is dropped once a leader can refill it.
-    pub is_outdated: bool,
+    /// The compacted log may have missed tombstones, and is reset once a leader can refill it.
+    pub is_stale: bool,
     /// On a follower: every replica has flushed the records below, according to the leader of this epoch.
     pub replicated_offset: Offset,
     /// Whether the partition is queued for the next timer tick.
     pub is_tick_scheduled: bool,
 }
 
-/// Whether the log can be read (replication rule 26).
+/// Whether the log can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Integrity {
     Intact,
@@ -35,7 +36,7 @@ pub(super) enum Integrity {
     },
 }
 
-/// Whether the replica still acts in the leader epoch of its role (replication rule 15).
+/// Whether the replica still acts in the leader epoch of its role. One that may have been replaced serves no client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Service {
     Active(LeaderEpoch),
@@ -68,7 +69,7 @@ pub(super) enum Event {
     /// An empty log replaced a corrupt or missing one.
     Emptied,
     LeaderResponded,
-    Outdated(bool),
+    Stale(bool),
     Replicated(Offset),
     TickScheduled,
     Ticked,
@@ -81,7 +82,7 @@ impl Status {
         service: Service::Active(LeaderEpoch::NONE),
         has_log: true,
         awaits_leader: false,
-        is_outdated: false,
+        is_stale: false,
         replicated_offset: Offset(0),
         is_tick_scheduled: false,
     };
@@ -90,13 +91,13 @@ impl Status {
     pub fn after(self, event: Event) -> Self {
         let next = Self { integrity: self.integrity.after(event), service: self.service.after(event), ..self };
         match event {
-            // The new epoch may have replicas that the last leader did not count.
+            // The new epoch may have replicas that the previous leader did not count.
             Event::RoleChanged(_) => Self { replicated_offset: Offset(0), ..next },
             Event::Replicated(replicated_offset) => Self { replicated_offset, ..next },
             Event::LogClosed => Self { has_log: false, ..next },
             Event::Emptied => Self { awaits_leader: true, ..next },
             Event::LeaderResponded => Self { awaits_leader: false, ..next },
-            Event::Outdated(is_outdated) => Self { is_outdated, ..next },
+            Event::Stale(is_stale) => Self { is_stale, ..next },
             Event::TickScheduled => Self { is_tick_scheduled: true, ..next },
             Event::Ticked => Self { is_tick_scheduled: false, ..next },
             _ => next,

@@ -1,5 +1,5 @@
-//! The leader's part in transactions: verification, markers, and what is open.
-//! [`TransactionGate`](vltava_replication::TransactionGate) decides.
+//! The leader's part in transactions: verification, markers, and open transactions.
+//! [`TransactionGate`](vltava_replication::TransactionGate) makes the decisions.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use super::{Acks, AppendOptions, Appended, Partition, ProduceError, Role, State,
 #[non_exhaustive]
 pub struct OpenTransactions {
     pub count: usize,
-    /// Since this broker appended the first record of the oldest. For one that began under another leader, or before a
-    /// restart, since the first call that found it.
+    /// The time since this broker appended the first record of the oldest one. If it began under another leader or
+    /// before a restart, the time since this broker first observed it.
     pub oldest_age_ms: i64,
 }
 
@@ -29,10 +29,10 @@ impl Partition {
         base_sequence: Sequence,
         is_v2: bool,
     ) -> Result<Option<VerificationGuard>, ErrorCode> {
-        let now_ms = self.surroundings.now_ms();
+        let now_ms = self.context.now_ms();
         let State { log, role, transactions, .. } = &mut *self.state.lock();
         let producers = log.as_ref().ok_or(ErrorCode::KafkaStorageError)?.producers();
-        // A follower notes the sequence too: it may lead when the producer's next batch arrives.
+        // A follower records the sequence too, because it may be the leader when the producer's next batch arrives.
         transactions.note_sequence(producer, base_sequence, is_v2, producers, now_ms);
         let leader_epoch = match role {
             Role::Leader(leader) if self.is_serving() => leader.leader_epoch(),
@@ -49,7 +49,7 @@ impl Partition {
         }
     }
 
-    /// Appends a marker under this leader epoch only. It counts once [`Partition::wait_for_acks`] succeeds.
+    /// Appends a marker in this leader epoch only. It is committed once [`Partition::wait_for_acks`] succeeds.
     pub fn append_marker(self: &Arc<Self>, marker: &EndTxnMarker, epoch: LeaderEpoch) -> Result<Appended, ErrorCode> {
         if marker.producer.id.value() < 0 || marker.producer.epoch.value() < 0 {
             return Err(ErrorCode::InvalidRequest);
@@ -66,7 +66,7 @@ impl Partition {
             ValidationRules { max_message_bytes: usize::MAX, ..state.config.validation_rules(options.origin, now) };
         let batch = validate(&bytes, &rules).map_err(|error| error.error_code())?;
         let (appended, must_flush) = self.append(&mut state, batch, epoch).map_err(|error| error.code())?;
-        state.transactions.on_marker(marker, epoch, self.surroundings.now_ms());
+        state.transactions.on_marker(marker, epoch, self.context.now_ms());
         drop(state);
         if must_flush {
             self.mark_dirty();
@@ -77,7 +77,7 @@ impl Partition {
     /// `None` on a follower, and if no transaction is open.
     #[must_use]
     pub fn open_transactions(&self) -> Option<OpenTransactions> {
-        let now_ms = self.surroundings.now_ms();
+        let now_ms = self.context.now_ms();
         let State { log, role, transactions, .. } = &mut *self.state.lock();
         let open = log.as_ref().filter(|_| matches!(role, Role::Leader(_)))?.producers().open_transactions();
         let count = open.len();
@@ -85,7 +85,7 @@ impl Partition {
         Some(OpenTransactions { count, oldest_age_ms: (now_ms - since_ms).max(0) })
     }
 
-    /// Runs under the lock of the append, so that no marker comes between the two.
+    /// Runs under the same lock as the append, so that no marker can come between the check and the append.
     pub(super) fn check_transaction(
         &self,
         state: &mut State,
@@ -99,7 +99,7 @@ impl Partition {
             state.transactions.check_first_sequence(producer, header.base_sequence, log.producers())?;
             let open_from = log.producers().get(producer.id).and_then(|known| known.current_txn_first_offset);
             let first_offset = open_from.unwrap_or(log.log_end_offset());
-            state.transactions.observe_open(producer.id, first_offset, self.surroundings.now_ms());
+            state.transactions.observe_open(producer.id, first_offset, self.context.now_ms());
         }
         Ok(())
     }

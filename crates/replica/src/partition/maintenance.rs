@@ -1,4 +1,4 @@
-//! Retention, checkpoints, flushes, and the log's end as a file.
+//! Maintenance of a partition's log: retention, checkpoints, flushes, and closing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use super::{Partition, ReplicaOffline, Role, State};
 use crate::disk::Disk;
 
 impl Partition {
-    /// Deletes what retention allows, and forgets producers that were silent for `producer_expiration_ms`.
+    /// Applies retention, and expires producers that have been idle for `producer_expiration_ms`.
     pub fn clean_up(&self, now: TimestampMs, producer_expiration_ms: i64) -> Result<(), StorageError> {
         if let State { log: Some(log), transactions, .. } = &mut *self.state.lock() {
             log.producers_mut().expire(now, producer_expiration_ms);
-            transactions.expire(log.producers(), self.surroundings.now_ms());
+            transactions.expire(log.producers(), self.context.now_ms());
         }
-        // What is appended meanwhile, however old, waits for the next time: this would not end while a producer is as fast.
+        // Records appended from now on wait for the next run, however old they are. Otherwise a fast producer could
+        // keep this loop running forever.
         let end = self.log_end_offset();
         let (mut segments, mut bytes) = (0, 0);
         while let Some(deleted_bytes) = self.delete_oldest_segment(now, end)? {
@@ -30,13 +31,13 @@ impl Partition {
         if segments > 0 {
             let log_start_offset = self.log_start_offset();
             tracing::info!(partition = %self.name, segments, bytes, %log_start_offset, "deleted old segments");
-            // The log's files stay open until everything is flushed, and it may be that nothing is appended any more.
+            // The log's files stay open until it is fully flushed, and no append may follow to trigger a flush.
             self.mark_dirty();
         }
         self.remove_deleted_files(now)
     }
 
-    /// One at a time, since the disk makes everybody wait who wants the lock. Deletes nothing from `end` on.
+    /// Deletes one segment below `end`. The lock is held over disk I/O, so it is released between segments.
     fn delete_oldest_segment(&self, now: TimestampMs, end: Offset) -> Result<Option<u64>, StorageError> {
         let mut state = self.state.lock();
         let high_watermark = state.role.offsets().high_watermark;
@@ -45,12 +46,12 @@ impl Partition {
         let log_start_offset = log.log_start_offset();
         let deleted = deleted.inspect_err(|error| self.disk.read().on_error(error))?;
         self.on_log_start_moved(&mut state, log_start_offset);
-        // Until then a start could not tell this from a loss.
+        // Until the new log start offset is checkpointed, a restart could not tell this deletion from lost records.
         self.checkpoint_log_start_if_moved(&state);
         Ok(deleted)
     }
 
-    /// Flushes the log on this thread. What there is no room for is left to the flusher.
+    /// Flushes the log on this thread. If the disk is full, the flusher retries later.
     fn flush_without_lock(&self) -> Result<(), StorageError> {
         let disk = self.disk();
         let Some(flush) = self.begin_flush(disk.log_dir.path()) else { return Ok(()) };
@@ -76,18 +77,19 @@ impl Partition {
         }
     }
 
-    /// The log start, if the checkpoint file has another one. Of this disk, as with all that is to be checkpointed: a move
-    /// takes the log to another one, which has its own files.
+    /// The log start offset, if it differs from the checkpointed one and the log is on `disk`. A move takes the log to
+    /// another disk, which has its own checkpoint files.
     pub(crate) fn log_start_to_checkpoint(&self, disk: &Arc<Disk>) -> Option<LogCheckpoint> {
         let state = self.state.lock();
         let checkpoint = log_start_checkpoint(self.checkpointed_log(disk, &state)?, &state);
         (checkpoint.offset != state.checkpointed_log_start).then_some(checkpoint)
     }
 
-    /// The checkpoint file has this log start, durably, unless the log was truncated meanwhile.
+    /// Records that this log start offset is durably checkpointed. Ignored if the log has been truncated since it was
+    /// read.
     pub(crate) fn on_log_start_checkpointed(&self, checkpoint: &LogCheckpoint) {
         let mut state = self.state.lock();
-        if checkpoint.is_void() {
+        if checkpoint.is_stale() {
             return;
         }
         state.checkpointed_log_start = checkpoint.offset;
@@ -97,7 +99,7 @@ impl Partition {
         self.wake_waiters(&state);
     }
 
-    /// The offsets that every checkpoint of the log has, whether they are news or not: its high watermark and its start.
+    /// The high watermark and the log start offset to checkpoint, whether or not they have changed.
     pub(crate) fn offsets_to_checkpoint(&self, disk: &Arc<Disk>) -> Option<(LogCheckpoint, LogCheckpoint)> {
         let state = self.state.lock();
         let log = self.checkpointed_log(disk, &state)?;
@@ -109,35 +111,35 @@ impl Partition {
         self.checkpointed_log(disk, &self.state.lock())?.recovery_checkpoint()
     }
 
-    /// The log, if it is on this disk and not corrupt: that the checkpoints tell of more than there is may be all by which the
-    /// next start can see what is missing. So they stay as they are until the log begins anew, or is served for want of another
-    /// copy.
+    /// The log, if it is on `disk` and not corrupt. A corrupt log keeps its old checkpoints, because offsets beyond its
+    /// records may be the only sign of the loss at the next start. They change again once the log is reset or served as
+    /// the last copy.
     fn checkpointed_log<'a>(&self, disk: &Arc<Disk>, state: &'a State) -> Option<&'a Log> {
         let is_checkpointed = Arc::ptr_eq(&self.disk.read(), disk) && !self.status().is_corrupt();
         state.log.as_ref().filter(|_| is_checkpointed)
     }
 
-    /// Lets go of the descriptors of files that nobody has used since the last call.
+    /// Closes the files that have not been used since the last call.
     pub(crate) fn close_unused_files(&self) {
         if let Some(log) = &self.state.lock().log {
             log.close_unused_files();
         }
     }
 
-    /// Gives the log up: to delete it, or because it or its disk does not work any more. Everybody who waits for this
-    /// partition is told.
+    /// Takes the log out of service, because it is to be deleted or closed, or its disk has failed. Wakes everything
+    /// that waits for this partition.
     pub fn take_log(&self) -> Option<Log> {
         self.take_log_in(self.state.lock())
     }
 
-    /// The same if the log is on this disk: a move may have taken it to another one just now.
+    /// Like [`Partition::take_log`], but only if the log is on `disk`. A move may have just taken it elsewhere.
     pub(crate) fn take_log_from(&self, disk: &Arc<Disk>) -> Option<Log> {
         let state = self.state.lock();
         if Arc::ptr_eq(&self.disk.read(), disk) { self.take_log_in(state) } else { None }
     }
 
     fn take_log_in(&self, mut state: MutexGuard<'_, State>) -> Option<Log> {
-        // A coordinator would go on answering from what it remembers.
+        // Stop serving, or a coordinator would keep answering from memory.
         self.transition(Event::LogClosed);
         let log = state.log.take();
         state.last_chunk = None;
@@ -145,7 +147,7 @@ impl Partition {
         log
     }
 
-    /// Flushes everything and closes the log, for a clean shutdown. Returns what [`Partition::recovery_checkpoint`] would.
+    /// Flushes and closes the log, for a clean shutdown. Returns what [`Partition::recovery_checkpoint`] would.
     pub(crate) fn close(&self) -> Result<Option<RecoveryCheckpoint>, ReplicaOffline> {
         let mut log = self.take_log().ok_or(ReplicaOffline)?;
         log.close().map_err(|error| {
@@ -157,7 +159,8 @@ impl Partition {
     }
 }
 
-/// What is missing at the log's beginning is to be missed by the next start too.
+/// If the log's first records may be missing, this keeps the old log start offset, so that the next start detects the
+/// loss too.
 fn log_start_checkpoint(log: &Log, state: &State) -> LogCheckpoint {
     log.checkpoint_at(log.missing_from().unwrap_or(state.role.offsets().log_start_offset))
 }
@@ -166,7 +169,8 @@ impl Flushable for Partition {
     fn begin_flush(&self, log_dir: &Path) -> Option<Flush> {
         let state = self.state.lock();
         let disk = self.disk();
-        // After a move there is nothing left to flush but what has come since, which its own disk was told of.
+        // A move flushes everything, and the new disk's flusher handles later appends.
+        //
         // The flusher has a copy of this path, and comparing bytes is much cheaper than comparing components.
         let is_here = disk.log_dir.path().as_os_str() == log_dir.as_os_str() && !self.is_unusable();
         state.log.as_ref().filter(|_| is_here)?.begin_flush()
@@ -177,12 +181,12 @@ impl Flushable for Partition {
         let Some(log) = &mut state.log else { return };
         let durable_offset = log.end_flush(flush);
         let is_all = log.log_end_offset() <= durable_offset;
-        state.unflushed_since_ms = (!is_all).then(|| self.surroundings.now_ms());
+        state.unflushed_since_ms = (!is_all).then(|| self.context.now_ms());
         match &mut state.role {
             Role::Leader(leader) => {
-                let actions = leader.on_flushed(durable_offset, self.surroundings.now_ms());
-                self.act(&mut state, actions);
-                // Those who wait for this broker's own disk only.
+                let actions = leader.on_flushed(durable_offset, self.context.now_ms());
+                self.execute_leader_actions(&mut state, actions);
+                // Wake acks=1 requests, which wait only for this flush.
                 self.acknowledged.notify_waiters();
             }
             Role::Follower(follower) => {
@@ -193,8 +197,8 @@ impl Flushable for Partition {
             }
         }
         drop(state);
-        // A truncation has overtaken the flush and made it void. What is left was to be on disk as well, and nothing else may
-        // ever ask for that again.
+        // A truncation invalidated this flush. The remaining records still need one, and no append may follow to
+        // trigger it.
         if !is_all && durable_offset < flush.up_to() {
             self.mark_dirty();
         }

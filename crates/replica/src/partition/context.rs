@@ -1,4 +1,7 @@
-//! What all partitions of a broker share.
+//! The state that all partitions of a broker share, including the broker's lease.
+//!
+//! The lease is the broker's own view of its session with the controller. After it ends, the controller may fence the
+//! broker and elect other leaders, so the broker serves no client.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -7,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_replication::CutOff;
+use vltava_replication::IsolatedBroker;
 use vltava_types::{BrokerId, mutation};
 
 use super::Partition;
@@ -15,34 +18,35 @@ use super::recent::BatchCache;
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
-/// What all partitions of a broker share.
-pub struct Surroundings {
+/// The state that all partitions of a broker share.
+pub struct PartitionContext {
     pub node_id: BrokerId,
-    /// Where ISR changes wait to be sent to the controller.
+    /// The ISR changes that wait to be sent to the controller.
     pub isr_proposals: IsrProposals,
     pub(super) validator: Validator,
     pub(crate) batch_cache: BatchCache,
-    /// Rung when a log start has moved that somebody waits to have on disk.
+    /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
-    /// Partitions that time alone may change: see [`Partition::on_tick`]. Each at most once.
-    pub(super) restless: Mutex<Vec<Weak<Partition>>>,
-    /// The controller said so: another broker leads in our place, or is about to.
+    /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
+    pub(super) scheduled: Mutex<Vec<Weak<Partition>>>,
+    /// The controller has fenced this broker: other brokers lead its partitions, or are about to.
     pub is_fenced: AtomicBool,
-    /// When the session with the controller runs out, in milliseconds of [`Surroundings::now_ms`]. Read at each request,
-    /// because a process that was stopped and goes on runs its requests before any task that would take note.
+    /// When the session with the controller expires, in milliseconds of [`PartitionContext::now_ms`]. Each request
+    /// reads it, because a process that resumes after a pause handles requests before any timer task runs.
     pub lease_end_ms: AtomicI64,
-    /// What is known of the others since the session has run out.
-    pub cut_off: Mutex<Option<Arc<CutOff>>>,
-    /// Where the clock of this process starts.
+    /// The results of the latest liveness probes, which run while this broker is isolated. See
+    /// [`PartitionContext::isolated`].
+    pub cut_off: Mutex<Option<Arc<IsolatedBroker>>>,
+    /// The origin of [`PartitionContext::now_ms`].
     pub started: Instant,
-    /// Rung when a replica or a disk stops working, or works again: the controller should hear of it soon.
+    /// Notified when a replica or a disk goes offline or comes back, so that a heartbeat reports it soon.
     pub offline_changed: Arc<Notify>,
-    /// Changes of the ISR that the controller accepted from this broker.
+    /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
 }
 
-impl Surroundings {
+impl PartitionContext {
     #[must_use]
     pub fn new(node_id: BrokerId) -> Arc<Self> {
         Arc::new(Self {
@@ -51,7 +55,7 @@ impl Surroundings {
             validator: Validator::default(),
             batch_cache: BatchCache::default(),
             log_starts_moved: Notify::new(),
-            restless: Mutex::default(),
+            scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),
             lease_end_ms: AtomicI64::new(i64::MAX),
             cut_off: Mutex::default(),
@@ -62,19 +66,20 @@ impl Surroundings {
         })
     }
 
-    /// Milliseconds on a clock that never goes back.
+    /// Milliseconds on a monotonic clock.
     #[must_use]
     pub fn now_ms(&self) -> i64 {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// The partitions that want to know that time has passed. Those that still do afterwards are here the next time.
-    pub(crate) fn take_restless(&self) -> Vec<Arc<Partition>> {
-        let restless = std::mem::take(&mut *self.restless.lock());
-        restless.iter().filter_map(Weak::upgrade).collect()
+    /// Takes the partitions that need a timer tick. One that still needs ticks afterwards schedules itself again.
+    pub(crate) fn take_scheduled(&self) -> Vec<Arc<Partition>> {
+        let scheduled = std::mem::take(&mut *self.scheduled.lock());
+        scheduled.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether no other broker can have been elected in our place (trap 15).
+    /// Whether this broker is unfenced and its lease is valid, so that no other broker can have been elected in its
+    /// place.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         mutation::is_off("trap-15")
@@ -88,21 +93,22 @@ impl Surroundings {
         Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
     }
 
-    /// What is known of the others, if the session ran out before the controller said anything against this broker.
+    /// What this broker knows about the other nodes, if it is isolated: its session has expired, and the controller has
+    /// not told it that it is fenced.
     #[must_use]
-    pub fn cut_off(&self) -> Option<Arc<CutOff>> {
+    pub fn isolated(&self) -> Option<Arc<IsolatedBroker>> {
         if self.is_fenced.load(Ordering::Acquire) || self.lease_remaining() > Duration::ZERO {
             return None;
         }
         self.cut_off.lock().clone()
     }
 
-    /// While the controller is silent: whether the others may have a quorum, and so another leader.
+    /// Whether this broker is isolated and the other nodes may have a quorum, which could elect another leader.
     pub(crate) fn may_be_replaced(&self) -> bool {
-        self.cut_off().is_some_and(|cut_off| !cut_off.precludes_other_quorum(self.now_ms()))
+        self.isolated().is_some_and(|cut_off| !cut_off.precludes_other_quorum(self.now_ms()))
     }
 
-    /// The session with the controller lasts until `end`, unless it is extended again.
+    /// Extends the lease until `end`.
     pub fn extend_lease(&self, end: Instant) {
         let end_ms = end.saturating_duration_since(self.started).as_millis();
         self.lease_end_ms.store(i64::try_from(end_ms).unwrap_or(i64::MAX), Ordering::Release);
