@@ -1,7 +1,7 @@
-//! Requests to the active controller, as other nodes send them: each is decided, its records can be replayed, and the
-//! image they make survives being a snapshot.
+//! Fuzzes the controller with requests from other nodes. The records of each decision must replay, and the resulting
+//! image must survive a snapshot round trip.
 //!
-//! Input: for each request, how far the clock goes on (in tenths of a second), and its bytes with their length.
+//! Input, for each request: one byte that advances the clock in tenths of a second, then the length-prefixed request.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +34,10 @@ pub fn run(data: &[u8]) {
         image.replay_all(&records);
         image.offset.0 += 1;
     }
-    let snapshot = decode_records(&encode_records(&image.to_records())).expect("what we encoded can be decoded");
+    let snapshot = decode_records(&encode_records(&image.to_records())).expect("encoded records decode");
     let mut restored = ClusterImage { offset: image.offset, term: image.term, ..ClusterImage::default() };
     restored.replay_all(&snapshot);
-    assert_eq!(restored, image, "a snapshot gives the image that it was made of");
+    assert_eq!(restored, image, "a snapshot restores its image");
 }
 
 /// Three brokers and a topic.

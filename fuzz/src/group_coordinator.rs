@@ -1,7 +1,8 @@
-//! The group coordinator: any records of `__consumer_offsets` are replayed or refused, and then any requests of members
-//! are decided in any order, with appends that succeed or fail. What it writes can be replayed by the next coordinator.
+//! Fuzzes the group coordinator. It loads arbitrary `__consumer_offsets` records, then handles arbitrary requests in
+//! any order, with appends that succeed or fail. The next coordinator must reach the same state by replaying its log.
 //!
-//! Input: steps. The first byte says what kind; records and requests follow with their length.
+//! Input: a record count and the length-prefixed records, then steps. Each step starts with a byte that selects its
+//! kind.
 
 use bytes::Bytes;
 use vltava_coordinator::group::{Caller, GroupConfig, GroupCoordinator, GroupEvent, GroupResponse};
@@ -26,7 +27,7 @@ pub fn run(data: &[u8]) {
         shell.replay(&LogRecord { key, value });
     }
     let decision = shell.coordinator.loaded(shell.now());
-    shell.carry_out(decision, true);
+    shell.execute(decision, true);
     for _ in 0..MAX_STEPS {
         if input.is_empty() {
             break;
@@ -39,7 +40,7 @@ pub fn run(data: &[u8]) {
 
 struct Shell {
     coordinator: GroupCoordinator,
-    /// Everything that was replayed.
+    /// All records that were replayed.
     log: Vec<LogRecord>,
     monotonic_ms: u64,
     tokens: u64,
@@ -58,8 +59,8 @@ impl Shell {
 
     fn replay(&mut self, record: &LogRecord) {
         if let Ok(Some(decoded)) = GroupRecord::decode(record) {
-            let again = GroupRecord::decode(&decoded.encode()).expect("what we encoded can be decoded");
-            assert!(again.is_some(), "a record stays one of ours");
+            let again = GroupRecord::decode(&decoded.encode()).expect("an encoded record decodes");
+            assert!(again.is_some(), "a re-encoded record has a known type");
         }
         if self.coordinator.replay(record).is_ok() {
             self.log.push(record.clone());
@@ -123,21 +124,21 @@ impl Shell {
             _ => {
                 self.monotonic_ms += u64::from(u16::from_be_bytes(input.array())) * 100;
                 while let Some(decision) = self.coordinator.expire(self.now()) {
-                    self.carry_out(decision, succeeds);
+                    self.execute(decision, succeeds);
                 }
                 return;
             }
         };
         let decision = self.coordinator.handle(event, self.now());
-        self.carry_out(decision, succeeds);
+        self.execute(decision, succeeds);
     }
 
-    /// Appends and replays what was decided, or fails to.
-    fn carry_out(&mut self, mut decision: Decision<GroupCoordinator>, succeeds: bool) {
+    /// Executes a decision and its follow-up decisions. The appends either all succeed or all fail.
+    fn execute(&mut self, mut decision: Decision<GroupCoordinator>, succeeds: bool) {
         loop {
             if succeeds {
                 for record in &decision.records {
-                    assert!(GroupRecord::decode(record).is_ok_and(|record| record.is_some()), "our own record");
+                    assert!(GroupRecord::decode(record).is_ok_and(|record| record.is_some()), "a valid record");
                     self.replay(record);
                 }
             }
@@ -156,8 +157,8 @@ impl Shell {
     fn check_successor(&self) {
         let mut successor = GroupCoordinator::new(GroupConfig::default());
         for record in &self.log {
-            successor.replay(record).expect("what was replayed once can be replayed again");
+            successor.replay(record).expect("a replayed record replays again");
         }
-        assert_eq!(successor.replicated(), self.coordinator.replicated(), "the log is the state");
+        assert_eq!(successor.replicated(), self.coordinator.replicated(), "replaying the log restores the state");
     }
 }

@@ -1,9 +1,9 @@
-//! How inputs are cut into parts, and how checksums in them are mended.
+//! Splits a fuzzer's input into fields, and repairs the checksums in it.
 
 use bytes::BytesMut;
 use vltava_protocol::batch::{HEADER_SIZE, LOG_OVERHEAD, stamp};
 
-/// Takes parts from the front. Whatever is missing at the end reads as zeros.
+/// Reads fields from the front of the input. Bytes past the end read as zeros.
 pub struct Input<'a> {
     rest: &'a [u8],
 }
@@ -38,7 +38,7 @@ impl<'a> Input<'a> {
         taken
     }
 
-    /// Bytes with their length (16 bits) before them.
+    /// Reads bytes that are prefixed with a 16-bit length.
     pub fn chunk(&mut self) -> &'a [u8] {
         let length = u16::from_be_bytes(self.array());
         self.up_to(usize::from(length))
@@ -49,8 +49,8 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Gives each batch of a run the CRC of its bytes, as far as lengths lead from one to the next.
-pub fn mend_crcs(run: &[u8]) -> BytesMut {
+/// Recomputes the CRC of each batch in a sequence, up to the first invalid length.
+pub fn repair_crcs(run: &[u8]) -> BytesMut {
     let mut run = BytesMut::from(run);
     let mut at = 0;
     while let Some(length) = run.get(at + 8..at + LOG_OVERHEAD) {
@@ -66,8 +66,8 @@ pub fn mend_crcs(run: &[u8]) -> BytesMut {
     run
 }
 
-/// Makes one batch of these bytes: its length and its CRC fit.
-pub fn mend_batch(bytes: &[u8]) -> BytesMut {
+/// Turns the bytes into one batch with a correct length, magic and CRC.
+pub fn repair_batch(bytes: &[u8]) -> BytesMut {
     let mut batch = BytesMut::from(bytes);
     batch.resize(batch.len().max(HEADER_SIZE), 0);
     let length = i32::try_from(batch.len() - LOG_OVERHEAD).expect("inputs are small");

@@ -1,5 +1,5 @@
-//! JAAS files, values of `sasl.jaas.config` and lists of initial SCRAM users: every text is parsed, or refused with a
-//! place that exists.
+//! Fuzzes the parsers of JAAS files, `sasl.jaas.config` values and lists of initial SCRAM users. A JAAS error must name
+//! a line that exists.
 
 use vltava_security::sasl::scram::InitialUser;
 use vltava_security::sasl::{ClientConfig, JaasFile, LoginModule, ServerConfig};
@@ -26,7 +26,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// What is printed with quotes and escapes is read as it was.
+/// A module that is printed with quotes and escapes must parse to the same values.
 fn check_round_trip(module: &LoginModule) {
     let quote = |text: &str| {
         let escaped = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
@@ -34,11 +34,11 @@ fn check_round_trip(module: &LoginModule) {
     };
     let options: String =
         module.options.iter().map(|(name, value)| format!(" {}={}", quote(name), quote(value))).collect();
-    let again = LoginModule::parse(&format!("{} required{options};", quote(&module.class))).expect("it can be read");
+    let again = LoginModule::parse(&format!("{} required{options};", quote(&module.class))).expect("it parses");
     assert_eq!((&again.class, &again.options), (&module.class, &module.options));
 }
 
-/// Has each mechanism interpret the options.
+/// Builds each mechanism's server and client configuration from the options.
 fn configure(file: &JaasFile, inline: Option<&str>) {
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER"] {
         let lookup = |name: &str| match name {

@@ -1,11 +1,11 @@
-//! What fuzzers drive: one module a target, each with a `run` from bytes to nothing.
+//! The fuzz targets. Each module has a `run` function that takes the fuzzer's input.
 //!
-//! A run may panic for one reason only: what it was given has broken a promise of the crate it drives. Everything bytes
-//! may say is either refused as a value or served within bounds of memory. `fuzz_targets/` gives these functions to
-//! libFuzzer, and `tests/corpora.rs` runs them over the corpora with a plain `cargo test`.
+//! A target panics only if the crate under test has violated a guarantee: every input must be either rejected with an
+//! error or handled in bounded memory. `fuzz_targets/` passes these functions to libFuzzer, and `tests/corpora.rs` runs
+//! them over the corpora with a plain `cargo test`.
 //!
-//! Checksums would keep a fuzzer out of everything behind them, so that inputs carry a byte of modes that says which of
-//! them to mend (see [`input`]).
+//! Random input almost never has a valid checksum, so a mode byte in the input selects the checksums to repair (see
+//! [`input`]).
 
 #![allow(clippy::disallowed_methods, reason = "fuzzers run on the real machine and are never simulated")]
 
@@ -23,7 +23,7 @@ pub mod segment_recovery;
 pub mod settings;
 mod stored_log;
 
-/// A target: from bytes to nothing.
+/// A target's entry point.
 pub type Run = fn(&[u8]);
 
 /// Every target by name, as in `fuzz_targets/` and `corpus/`.

@@ -1,5 +1,5 @@
-//! What the metadata quorum keeps on disk, and what it sends as opaque bytes: records, requests and responses of the
-//! controller, entries of the Raft log, snapshot files, `quorum-state`.
+//! Fuzzes the decoders of the metadata quorum: records, controller requests and responses, Raft log entries, snapshot
+//! files and `quorum-state`.
 
 use bytes::Bytes;
 use vltava_metadata::codec::{
@@ -34,13 +34,13 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// What was decoded says the same once it is encoded and decoded again. A newer release may have sent more.
+/// A decoded value must survive a round trip. The bytes may differ, because a newer release may send additional fields.
 fn check<T: PartialEq + std::fmt::Debug, E: std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, E>,
     encode: impl Fn(&T) -> Vec<u8>,
 ) {
     let Ok(value) = decode(bytes) else { return };
-    let again = decode(&encode(&value)).expect("what we encoded can be decoded");
-    assert_eq!(again, value, "a value keeps its meaning");
+    let again = decode(&encode(&value)).expect("an encoded value decodes");
+    assert_eq!(again, value, "a round trip preserves the value");
 }

@@ -1,4 +1,4 @@
-//! gRPC messages between nodes, as their bytes come out of a frame: decoded, and made into what this node works with.
+//! Fuzzes the decoding of gRPC messages between nodes, and their conversion to internal types.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! A frame as a client sends it (without its length), for every API at every version: header, body, and of a Produce
-//! request what validation says of its records.
+//! Fuzzes request decoding for every API and version, and the validation of a Produce request's records. The input is a
+//! client's frame without its length prefix.
 
 use std::fmt::Debug;
 
@@ -16,7 +16,7 @@ pub fn run(data: &[u8]) {
         Ok(Incoming::Request { header, body }) => request(&header, body),
         Ok(Incoming::NotBuilt { response, .. }) => {
             let length = response.first_chunk::<4>().expect("a frame has a length");
-            assert_eq!(u32::from_be_bytes(*length) as usize, response.len() - 4, "the length is that of the frame");
+            assert_eq!(u32::from_be_bytes(*length) as usize, response.len() - 4, "the length prefix matches the frame");
         }
         Ok(Incoming::ApiVersionsTooNew { .. }) | Err(_) => {}
     }
@@ -96,13 +96,13 @@ fn request(header: &Header, body: Bytes) {
     }
 }
 
-/// What was decoded says the same once it is encoded and decoded again.
+/// A decoded request must survive a round trip.
 fn check<R: KafkaRequest + KafkaEncode + Debug + PartialEq>(header: &Header, body: Bytes) -> Option<R> {
     let request: R = decode_body(header, body).ok()?;
     let mut encoded = BytesMut::new();
     if request.encode_into(&mut encoded, ApiVersion::new(header.version)).is_ok() {
-        let again: R = decode_body(header, encoded.freeze()).expect("what we encoded can be decoded");
-        assert_eq!(again, request, "a request keeps its meaning");
+        let again: R = decode_body(header, encoded.freeze()).expect("an encoded request decodes");
+        assert_eq!(again, request, "a round trip preserves the request");
     }
     Some(request)
 }

@@ -1,8 +1,8 @@
-//! SASL messages, to servers and to clients: nothing logs in without the password or the issuer's key.
+//! Fuzzes SASL messages to servers and clients. No login may succeed without the password or the issuer's key.
 //!
-//! An input is a digit that selects the receiver, then messages separated by the byte 0xff. So that the fuzzer gets
-//! past what it cannot guess, 0xfe stands for the nonce of the server's challenge, and text between two bytes 0xfd is
-//! encoded in base64url. None of the three occurs in UTF-8.
+//! An input is a digit that selects the receiver, then messages separated by the byte 0xff. Two escapes supply what the
+//! fuzzer cannot guess: 0xfe stands for the nonce of the server's challenge, and text between two 0xfd bytes is encoded
+//! in base64url. None of the three bytes occurs in UTF-8.
 
 use std::io::Write as _;
 use std::sync::LazyLock;
@@ -15,7 +15,7 @@ use vltava_security::sasl::{
     ClientConfig, JaasFile, Login, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step,
 };
 
-/// Keys of each family, whose private halves nobody has.
+/// A public key of each type, without a known private key.
 const KEY_SET: &str = r#"{"keys": [
     {"kty": "RSA", "kid": "r", "n": "AP__", "e": "AQAB"},
     {"kty": "EC", "kid": "c", "crv": "P-256", "x": "AQ", "y": "Ag"},
@@ -96,7 +96,7 @@ async fn serve(config: &ServerConfig, mechanism: Mechanism, messages: &[&[u8]]) 
 
 async fn answer_client(replies: &[&[u8]]) {
     let config = ClientConfig::with_password(Mechanism::Scram(ScramMechanism::Sha256), "alice", "secret");
-    let (mut exchange, _) = config.expect("valid").begin().await.expect("a password is at hand");
+    let (mut exchange, _) = config.expect("valid").begin().await.expect("a password is configured");
     for reply in replies.iter().take(4) {
         assert!(exchange.step(reply).is_err(), "a reply without the client's nonce is refused");
     }

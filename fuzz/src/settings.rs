@@ -1,4 +1,4 @@
-//! `server.properties` and the dynamic configs of topics: every text is settings or an error that says why not.
+//! Fuzzes the parsing of `server.properties` and of dynamic configs. Every input must yield settings or an error.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ pub fn run(data: &[u8]) {
             }
         }
     }
-    // What is printed is read as it was.
+    // Printed properties must parse to the same values.
     let printed: String = given.iter().map(|(name, value)| format!("{}={}\n", escape(name), escape(value))).collect();
     let again: BTreeMap<String, String> = properties::parse(&printed).expect("escaped text can be read");
-    assert_eq!(again, given, "properties keep their meaning");
+    assert_eq!(again, given, "a round trip preserves the properties");
 }
 
-/// Every character by its number.
+/// Writes every character as a Unicode escape.
 fn escape(text: &str) -> String {
     text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! A partition's directory, and what must hold of a log that was opened from one.
+//! Fixtures and checks for the targets that open a log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use vltava_protocol::batch::{BatchBuilder, batches};
 use vltava_storage::{Log, LogConfig, LogOptions, ReadLimits, StorageError};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
-/// In memory where the machine offers that: a run would otherwise wait for a disk, and wear it.
+/// A temporary directory, in memory if possible, so that fuzzing neither waits for a disk nor wears it out.
 pub fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
     let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     made.expect("a temporary directory")
 }
 
-/// Small, so that little input makes indexes and several segments.
+/// Small limits, so that a short input produces index entries and several segments.
 pub fn config() -> Arc<LogConfig> {
     Arc::new(LogConfig { segment_bytes: 2048, index_interval_bytes: 100, ..LogConfig::default() })
 }
@@ -29,8 +29,7 @@ pub fn batch(base_offset: Offset, records: usize) -> Bytes {
     builder.build()
 }
 
-/// Reads the log from its start to its end. Every batch is sound, and comes after the one before; or the log says that
-/// it is corrupt.
+/// Reads the whole log. Every batch must be intact and in offset order, unless the read reports corruption.
 pub fn check_reads(log: &Log) -> Result<Vec<(Offset, Bytes)>, StorageError> {
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     assert!(Offset(0) <= start && start <= log.recovery_point() && log.recovery_point() <= end, "offsets in order");
@@ -46,9 +45,9 @@ pub fn check_reads(log: &Log) -> Result<Vec<(Offset, Bytes)>, StorageError> {
         }
         for batch in batches(&bytes) {
             let batch = batch.expect("reads end with a whole batch");
-            batch.verify_crc().expect("no record leaves unchecked");
+            batch.verify_crc().expect("reads verify every CRC");
             let header = batch.header;
-            assert!(header.last_offset() >= next && header.next_offset() <= end, "a batch at or after what was asked");
+            assert!(header.last_offset() >= next && header.next_offset() <= end, "a batch is in the requested range");
             assert!(found.last().is_none_or(|(last, _)| *last < header.base_offset), "offsets increase");
             next = header.next_offset();
             let position = batch.position;
@@ -58,19 +57,19 @@ pub fn check_reads(log: &Log) -> Result<Vec<(Offset, Bytes)>, StorageError> {
     Ok(found)
 }
 
-/// Asks by time, and whatever comes is within the log.
+/// Every timestamp lookup must return an offset within the log.
 pub fn check_lookups(log: &Log) {
     let reader = log.reader();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     for timestamp in [i64::MIN, -1, 0, 1, 1_750_000_000_000, i64::MAX] {
         if let Ok(Some(found)) = reader.offset_for_timestamp(TimestampMs(timestamp), end) {
-            assert!(start <= found.offset && found.offset < end, "found in the log");
+            assert!(start <= found.offset && found.offset < end, "the offset is within the log");
         }
     }
     let _ = reader.max_timestamp();
 }
 
-/// Opens it again as after a clean shutdown: it is the same log.
+/// A clean shutdown and reopening must not change the log.
 pub fn check_reopening(mut log: Log, directory: &Path, before: &[(Offset, Bytes)]) {
     log.close().expect("closed");
     let options = LogOptions {
@@ -80,8 +79,8 @@ pub fn check_reopening(mut log: Log, directory: &Path, before: &[(Offset, Bytes)
         clean_shutdown: true,
         ..LogOptions::default()
     };
-    let (again, _) = Log::open(directory, config(), options).expect("what was closed can be opened");
-    assert_eq!(again.log_start_offset(), log.log_start_offset(), "the start stays");
-    assert_eq!(again.log_end_offset(), log.log_end_offset(), "the end stays");
-    assert_eq!(check_reads(&again).expect("readable"), before, "the records stay");
+    let (again, _) = Log::open(directory, config(), options).expect("a closed log reopens");
+    assert_eq!(again.log_start_offset(), log.log_start_offset(), "the log start is unchanged");
+    assert_eq!(again.log_end_offset(), log.log_end_offset(), "the log end is unchanged");
+    assert_eq!(check_reads(&again).expect("readable"), before, "the records are unchanged");
 }

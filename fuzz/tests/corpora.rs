@@ -1,6 +1,6 @@
-//! Every input that the fuzzers keep, and every one that ever made them stop, once: on any toolchain, with `cargo test`.
+//! Replays the fuzzers' corpora and past failures with a plain `cargo test`, on any toolchain.
 
-#![allow(clippy::disallowed_methods, reason = "corpora lie on the real machine")]
+#![allow(clippy::disallowed_methods, reason = "the corpora are on the real file system")]
 
 use std::path::{Path, PathBuf};
 
@@ -14,9 +14,9 @@ fn inputs(folder: &str, target: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// `corpus/` is what the fuzzers begin with; `regressions/` holds what was found, named after what went wrong.
+/// `corpus/` holds the fuzzers' starting inputs. `regressions/` holds past failures, each named after its bug.
 #[test]
-fn every_input_is_answered() {
+fn no_saved_input_panics() {
     for (target, run) in TARGETS {
         let inputs = [inputs("corpus", target), inputs("regressions", target)].concat();
         assert!(!inputs.is_empty(), "{target} has a corpus");
