@@ -115,7 +115,7 @@ impl Partition {
             CleaningError::Storage(error) if error.is_full() => {
                 self.disk.read().on_error(error);
                 tracing::warn!(
-                    partition = %self.name, %error, "not enough free space to compact the log; will retry later"
+                    partition = %self.name, %error, "not enough free space to compact the log; will retry"
                 );
                 AfterFailure::TryLater
             }
