@@ -42,7 +42,7 @@ def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory, requ
     project = tmp_path_factory.mktemp("outside")
     [manifest] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/streams.md").read_text(), re.DOTALL)
     head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
-    manifest, replaced = re.subn(r'git = "[^"]+"', f'git = "file://{ROOT}", rev = "{head}"', manifest)
+    manifest, replaced = re.subn(r'path = "[^"]+"', f'git = "file://{ROOT}", rev = "{head}"', manifest)
     assert replaced == 1
     (project / "Cargo.toml").write_text("[workspace]\n" + manifest)
     (project / "src").mkdir()
