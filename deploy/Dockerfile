@@ -2,6 +2,7 @@
 #   docker build -t vltava -f deploy/Dockerfile .
 # The variant with bash, BusyBox and netcat, for Testcontainers, CMD-SHELL health checks and scripts:
 #   docker build -t vltava:shell --target shell -f deploy/Dockerfile .
+# The context has no git history. Add --build-arg VLTAVA_COMMIT=$(git rev-parse --short=7 HEAD) to record the commit.
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
 FROM rust:1.95-slim AS build
@@ -9,6 +10,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends build-essent
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
+ARG VLTAVA_COMMIT
 RUN cargo build --locked --profile dist --package vltava
 RUN deploy/image/assemble target/dist/vltava /image && deploy/image/assemble-shell /shell target/dist/vltava
 
