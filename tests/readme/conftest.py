@@ -10,7 +10,7 @@ from harness.processes import binary, wait_for
 
 
 def pytest_addoption(parser):
-    parser.addoption("--built", action="store_true", help="use VLTAVA_BINARY instead of running `cargo install`")
+    parser.addoption("--built", action="store_true", help="use VLTAVA_BINARY in place of what cargo would build")
 
 
 class Machine:
@@ -31,8 +31,9 @@ class Machine:
 
     def spawn(self, command: str, **options) -> subprocess.Popen:
         print(f"$ {command}")
-        return subprocess.Popen([*self.enter, "bash", "-eo", "pipefail", "-c", command], cwd=self.directory,
-                                env=self.environment, stdin=subprocess.DEVNULL, start_new_session=True, **options)
+        options = {"cwd": self.directory, "env": self.environment, **options}
+        return subprocess.Popen([*self.enter, "bash", "-eo", "pipefail", "-c", command], stdin=subprocess.DEVNULL,
+                                start_new_session=True, **options)
 
     def run(self, command: str, code: int | None = 0) -> str:
         """Returns standard output and standard error. Any exit code is accepted if `code` is None."""
@@ -46,13 +47,13 @@ class Machine:
         assert code in (None, process.returncode), f"exit code {process.returncode}: {command}\n{output}"
         return output
 
-    def start(self, command: str):
+    def start(self, command: str, **options):
         """Leaves a command running, as in a second terminal."""
         assert self.server is None, "the previous server still holds the ports"
         log = self.directory / "server.out"
         with log.open("w") as out:
-            self.server = self.spawn(f"exec {command}", stdout=out)
-        if command.startswith("vltava cluster"):
+            self.server = self.spawn(f"exec {command}", stdout=out, **options)
+        if "cluster" in command.split():
             wait_for("the bootstrap line", lambda: "bootstrap.servers=" in log.read_text(), 90)
 
     def interrupt(self):

@@ -3,15 +3,17 @@
 import os
 import re
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
-from harness.processes import wait_for
+from harness.processes import binary, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 
 #: Other stages of CI run these, or the container suite does.
 RUN_ELSEWHERE = ("cargo test --workspace", "docker ")
+CARGO_RUN = "cargo run --release --"
 
 
 @pytest.fixture
@@ -19,8 +21,14 @@ def type_page(machine, pytestconfig):
     """Runs every `sh` block, and stops the server where the text says "Press Ctrl-C". Returns the output."""
 
     def type_block(block: str) -> str:
-        # Installers need their registries, so they run outside the namespace.
-        if block.startswith("cargo install") and pytestconfig.getoption("built"):
+        # Builds and installers need their registries, so they run outside the namespace.
+        if block.startswith(CARGO_RUN) and pytestconfig.getoption("built"):
+            machine.start(block.replace(CARGO_RUN, f"'{binary().resolve()}'"))
+        elif block.startswith(CARGO_RUN):
+            subprocess.run(["cargo", "build", "--release"], cwd=ROOT, check=True)
+            # The command runs in the checkout, but must leave no data there.
+            machine.start(f"{block.strip()} --data-dir '{machine.directory}/vltava-cluster'", cwd=ROOT, env=os.environ)
+        elif block.startswith("cargo install") and pytestconfig.getoption("built"):
             machine.install_built_binary()
         elif block.startswith("cargo install"):
             environment = {**os.environ, "CARGO_INSTALL_ROOT": str(machine.install_root)}
@@ -60,7 +68,7 @@ def test_the_quick_start(machine, type_page):
     output = type_page("docs/quickstart.md")
     assert "first\nsecond\nthird\n" in output
     assert "first\nsecond\nthird\nfourth\n" in output
-    assert "nothing is damaged" in output
+    assert "no corruption found" in output
     assert "found no log" in machine.run("vltava log verify vltava-cluster/logs/broker-1.log", code=1)
 
 
@@ -76,6 +84,23 @@ def test_health_finds_a_cluster_on_other_ports(machine):
     for command in ("vltava health", "cd /; vltava health --data-dir ~/vltava-cluster"):
         assert machine.run(command) == "broker 1 (127.0.0.1:7002): live\n"
     machine.run("vltava health --address localhost:9644", code=1)
+
+
+def test_the_version_and_the_commit_are_printed_logged_and_published(machine):
+    machine.install_built_binary()
+    release = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    [(version, commit)] = re.findall(r"^vltava (\S+) \((\S+)\)$", machine.run("vltava --version"))
+    assert version == release
+    assert f"\n## {release}\n" in (ROOT / "CHANGELOG.md").read_text()
+    assert f'appVersion: "{release}"' in (ROOT / "deploy/helm/vltava/Chart.yaml").read_text()
+
+    machine.start("vltava cluster --brokers 1 --base-port 7000")
+    log = machine.directory / "vltava-cluster/logs/broker-1.log"
+    wait_for("the start-up line", lambda: f"vltava {version} ({commit}) starts as node 1" in log.read_text())
+    scrape = "import urllib.request as r; print(r.urlopen('http://127.0.0.1:7002/metrics').read().decode())"
+    metrics = machine.run(f'python3 -c "{scrape}"')
+    assert f'vltava_build_info{{version="{version}"}} 1' in metrics
+    assert f'vltava_commit_info{{commit="{commit}"}} 1' in metrics
 
 
 def test_tools_do_not_wait_for_a_broker_that_is_not_running(machine):
@@ -97,6 +122,6 @@ def test_tools_do_not_wait_for_a_broker_that_is_not_running(machine):
 
 
 def test_links_resolve():
-    for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md")):
+    for page in (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")):
         for target in re.findall(r"\]\((?!https?:)([^)#]+)", page.read_text()):
             assert (page.parent / target).exists(), f"{page.name}: {target}"
