@@ -35,4 +35,4 @@ def test_a_large_group_expires_while_the_broker_takes_writes(make_cluster):
             return requests.retried(lambda: requests.consumer_group_state(connection, "group")) == "Empty"
 
         wait_for("all members to expire", is_empty, 120)
-    assert "a coordinator's records were not written" not in broker.log_text()
+    assert "cannot append a coordinator's records" not in broker.log_text()

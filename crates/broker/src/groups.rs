@@ -1,6 +1,7 @@
 //! The group coordinators of this broker: one shard for each partition of `__consumer_offsets` that it leads.
 //!
-//! [`GroupCoordinators`] takes each request to the shard that holds its group, and reports deleted topics to all shards.
+//! [`GroupCoordinators`] routes each request to the shard that owns its group, and reports deleted topics to all
+//! shards.
 
 pub mod lag;
 pub(crate) mod settings;
@@ -33,7 +34,7 @@ use crate::config::BrokerConfig;
 use crate::replica_manager::ReplicaManager;
 use crate::shards::log::{Marker, Transaction};
 use crate::shards::set::ShardSet;
-use crate::shards::shard::{Asker, ShardOptions};
+use crate::shards::shard::{ShardHandle, ShardOptions};
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
 /// All groups whose coordinator is this broker.
@@ -41,7 +42,7 @@ pub struct GroupCoordinators {
     shards: Arc<ShardSet<GroupService>>,
 }
 
-/// Takes the answer of one kind out of a shard's; another kind would be our own mistake.
+/// Extracts the expected variant from a shard's response. Any other variant is a bug.
 macro_rules! expect_response {
     ($outcome:expr, $kind:ident) => {
         expect_response!($outcome, ServiceResponse::Classic(GroupResponse::$kind(response)) => response)
@@ -49,13 +50,13 @@ macro_rules! expect_response {
     ($outcome:expr, $pattern:pat => $response:ident) => {
         $outcome.map(|response| match response {
             $pattern => $response,
-            other => unreachable!("a request of one kind was answered with another: {other:?}"),
+            other => unreachable!("the group coordinator returned the wrong kind of response: {other:?}"),
         })
     };
 }
 
 impl GroupCoordinators {
-    /// Starts to follow the replica manager's images. Ends with it.
+    /// Starts and stops shards as the replica manager's images change, until the replica manager is dropped.
     #[must_use]
     pub fn start(
         config: &BrokerConfig,
@@ -75,7 +76,7 @@ impl GroupCoordinators {
             move |_, _, shard| report_deleted_topics(shard, &images)
         };
         let shards = ShardSet::start(CONSUMER_OFFSETS_TOPIC, config.node_id, options, replicas, new_service, started);
-        task::spawn(task::vital("topic deletions", watch_topic_deletions(Arc::downgrade(&shards), images)));
+        task::spawn(task::critical("topic deletions", watch_topic_deletions(Arc::downgrade(&shards), images)));
         Arc::new(Self { shards })
     }
 
@@ -93,7 +94,8 @@ impl GroupCoordinators {
 
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Outcome<HeartbeatResponse> {
         let shard = self.shards.shard_of(&request.group_id)?;
-        // A broker that is cut off for a while and goes on to coordinate must not have expired its members meanwhile.
+        // Served even without a lease. A broker that is isolated briefly and remains the coordinator must not expire
+        // its members in the meantime.
         let event = move |token| Classic(GroupEvent::Heartbeat { token, request });
         expect_response!(shard.ask_even_if_replaced(event).await, Heartbeat)
     }
@@ -201,7 +203,7 @@ impl GroupCoordinators {
         )
     }
 
-    /// Groups by the partition that holds them; each part has an outcome of its own.
+    /// Splits the groups by their partition of `__consumer_offsets`, and returns one outcome for each part.
     pub async fn describe_groups(
         &self,
         version: i16,
@@ -222,15 +224,15 @@ impl GroupCoordinators {
         outcomes.into_iter().map(|(ids, outcome)| (ids, expect_response!(outcome, DeleteGroups))).collect()
     }
 
-    /// All groups here; an error if some cannot be told yet.
+    /// Lists the groups of all local shards. Fails while a shard is loading.
     pub async fn list_groups(
         &self,
         states_filter: Vec<String>,
         types_filter: Vec<String>,
     ) -> Outcome<Vec<ListedGroup>> {
-        let asked = self.shards.askers().into_iter().map(|asker| {
+        let asked = self.shards.handles().into_iter().map(|handle| {
             let (states_filter, types_filter) = (states_filter.clone(), types_filter.clone());
-            asker.ask_even_if_replaced(move |token| {
+            handle.ask_even_if_replaced(move |token| {
                 Classic(GroupEvent::ListGroups { token, states_filter, types_filter })
             })
         });
@@ -238,7 +240,7 @@ impl GroupCoordinators {
         for outcome in join_all(asked).await {
             match expect_response!(outcome, ListGroups) {
                 Ok(listed) => groups.extend(listed),
-                // It has moved to another broker, which the client asks as well.
+                // The shard has moved to another broker, which the client also queries.
                 Err(ErrorCode::NotCoordinator) => {}
                 Err(error) => return Err(error),
             }
@@ -246,15 +248,15 @@ impl GroupCoordinators {
         Ok(groups)
     }
 
-    /// What is committed to the groups here, up to so many offsets. Groups that are being loaded are left out.
+    /// Returns up to `limit` committed offsets of the local groups. Skips shards that are loading.
     pub async fn committed_offsets(&self, limit: usize) -> CommittedOffsets {
         let mut committed = CommittedOffsets::default();
-        for asker in self.shards.askers() {
+        for handle in self.shards.handles() {
             let limit = limit - committed.offsets.len();
-            let outcome = asker.ask(move |token| Classic(GroupEvent::CommittedOffsets { token, limit })).await;
-            if let Ok(told) = expect_response!(outcome, CommittedOffsets) {
-                committed.offsets.extend(told.offsets);
-                committed.untold += told.untold;
+            let outcome = handle.ask(move |token| Classic(GroupEvent::CommittedOffsets { token, limit })).await;
+            if let Ok(offsets) = expect_response!(outcome, CommittedOffsets) {
+                committed.offsets.extend(offsets.offsets);
+                committed.untold += offsets.untold;
             }
         }
         committed
@@ -267,14 +269,14 @@ async fn watch_topic_deletions(shards: Weak<ShardSet<GroupService>>, mut images:
         let image = Arc::clone(&images.borrow_and_update());
         let Some(shards) = shards.upgrade() else { return };
         if has_lost_topics(&previous, &image) {
-            shards.askers().into_iter().for_each(|shard| report_deleted_topics(shard, &images));
+            shards.handles().into_iter().for_each(|shard| report_deleted_topics(shard, &images));
         }
         previous = image;
     }
 }
 
-/// Has a shard drop the offsets of deleted topics. Does not wait, because a loading shard takes no events.
-fn report_deleted_topics(shard: Asker<GroupService>, images: &watch::Receiver<Arc<ClusterImage>>) {
+/// Makes a shard delete the offsets of deleted topics. Does not wait, because a loading shard takes no events.
+fn report_deleted_topics(shard: ShardHandle<GroupService>, images: &watch::Receiver<Arc<ClusterImage>>) {
     let exists = topic_exists(images.clone());
     task::spawn(shard.tell(Classic(GroupEvent::TopicsDeleted { exists })));
 }
@@ -284,8 +286,8 @@ fn has_lost_topics(previous: &ClusterImage, image: &ClusterImage) -> bool {
     image.topic_ids.changes_since(&previous.topic_ids).any(|change| change.before.is_some())
 }
 
-/// By id where one is known; offsets that Kafka stored before 4.1 name their topic only. Looks at the image of the moment
-/// at which it is asked: an older one lacks topics that were committed to since.
+/// Looks a topic up by id if there is one; offsets that Kafka stored before 4.1 have only a name. Each call reads the
+/// current image, because an older one may lack a new topic that already has committed offsets.
 fn topic_exists(images: watch::Receiver<Arc<ClusterImage>>) -> TopicExists {
     Arc::new(move |name, topic_id| {
         let image = images.borrow();

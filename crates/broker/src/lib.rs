@@ -1,10 +1,11 @@
 //! The broker: listeners, request paths, coordinator shells.
 //!
-//! Everything that a client touches. [`server`] accepts connections and [`api`] answers requests, one file per API. A
-//! request takes one cluster image at its start and uses it to the end. The quorum is reached through
-//! [`controller::Controller`] only.
+//! [`server`] accepts client connections and [`api`] handles their requests, with one file per API. A request takes one
+//! cluster image at its start and uses it to the end. The broker reaches the quorum only through
+//! [`controller::Controller`].
 
 pub mod api;
+mod compat;
 mod fetch;
 pub mod groups;
 pub mod lifecycle;
@@ -42,7 +43,7 @@ use crate::fetch::sessions::FetchSessions;
 use crate::fetch::unsent_records::UnsentRecords;
 use crate::groups::GroupCoordinators;
 use crate::groups::lag::GroupLags;
-use crate::lifecycle::fenced_lately::FencedLately;
+use crate::lifecycle::recently_fenced::RecentlyFenced;
 use crate::metrics::Metrics;
 use crate::network::connection::LargeFrames;
 use crate::producer_ids::ProducerIds;
@@ -51,11 +52,11 @@ use crate::replica_manager::ReplicaManager;
 use crate::topic_creation::TopicCreation;
 use crate::transactions::TransactionCoordinators;
 
-/// How long a client is kept waiting at most until this broker has applied what was decided. On a slow disk a thousand logs
-/// take longer than the client waits: it would ask once more, and be told that its topic exists.
-const APPLYING_PATIENCE: Duration = Duration::from_secs(2);
+/// The longest that a response waits for this broker to apply a committed change. On a slow disk, creating a thousand
+/// logs outlasts the client's timeout. The client would then retry and get TOPIC_ALREADY_EXISTS.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One running broker: what its request handlers share.
+/// The state that the request handlers of one broker share.
 pub struct Broker {
     pub node_id: BrokerId,
     pub config: Arc<BrokerConfig>,
@@ -72,7 +73,7 @@ pub struct Broker {
     authorizer: Option<Authorizer>,
     /// Whether administrative changes go to the audit log.
     is_audited: bool,
-    fenced_lately: FencedLately,
+    recently_fenced: RecentlyFenced,
     fetch_sessions: Mutex<FetchSessions>,
     producer_ids: ProducerIds,
     transactions: TransactionCoordinators,
@@ -86,7 +87,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A broker over replicas that are open; [`server::Server::open`] lets clients in. Must be called on a runtime.
+    /// Creates a broker whose logs are already open. [`server::Server::open`] starts serving clients. Must be called on
+    /// a Tokio runtime.
     #[must_use]
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Arc<Self> {
         let authorizer = api::access::configured_authorizer(&config);
@@ -98,7 +100,7 @@ impl Broker {
             transactions: TransactionCoordinators::start(broker.clone(), &config, &replicas),
             group_lags: GroupLags::default(),
             images: controller.images(),
-            fenced_lately: FencedLately::start(controller.images()),
+            recently_fenced: RecentlyFenced::start(controller.images()),
             quotas: Quotas::new(&config),
             unsent_records: UnsentRecords::default(),
             request_memory: RequestMemory::new(config.values().size("vltava.request.max.memory.bytes")),
@@ -115,7 +117,7 @@ impl Broker {
             metrics: Metrics::default(),
             producer_ids: ProducerIds::default(),
         });
-        task::spawn(group_lag::keep_looking(Arc::downgrade(&broker)));
+        task::spawn(group_lag::refresh_periodically(Arc::downgrade(&broker)));
         broker
     }
 
@@ -131,7 +133,7 @@ impl Broker {
         &self.counters
     }
 
-    /// Asks the active controller; no answer in `timeout` is REQUEST_TIMED_OUT, and the outcome is then unknown.
+    /// Calls the active controller. Fails with REQUEST_TIMED_OUT after `timeout`; the request may still take effect.
     pub async fn ask_controller(
         &self,
         request: ControllerRequest,
@@ -141,16 +143,18 @@ impl Broker {
         self.controller.call(request, deadline).await.map_err(|_unavailable| ErrorCode::RequestTimedOut)
     }
 
-    /// Waits until this broker has applied an image that satisfies `condition`, for a moment and no longer than until
-    /// `deadline`: a client that was told of a change finds it in the next Metadata answer of the same broker, and can
-    /// produce to what this broker leads of it.
+    /// Waits until this broker has applied an image that satisfies `condition`, for at most two seconds and not past
+    /// `deadline`.
+    ///
+    /// Handlers call this before they acknowledge a change. The client then sees the change in this broker's next
+    /// Metadata response, and can produce to the new partitions that this broker leads.
     pub async fn wait_for_image(
         &self,
         deadline: Instant,
         mut condition: impl FnMut(&ClusterImage) -> bool,
     ) -> Option<Arc<ClusterImage>> {
         let mut images = self.replicas.applied_images();
-        let deadline = deadline.min(Instant::now() + APPLYING_PATIENCE);
+        let deadline = deadline.min(Instant::now() + APPLY_TIMEOUT);
         let found = tokio::time::timeout_at(deadline, images.wait_for(|image| condition(image))).await;
         found.ok()?.ok().map(|image| Arc::clone(&image))
     }

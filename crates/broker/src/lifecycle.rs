@@ -1,13 +1,17 @@
-//! This broker's standing with the controller: registration, heartbeats, fencing, controlled shutdown.
+//! This broker's session with the controller: registration, heartbeats, fencing and controlled shutdown.
 //!
-//! A broker registers once its logs are open, and is fenced until the controller knows that it has applied its own
-//! registration. From then on heartbeats keep its session: each one that is answered lets it last a session's length
-//! from when the heartbeat was sent, since the controller's clock for it started no earlier. When the session runs out,
-//! the controller may have given the partitions to others, so that the broker stops serving by itself (trap 15). When the
-//! controller does not know it any more, it registers again.
+//! A broker registers once its logs are open. The controller keeps it fenced until a heartbeat shows that it has
+//! applied its own registration. If the controller no longer knows the registration, the broker registers again.
+//!
+//! Once the session has expired, the controller may elect other leaders, so the broker must have stopped serving by
+//! then. It serves only while it holds a lease:
+//! - A heartbeat response extends the lease to one session timeout after the heartbeat was *sent*. The controller
+//!   started its own timer no earlier, so the lease never outlasts the session.
+//! - The extension takes effect only after the replicas have taken their roles from all metadata that the controller
+//!   had decided when it responded. A broker that is slow to learn of an election thus cannot keep leading.
 
-pub(crate) mod fenced_lately;
 mod full_disks;
+pub(crate) mod recently_fenced;
 #[cfg(test)]
 mod tests;
 
@@ -28,30 +32,30 @@ use crate::config::{BrokerConfig, LifecycleSettings, Listener};
 use crate::controller::Controller;
 use crate::replica_manager::ReplicaManager;
 
-/// The pause before a refused registration is repeated: an earlier run of this broker may still count as alive.
+/// The backoff after a rejected registration. The session of this broker's previous run may not have expired yet.
 const REGISTRATION_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long one attempt to register may take.
-const REGISTRATION_DEADLINE: Duration = Duration::from_secs(5);
+/// The timeout of one registration attempt.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Heartbeats come faster while something is waited for: to be unfenced, or to be allowed to go.
-const IMPATIENT_INTERVAL: Duration = Duration::from_millis(50);
+/// The heartbeat interval while the broker waits to be unfenced or to be allowed to shut down.
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Where a broker stands.
+/// The lifecycle state of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
     /// Not registered yet.
     Starting,
-    /// Registered; clients are not sent here.
+    /// Registered, but not advertised to clients.
     Fenced,
     Running,
-    /// Leadership is moving away.
+    /// The controller is moving leadership to other brokers.
     ShuttingDown,
-    /// The controller expects nothing more of this broker.
+    /// Controlled shutdown is complete.
     Stopped,
 }
 
-/// Keeps this broker's standing until it is dropped.
+/// Maintains this broker's registration and session until it is dropped.
 pub struct Lifecycle {
     settings: LifecycleSettings,
     wants_shutdown: watch::Sender<bool>,
@@ -82,7 +86,7 @@ impl Lifecycle {
         let mut lifecycle =
             Self::start_with(config.lifecycle.clone(), Arc::clone(controller), Arc::clone(replicas), registration);
         let reports = full_disks::report(config.node_id, Arc::clone(controller), Arc::clone(replicas));
-        lifecycle.tasks.push(task::spawn(task::vital("full disk reports", reports)));
+        lifecycle.tasks.push(task::spawn(task::critical("full disk reports", reports)));
         lifecycle
     }
 
@@ -103,20 +107,20 @@ impl Lifecycle {
             state: state_sender,
             is_serving: false,
             heartbeats: 0,
-            heard_at: Instant::now(),
-            unproven: None,
+            acknowledged_at: Instant::now(),
+            pending_lease: None,
         };
-        Self { settings, wants_shutdown, state, tasks: vec![task::spawn(task::vital("lifecycle", session.run()))] }
+        Self { settings, wants_shutdown, state, tasks: vec![task::spawn(task::critical("lifecycle", session.run()))] }
     }
 
-    /// Where this broker stands, and every change of it.
+    /// Watches the broker's state.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<BrokerState> {
         self.state.clone()
     }
 
-    /// Moves leadership away and waits until the controller lets this broker go (trap 30), as long as the settings
-    /// allow. Returns whether it did.
+    /// Requests a controlled shutdown and waits, up to the configured timeout, until the controller has moved
+    /// leadership away and approved it. Returns whether the shutdown was approved.
     pub async fn shut_down(&self) -> bool {
         if !self.settings.controlled_shutdown {
             return false;
@@ -127,11 +131,11 @@ impl Lifecycle {
         }
         self.wants_shutdown.send_replace(true);
         let stopped = state.wait_for(|state| *state == BrokerState::Stopped);
-        let is_released = matches!(timeout(self.settings.controlled_shutdown_timeout, stopped).await, Ok(Ok(_)));
-        if !is_released {
-            tracing::warn!("leadership has not moved away in time; the broker leaves without waiting any longer");
+        let is_approved = matches!(timeout(self.settings.controlled_shutdown_timeout, stopped).await, Ok(Ok(_)));
+        if !is_approved {
+            tracing::warn!("controlled shutdown timed out before leadership moved; shutting down anyway");
         }
-        is_released
+        is_approved
     }
 }
 
@@ -143,23 +147,23 @@ impl Drop for Lifecycle {
     }
 }
 
-/// What the lifecycle has to know of and tell to the broker's replicas.
+/// The part of the replica manager that the lifecycle uses.
 trait Replicas: Send + Sync + 'static {
     fn on_registered(&self, broker_epoch: BrokerEpoch);
     fn set_fenced(&self, fenced: bool);
     fn extend_lease(&self, end: Instant);
-    /// Images, each after it is in force who leads and who follows.
+    /// Publishes each image once the replicas have taken their leader and follower roles from it.
     fn assigned_images(&self) -> watch::Receiver<Arc<ClusterImage>>;
-    /// Up to where all that the metadata says is in force, with the logs that it takes.
+    /// The offset of the last image that is fully applied, including the creation of its logs.
     fn applied(&self) -> MetadataOffset;
     fn offline_log_dirs(&self) -> Vec<DirectoryId>;
-    /// Rung when a replica stops working or works again, or an election waits for how far its log reaches.
+    /// Notified when a replica goes offline or comes back, or when an election needs its log end offset.
     fn offline_changed(&self) -> Arc<Notify>;
     /// Partitions of the applied image that have no working log here.
     fn offline_partitions(&self) -> Vec<TopicPartition>;
-    /// The controller knows of these, by a heartbeat that it has answered.
+    /// Called when the controller has acknowledged a heartbeat that reported `partitions` as offline.
     fn on_offline_known(&self, partitions: &[TopicPartition], decided: MetadataOffset);
-    /// How far logs reach that an election waits for.
+    /// The log ends that pending elections need.
     fn log_ends(&self) -> Vec<LogEnd>;
 }
 
@@ -213,22 +217,23 @@ struct Session<R> {
     registration: RegisterBroker,
     shutdown_wanted: watch::Receiver<bool>,
     state: watch::Sender<BrokerState>,
-    /// The last answer said that clients may be served, and the session has not run out since.
+    /// The last response unfenced the broker, and the session has not expired since.
     is_serving: bool,
     /// How many heartbeats were sent.
     heartbeats: i64,
-    /// When the last answered heartbeat was sent. The controller's clock for this session started no earlier.
-    heard_at: Instant,
-    /// How long clients may be served once so much of the metadata is in force.
-    unproven: Option<(MetadataOffset, Instant)>,
+    /// When the last acknowledged request was sent. The controller's session timer started no earlier.
+    acknowledged_at: Instant,
+    /// A lease extension that takes effect once roles are assigned up to this metadata offset, and the new end of the
+    /// lease.
+    pending_lease: Option<(MetadataOffset, Instant)>,
 }
 
-/// Why heartbeats ended.
+/// Why the heartbeat loop ended.
 enum Ended {
     /// The controller does not know this registration.
     Unknown,
     /// Controlled shutdown is complete.
-    Released,
+    ShutdownApproved,
 }
 
 impl<R: Replicas> Session<R> {
@@ -236,12 +241,14 @@ impl<R: Replicas> Session<R> {
         loop {
             let broker_epoch = self.register().await;
             self.replicas.on_registered(broker_epoch);
-            // Within this process nothing is lost, so a later registration continues this one.
+            // No log data is lost while the process runs, so a later registration continues this broker epoch.
             self.registration.previous_broker_epoch = broker_epoch;
             self.set_state(BrokerState::Fenced);
-            match self.keep(broker_epoch).await {
-                Ended::Unknown => tracing::warn!(%broker_epoch, "the controller does not know this broker any more"),
-                Ended::Released => {
+            match self.send_heartbeats(broker_epoch).await {
+                Ended::Unknown => {
+                    tracing::warn!(%broker_epoch, "the controller no longer knows this broker; registering again")
+                }
+                Ended::ShutdownApproved => {
                     self.set_state(BrokerState::Stopped);
                     return;
                 }
@@ -250,35 +257,35 @@ impl<R: Replicas> Session<R> {
     }
 
     async fn register(&mut self) -> BrokerEpoch {
-        let mut last_refusal = None;
+        let mut last_error = None;
         loop {
             let cluster_id = self.controller.images().borrow().cluster_id.clone();
             let request = RegisterBroker { cluster_id, ..self.registration.clone() };
             let sent_at = Instant::now();
             let request = ControllerRequest::RegisterBroker(request);
-            match self.controller.call(request, sent_at + REGISTRATION_DEADLINE).await {
+            match self.controller.call(request, sent_at + REGISTRATION_TIMEOUT).await {
                 Ok(ControllerResponse::RegisterBroker(Ok(broker_epoch))) => {
                     tracing::info!(%broker_epoch, "registered with the controller");
-                    // A registration begins fenced.
-                    self.heard(sent_at, true, MetadataOffset::default());
+                    // A newly registered broker is fenced.
+                    self.on_acknowledged(sent_at, true, MetadataOffset::default());
                     return broker_epoch;
                 }
-                Ok(ControllerResponse::RegisterBroker(Err(refusal))) => {
-                    if last_refusal.as_ref() != Some(&refusal) {
-                        let ControllerError { code, message } = &refusal;
-                        tracing::warn!(%code, message, "the controller refuses the registration for now");
+                Ok(ControllerResponse::RegisterBroker(Err(error))) => {
+                    if last_error.as_ref() != Some(&error) {
+                        let ControllerError { code, message } = &error;
+                        tracing::warn!(%code, message, "the controller rejected the registration; retrying");
                     }
-                    last_refusal = Some(refusal);
+                    last_error = Some(error);
                 }
-                Ok(other) => tracing::error!(?other, "the controller answered another question"),
+                Ok(other) => tracing::error!(?other, "the controller returned the wrong kind of response"),
                 Err(unavailable) => tracing::info!(%unavailable, "not registered yet"),
             }
             sleep(REGISTRATION_RETRY_INTERVAL).await;
         }
     }
 
-    /// Sends heartbeats as long as this registration stands.
-    async fn keep(&mut self, broker_epoch: BrokerEpoch) -> Ended {
+    /// Sends heartbeats until the registration is lost or controlled shutdown completes.
+    async fn send_heartbeats(&mut self, broker_epoch: BrokerEpoch) -> Ended {
         let mut assigned = self.replicas.assigned_images();
         let offline_changed = self.replicas.offline_changed();
         let mut leader = self.controller.leader();
@@ -295,7 +302,7 @@ impl<R: Replicas> Session<R> {
             match self.send(heartbeat, sent_at, &mut assigned).await {
                 Some(Ok(reply)) => {
                     if wants_shutdown && reply.should_shut_down {
-                        return Ended::Released;
+                        return Ended::ShutdownApproved;
                     }
                     if !wants_shutdown {
                         self.set_state(if reply.is_fenced { BrokerState::Fenced } else { BrokerState::Running });
@@ -305,25 +312,26 @@ impl<R: Replicas> Session<R> {
                     code: ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered,
                     ..
                 })) => {
-                    return if wants_shutdown { Ended::Released } else { Ended::Unknown };
+                    return if wants_shutdown { Ended::ShutdownApproved } else { Ended::Unknown };
                 }
                 Some(Err(ControllerError { code, message })) => {
-                    tracing::warn!(%code, message, "a heartbeat was refused");
+                    tracing::warn!(%code, message, "the controller rejected a heartbeat");
                 }
                 None => {}
             }
-            let is_impatient = *self.state.borrow() != BrokerState::Running;
-            let pause = if is_impatient { IMPATIENT_INTERVAL } else { self.settings.heartbeat_interval };
+            let is_waiting = *self.state.borrow() != BrokerState::Running;
+            let pause = if is_waiting { FAST_HEARTBEAT_INTERVAL } else { self.settings.heartbeat_interval };
             let mut pause = pin!(sleep_until(sent_at + pause));
-            // Leadership has to move. Others may fail with it: they are told together.
+            // Report an offline replica early, so that its leadership moves. The short delay batches replicas that fail
+            // together.
             let mut has_offline = pin!(async {
                 offline_changed.notified().await;
-                sleep(IMPATIENT_INTERVAL).await;
+                sleep(FAST_HEARTBEAT_INTERVAL).await;
             });
             loop {
                 tokio::select! {
                     biased;
-                    Ok(()) = assigned.changed(), if self.unproven.is_some() => {
+                    Ok(()) = assigned.changed(), if self.pending_lease.is_some() => {
                         let offset = assigned.borrow_and_update().offset;
                         self.on_assigned(offset);
                         continue;
@@ -331,7 +339,8 @@ impl<R: Replicas> Session<R> {
                     // An error means that this broker is being dropped.
                     _ = self.shutdown_wanted.changed() => {}
                     () = &mut has_offline => {}
-                    // A new controller knows nothing of this broker yet, and may have given it little time.
+                    // A new controller has had no heartbeat from this broker yet, and may have given it a short
+                    // session.
                     Ok(()) = leader.changed() => {}
                     () = &mut pause => {}
                 }
@@ -344,7 +353,7 @@ impl<R: Replicas> Session<R> {
         let broker_id = self.registration.broker_id;
         let want_fence = self.is_stuck();
         if want_fence && self.is_serving {
-            tracing::warn!("what the controller has decided does not come into force here: others are to lead");
+            tracing::warn!("this broker has not applied the latest metadata within its lease; asking to be fenced");
         }
         self.heartbeats += 1;
         Heartbeat {
@@ -360,9 +369,10 @@ impl<R: Replicas> Session<R> {
         }
     }
 
-    /// Sends a heartbeat and waits for its answer, not without noticing that the session has run out. `None` if there
-    /// was no answer. A late one is worth waiting for as long as it extends the session: where the quorum's disks are slow, all
-    /// may be late.
+    /// Sends a heartbeat and returns the response, or `None` if there was none. Handles session expiry while it waits.
+    ///
+    /// It waits a full session timeout, because a response within that time still extends the session. If the quorum's
+    /// disks are slow, every response may be late.
     async fn send(
         &mut self,
         heartbeat: Heartbeat,
@@ -374,70 +384,73 @@ impl<R: Replicas> Session<R> {
         let deadline = sent_at + self.settings.session_timeout;
         let mut call = controller.call(ControllerRequest::Heartbeat(heartbeat), deadline);
         let response = loop {
-            let runs_out_at = self.heard_at + self.settings.session_timeout;
+            let expires_at = self.acknowledged_at + self.settings.session_timeout;
             tokio::select! {
                 biased;
                 response = &mut call => break response,
-                Ok(()) = assigned.changed(), if self.unproven.is_some() => {
+                Ok(()) = assigned.changed(), if self.pending_lease.is_some() => {
                     let offset = assigned.borrow_and_update().offset;
                     self.on_assigned(offset);
                 }
-                () = sleep_until(runs_out_at), if self.is_serving => self.lose_session(),
+                () = sleep_until(expires_at), if self.is_serving => self.on_session_expired(),
             }
         };
         match response {
             Ok(ControllerResponse::Heartbeat(reply)) => {
                 if let Ok(reply) = &reply {
-                    self.heard(sent_at, reply.is_fenced, reply.decided);
+                    self.on_acknowledged(sent_at, reply.is_fenced, reply.decided);
                     self.replicas.on_offline_known(&offline, reply.decided);
                 }
                 Some(reply)
             }
             Ok(other) => {
-                tracing::error!(?other, "the controller answered another question");
+                tracing::error!(?other, "the controller returned the wrong kind of response");
                 None
             }
             Err(_unavailable) => {
-                if self.is_serving && self.heard_at.elapsed() >= self.settings.session_timeout {
-                    self.lose_session();
+                if self.is_serving && self.acknowledged_at.elapsed() >= self.settings.session_timeout {
+                    self.on_session_expired();
                 }
                 None
             }
         }
     }
 
-    /// The controller answered what was sent at `sent_at`: the session lasts from there, here and, as soon as what was
-    /// `decided` until then is in force here, for whoever serves. Who hears late of an election is a leader no longer than from the
-    /// last heartbeat before it (trap 15).
-    fn heard(&mut self, sent_at: Instant, is_fenced: bool, decided: MetadataOffset) {
-        // Whom the controller has fenced leads nothing any more, whatever the last image said (trap 15). Said first, so
-        // that a session which had run out does not serve for a moment.
+    /// Handles the controller's response to a request sent at `sent_at`, from which the session now runs.
+    ///
+    /// The lease is extended only once roles are assigned up to the `decided` offset. A deposed leader that is slow to
+    /// apply an election thus keeps only the lease of its last heartbeat before that election.
+    fn on_acknowledged(&mut self, sent_at: Instant, is_fenced: bool, decided: MetadataOffset) {
+        // A fenced broker must not lead, whatever its last image says. Set this before extending the lease, or a broker
+        // whose session had expired would serve briefly.
         self.replicas.set_fenced(is_fenced);
         self.is_serving = !is_fenced;
-        self.heard_at = sent_at;
+        self.acknowledged_at = sent_at;
         let assigned = self.replicas.assigned_images().borrow().offset;
         self.on_assigned(assigned);
-        // One that waits already is nearer to being proven.
-        self.unproven.get_or_insert((decided, sent_at + self.settings.session_timeout));
+        // Keep an older pending extension: its offset is reached sooner.
+        self.pending_lease.get_or_insert((decided, sent_at + self.settings.session_timeout));
         self.on_assigned(assigned);
     }
 
     fn on_assigned(&mut self, offset: MetadataOffset) {
-        if let Some((_, end)) = self.unproven.take_if(|(decided, _)| *decided <= offset) {
+        if let Some((_, end)) = self.pending_lease.take_if(|(decided, _)| *decided <= offset) {
             self.replicas.extend_lease(end);
         }
     }
 
-    /// Whether this broker serves nobody though the controller hears it: a disk hangs, say, while a new log is created there.
-    /// After the lease has run out it has the time of one more answered heartbeat: a process that was stopped, or has just found
-    /// the next controller, may be about to catch up.
+    /// Whether the lease has expired although heartbeats succeed, for example because a disk hangs while a log is
+    /// created.
+    ///
+    /// This becomes true only with the first acknowledged heartbeat after the lease ends. A process that was paused, or
+    /// has just found the new controller, may be about to catch up.
     fn is_stuck(&self) -> bool {
-        self.unproven.is_some_and(|(_, end)| end <= self.heard_at)
+        self.pending_lease.is_some_and(|(_, end)| end <= self.acknowledged_at)
     }
 
-    /// Those who serve know by the end of the lease.
-    fn lose_session(&mut self) {
-        tracing::warn!("no heartbeat was answered for the length of the session: clients are not served");
+    /// The replicas need no notification: they stop serving when the lease ends.
+    fn on_session_expired(&mut self) {
+        tracing::warn!("no heartbeat was acknowledged within the session timeout; no longer serving clients");
         self.is_serving = false;
         if *self.state.borrow() == BrokerState::Running {
             self.set_state(BrokerState::Fenced);
@@ -447,7 +460,7 @@ impl<R: Replicas> Session<R> {
     fn set_state(&self, state: BrokerState) {
         let changed = self.state.send_if_modified(|current| std::mem::replace(current, state) != state);
         if changed {
-            tracing::info!(?state, "the broker's standing changed");
+            tracing::info!(?state, "broker state changed");
         }
     }
 }

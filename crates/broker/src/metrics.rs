@@ -1,7 +1,7 @@
-//! What a broker counts and times while it works. What it merely *is* at a moment (offsets, leadership, sizes) is not
-//! kept here: whoever publishes metrics reads it when asked.
+//! The counters and histograms of a broker. Gauges (offsets, leadership, sizes) are not stored here; the metrics
+//! endpoint reads them at each scrape.
 //!
-//! Bounded: labels are API names, of which there are about sixty, and names of listeners and SASL mechanisms.
+//! Label cardinality is bounded: about sixty API names, the listener names and the SASL mechanisms.
 
 mod counters;
 
@@ -20,12 +20,12 @@ pub use counters::{Counters, ListenerCounters, TopicCounter, TopicCounts};
 /// Shared by all connections of one broker. Cheap to clone: clones count together.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    /// From the last byte of a request to its answer being ready to be written, in seconds. Waiting that the client asked
-    /// for (long polls, acknowledgements of replicas, rebalances) is part of it.
+    /// Seconds from the last byte of a request until its response is ready to be written. Includes waits that the
+    /// client requested: long polls, replica acknowledgements and rebalances.
     pub request_duration: Family<ApiLabel, Histogram>,
 }
 
-/// Which API.
+/// The API name as a label.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ApiLabel {
     pub api: &'static str,
@@ -48,7 +48,7 @@ pub(crate) enum LoginOutcome {
     Success,
     Reauthenticated,
     Failure,
-    /// A request came after the end of its session.
+    /// A request arrived after its SASL session had expired.
     Expired,
 }
 

@@ -8,6 +8,6 @@ use tokio::sync::watch;
 
 /// Completes when the server stops.
 async fn stopped(stopping: &mut watch::Receiver<bool>) {
-    // An error means that the server is gone altogether.
+    // An error means that the server was dropped.
     let _ = stopping.wait_for(|stopping| *stopping).await;
 }

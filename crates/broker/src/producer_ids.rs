@@ -10,7 +10,7 @@ use crate::Broker;
 
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The rest of this broker's block. Ids of a block that is lost with the process are never given out again.
+/// The unused ids of this broker's block. They are lost when the process ends, and never reissued.
 #[derive(Default)]
 pub struct ProducerIds {
     rest: Mutex<Rest>,
@@ -38,15 +38,15 @@ impl Rest {
 }
 
 impl ProducerIds {
-    /// An id that no producer of this cluster ever had. One caller at a time asks the controller; the others wait for
-    /// its block.
+    /// Returns an id that is unique in the cluster's history. One caller at a time requests a block; the others wait
+    /// for it.
     pub async fn next(&self, broker: &Broker) -> Result<ProducerId, ErrorCode> {
         let mut rest = self.rest.lock().await;
         if let Some(id) = rest.take() {
             return Ok(id);
         }
         rest.refill(allocate(broker).await?);
-        // A controller that gives out empty blocks is treated as one that does not answer.
+        // Treat an empty block like an unavailable controller.
         rest.take().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 }
@@ -60,7 +60,7 @@ async fn allocate(broker: &Broker) -> Result<ProducerIdBlock, ErrorCode> {
     match broker.ask_controller(request, ALLOCATION_TIMEOUT).await {
         Ok(ControllerResponse::AllocateProducerIds(Ok(block))) => Ok(block),
         Ok(ControllerResponse::AllocateProducerIds(Err(error))) => {
-            tracing::warn!("no producer ids from the controller: {} {}", error.code, error.message);
+            tracing::warn!("the controller rejected a producer id allocation: {} {}", error.code, error.message);
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
         Ok(_) | Err(_) => Err(ErrorCode::CoordinatorLoadInProgress),

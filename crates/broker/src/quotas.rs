@@ -34,7 +34,7 @@ pub struct Quotas {
     buckets: Mutex<Buckets>,
 }
 
-/// Which quota.
+/// The quota type as a label.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct QuotaLabel {
     pub quota: &'static str,

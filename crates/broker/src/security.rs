@@ -125,13 +125,13 @@ impl Security {
         self.listeners.get(name)
     }
 
-    /// The entrance for other nodes on a listener, or `None` if the listener is not for them.
+    /// The gate that admits other nodes on a listener, or `None` if the listener is for clients only.
     #[must_use]
     pub fn gate(&self, name: &str, acceptor: Acceptor) -> Option<Gate> {
         let node = self.node_listeners.iter().find(|listener| listener.name == name)?;
         let listener = Arc::clone(self.listener(name)?);
         let is_unauthenticated = !self.config.authenticates(name, node.security_protocol);
-        // Among clients without certificates the gate finds only anonymous peers, and so admits nobody.
+        // If clients need no certificates, every peer is anonymous, so the gate admits none.
         if listener.is_plaintext() || (is_unauthenticated && node.is_controller_listener) {
             return Some(Gate::open(acceptor, listener));
         }
@@ -143,7 +143,7 @@ impl Security {
 
     fn scram_users(&self) -> FindScramUser {
         let images = Arc::clone(&self.images);
-        // A malformed list stops the start elsewhere.
+        // A malformed list is rejected elsewhere during start-up.
         let initial_users =
             self.config.properties.get(INITIAL_USERS).and_then(|list| InitialUser::parse_list(list).ok());
         let initial_users: Vec<_> = initial_users.into_iter().flatten().map(|user| (user.credential(), user)).collect();

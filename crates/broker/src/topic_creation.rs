@@ -1,5 +1,4 @@
-//! Topics that come into being because someone asked for them: by Metadata with auto-creation, or an internal topic at
-//! its first use.
+//! Creates topics automatically: those that a Metadata request names, and internal topics on first use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +19,7 @@ pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 /// The name of the metadata log. A topic of this name would share its directory.
 pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Whether a topic belongs to the brokers.
+/// Whether a topic is one of Kafka's internal topics.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS_TOPIC | TRANSACTION_STATE_TOPIC | SHARE_GROUP_STATE_TOPIC)
@@ -33,23 +32,23 @@ pub fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.bytes().all(is_allowed)
 }
 
-/// Names that this broker has asked the controller for and not heard of yet, so that a thousand clients that ask for
-/// the same missing topic cost one request.
+/// Tracks the topic creations in flight, so that many clients that request the same missing topic cause only one
+/// controller request.
 #[derive(Default)]
 pub struct TopicCreation {
-    under_way: Mutex<BTreeSet<String>>,
+    in_flight: Mutex<BTreeSet<String>>,
 }
 
-/// Removes the names again, however the asking ends.
-struct UnderWay<'a> {
+/// Releases the claimed names when dropped, even if the request fails or is cancelled.
+struct Claim<'a> {
     creation: &'a TopicCreation,
     names: Vec<String>,
 }
 
 impl TopicCreation {
-    /// Asks the controller to create those of `names` that nobody asks for yet, and waits until this broker knows them
-    /// all or has been refused some. Returns the refusals by name; what is neither refused nor in the newest image by
-    /// then may still come. Names must be valid.
+    /// Asks the controller to create those `names` that are not already being created, and waits until each name is in
+    /// this broker's image or was rejected. Returns the errors by name. After a timeout, a topic without an error may
+    /// still be created later. Names must be valid.
     pub async fn create(
         &self,
         broker: &Broker,
@@ -63,17 +62,21 @@ impl TopicCreation {
         }
         let ours = self.claim(&names);
         if !ours.names.is_empty() {
-            let topics = ours.names.iter().map(|name| wanted(&broker.config, name)).collect();
+            let topics = ours.names.iter().map(|name| default_topic(&broker.config, name)).collect();
             let request = ControllerRequest::CreateTopics(CreateTopics { topics, validate_only: false });
             match broker.controller.call(request, deadline).await {
                 Ok(ControllerResponse::CreateTopics(created)) => {
                     for topic in created {
                         match topic.result {
                             Ok(_) => {}
-                            // Another broker was faster: what was asked for is there.
+                            // Another broker created the topic first.
                             Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                             Err(error) => {
-                                tracing::info!(topic = topic.name, "not created automatically: {}", error.message);
+                                tracing::info!(
+                                    topic = topic.name,
+                                    "cannot create the topic automatically: {}",
+                                    error.message
+                                );
                                 refused.insert(topic.name, error.code);
                             }
                         }
@@ -89,24 +92,24 @@ impl TopicCreation {
         refused
     }
 
-    fn claim(&self, names: &BTreeSet<String>) -> UnderWay<'_> {
-        let mut under_way = self.under_way.lock();
-        let names = names.iter().filter(|name| under_way.insert((*name).clone())).cloned().collect();
-        UnderWay { creation: self, names }
+    fn claim(&self, names: &BTreeSet<String>) -> Claim<'_> {
+        let mut in_flight = self.in_flight.lock();
+        let names = names.iter().filter(|name| in_flight.insert((*name).clone())).cloned().collect();
+        Claim { creation: self, names }
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        let mut under_way = self.creation.under_way.lock();
+        let mut in_flight = self.creation.in_flight.lock();
         for name in &self.names {
-            under_way.remove(name);
+            in_flight.remove(name);
         }
     }
 }
 
-/// What a topic that nobody described looks like.
-fn wanted(config: &BrokerConfig, name: &str) -> CreateTopic {
+/// The partition count, replication factor and configs of an automatically created topic.
+fn default_topic(config: &BrokerConfig, name: &str) -> CreateTopic {
     let mut topic = CreateTopic {
         name: name.to_owned(),
         topic_id: TopicId::from_random(random::bytes()),
@@ -132,7 +135,8 @@ fn wanted(config: &BrokerConfig, name: &str) -> CreateTopic {
     topic
 }
 
-/// Works on a single broker as it is: the factor is clamped, and `min.insync.replicas` never exceeds the replica count.
+/// The defaults work on a single broker: the replication factor is clamped, and the effective `min.insync.replicas`
+/// never exceeds the replica count.
 fn configure_transaction_state(config: &BrokerConfig, topic: &mut CreateTopic) {
     let values = config.values();
     topic.partition_count = values.int("transaction.state.log.num.partitions");

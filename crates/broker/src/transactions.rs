@@ -36,7 +36,7 @@ pub(crate) use verification::{is_coordinator_unavailable, verify, verify_all};
 /// How long a response waits for the replication of its state record.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Goes with the error of [`check_enabled`] where a response has a message.
+/// The message for the error of [`check_enabled`], in responses that carry one.
 pub(crate) const DISABLED_MESSAGE: &str = "Transactions are disabled because transaction.version is 0. \
      Run 'vltava features upgrade' once every node runs this release.";
 
@@ -76,7 +76,7 @@ impl TransactionCoordinators {
             replicas,
             move |_, leader_epoch| TransactionCoordinator::new(config, leader_epoch),
             move |_, _, shard| {
-                task::spawn(task::vital("transaction markers", completion::run(Weak::clone(&broker), shard)));
+                task::spawn(task::critical("transaction markers", completion::run(Weak::clone(&broker), shard)));
             },
         );
         Self { config, shards, peers: Peers::default() }
@@ -137,7 +137,7 @@ impl TransactionCoordinators {
 
     /// Fails while a shard is loading.
     pub async fn list(&self, filter: &Arc<TransactionFilter>) -> Outcome<Vec<ListedTransaction>> {
-        let asked = self.shards.askers().into_iter().map(|shard| {
+        let asked = self.shards.handles().into_iter().map(|shard| {
             let filter = Arc::clone(filter);
             shard.ask_even_if_replaced(|token| TransactionEvent::List { token, filter })
         });

@@ -1,5 +1,5 @@
-//! Stories of an administrator: requests as clients encode them, at every version, answered by one broker of a cluster
-//! whose controller is the real one, deciding in this process.
+//! Admin requests at every version, encoded as clients encode them. One broker serves them, with the real controller
+//! logic running in this process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use vltava_broker::api::{Answer, Patience, RequestContext, dispatch};
+use vltava_broker::api::{Answer, CatchUpTimeout, RequestContext, dispatch};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::controller::{Controller, ControllerUnavailable, QuorumStatus, ReplicaStatus};
 use vltava_broker::partition::{Acks, AppendOptions};
@@ -37,8 +37,8 @@ use vltava_types::{
 struct LocalController {
     decisions: Mutex<vltava_metadata::controller::Controller>,
     images: watch::Sender<Arc<ClusterImage>>,
-    /// If there are any, the answer to the next call is lost, and these are decided before it is sent again.
-    before_next_repetition: Mutex<Vec<ControllerRequest>>,
+    /// If not empty, the response to the next call is lost, and these requests are decided before the call is retried.
+    before_next_retry: Mutex<Vec<ControllerRequest>>,
 }
 
 impl LocalController {
@@ -65,7 +65,7 @@ impl Controller for LocalController {
         _deadline: Instant,
     ) -> BoxFuture<'_, Result<ControllerResponse, ControllerUnavailable>> {
         Box::pin(async move {
-            let others = std::mem::take(&mut *self.before_next_repetition.lock());
+            let others = std::mem::take(&mut *self.before_next_retry.lock());
             if !others.is_empty() {
                 self.decide(&request);
             }
@@ -99,7 +99,7 @@ struct Cluster {
     broker: Arc<Broker>,
     controller: Arc<LocalController>,
     info: ConnectionInfo,
-    patience: Patience,
+    catch_up_timeout: CatchUpTimeout,
     _directory: tempfile::TempDir,
 }
 
@@ -111,7 +111,7 @@ impl Cluster {
                 cluster_id: "bohemia".to_owned(),
                 ..Default::default()
             })),
-            before_next_repetition: Mutex::default(),
+            before_next_retry: Mutex::default(),
         });
         let directory = tempfile::tempdir().expect("a directory");
         let properties: BTreeMap<String, String> = [
@@ -142,7 +142,7 @@ impl Cluster {
         }
         let info =
             ConnectionInfo { peer: "127.0.0.1:1".parse().expect("an address"), listener: "PLAINTEXT".to_owned() };
-        Self { broker, controller, info, patience: Patience::default(), _directory: directory }
+        Self { broker, controller, info, catch_up_timeout: CatchUpTimeout::default(), _directory: directory }
     }
 
     /// Sends a request as a client would, and reads the answer as a client would.
@@ -160,7 +160,7 @@ impl Cluster {
             version,
             client_id: Some("me"),
             connection: &self.info,
-            patience: &self.patience,
+            patience: &self.catch_up_timeout,
         };
         let answer = dispatch(&context, &header, body).await.unwrap_or_else(|e| panic!("{} {version}: {e}", R::NAME));
         let mut answer = match answer {
@@ -282,7 +282,7 @@ async fn check_create(topics: Vec<create_topics_request::CreatableTopic>, expect
 }
 
 #[tokio::test]
-async fn a_topic_that_cannot_be_is_refused_with_kafka_s_code() {
+async fn an_invalid_topic_is_rejected_with_kafkas_code() {
     let assigned = |name: &str, indexes: &[i32], replication_factor| {
         let mut topic = creatable(name, -1, replication_factor, &[]);
         topic.assignments = indexes
@@ -349,7 +349,7 @@ async fn validating_only_creates_nothing() {
 }
 
 #[tokio::test]
-async fn a_topic_is_selected_once_and_by_one_thing() {
+async fn a_topic_to_delete_must_be_given_once_by_name_or_id() {
     let cluster = Cluster::new().await;
     cluster.create("t", 1, 1).await;
     let topic_id = cluster.broker.image().topic_by_name("t").expect("created").topic_id.to_wire();
@@ -365,7 +365,7 @@ async fn a_topic_is_selected_once_and_by_one_thing() {
         state(None, Uuid::from_bytes([1; 16])),
     ];
     let response = cluster.ask(6, &make!(DeleteTopicsRequest { topics, timeout_ms: 10_000 })).await;
-    let told = response
+    let shown = response
         .responses
         .iter()
         .map(|topic| format!("{:?} {}", topic.name.as_deref().unwrap_or("-"), name_of(topic.error_code)));
@@ -375,7 +375,7 @@ async fn a_topic_is_selected_once_and_by_one_thing() {
         "-" UNKNOWN_TOPIC_ID
         "absent" UNKNOWN_TOPIC_OR_PARTITION
     "#]]
-    .assert_eq(&lines(told));
+    .assert_eq(&lines(shown));
     assert!(cluster.broker.image().topic_by_name("t").is_some());
 }
 
@@ -393,11 +393,11 @@ async fn a_repeated_deletion_spares_the_next_topic_of_that_name() {
         configs: BTreeMap::new(),
     };
     let create = CreateTopics { topics: vec![next], validate_only: false };
-    *cluster.controller.before_next_repetition.lock() = vec![ControllerRequest::CreateTopics(create)];
+    *cluster.controller.before_next_retry.lock() = vec![ControllerRequest::CreateTopics(create)];
     let response =
         cluster.ask(5, &make!(DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000 })).await;
-    let told = &response.responses[0];
-    assert_eq!((told.name.as_deref(), name_of(told.error_code)), (Some("t"), "UNKNOWN_TOPIC_OR_PARTITION"));
+    let shown = &response.responses[0];
+    assert_eq!((shown.name.as_deref(), name_of(shown.error_code)), (Some("t"), "UNKNOWN_TOPIC_OR_PARTITION"));
     let topic = cluster.broker.image().topic_by_name("t").map(|topic| topic.topic_id);
     assert_eq!(topic, Some(TopicId::from_random([7; 16])));
 }
@@ -412,19 +412,19 @@ async fn partitions_are_added_at_every_version() {
         };
         let topics = vec![topic("t", i32::from(version) + 2), topic("t2", 2), topic("d", 3), topic("d", 4)];
         let response = cluster.ask(version, &make!(CreatePartitionsRequest { topics, timeout_ms: 10_000 })).await;
-        let told: Vec<_> =
+        let shown: Vec<_> =
             response.results.iter().map(|result| (result.name.to_string(), name_of(result.error_code))).collect();
         let expected = [("d", "INVALID_REQUEST"), ("t", "NONE"), ("t2", "UNKNOWN_TOPIC_OR_PARTITION")];
-        assert_eq!(told, expected.map(|(name, code)| (name.to_owned(), code)));
+        assert_eq!(shown, expected.map(|(name, code)| (name.to_owned(), code)));
     }
     assert_eq!(cluster.broker.image().topic_by_name("t").expect("created").partitions.len(), 5);
 }
 
 #[tokio::test]
-async fn changes_of_topics_are_answered_in_time_however_long_their_logs_take() {
+async fn topic_changes_are_acknowledged_in_time_even_if_their_logs_are_slow() {
     let cluster = Cluster::new().await;
     cluster.create("t", 1, 1).await;
-    // From now on it creates and removes no logs, as with a disk that takes for ever.
+    // From now on the broker creates and removes no logs, as if its disk hung.
     cluster.broker.replicas.shut_down().await;
     tokio::time::pause();
     let asked = Instant::now();
@@ -495,21 +495,21 @@ async fn alter(
         resource_name: name.into(),
         configs,
     });
-    let mut told = String::new();
+    let mut shown = String::new();
     for (version, validate_only) in [(0, true), (1, false)] {
         let request = make!(IncrementalAlterConfigsRequest { resources: vec![resource.clone()], validate_only });
         let response = cluster.ask(version, &request).await;
         let outcome = &response.responses[0];
         let message = outcome.error_message.as_deref().unwrap_or("-");
         let now = format!("{} {message}", name_of(outcome.error_code));
-        assert!(told.is_empty() || told == now, "validating said {told}, and doing {now}");
-        told = now;
+        assert!(shown.is_empty() || shown == now, "validation returned {shown}, but the change returned {now}");
+        shown = now;
     }
-    told
+    shown
 }
 
 #[tokio::test]
-async fn configs_of_a_topic_come_from_where_kafka_takes_them() {
+async fn topic_configs_resolve_from_the_same_sources_as_in_kafka() {
     let cluster = Cluster::new().await;
     cluster.create("t", 1, 1).await;
     let keys: &[&str] = &["retention.ms", "segment.bytes", "cleanup.policy"];
@@ -540,7 +540,7 @@ async fn configs_of_a_topic_come_from_where_kafka_takes_them() {
     "#]]
     .assert_eq(&describe(&cluster, 4, &described("t", TOPIC, Some(keys))).await);
 
-    // The older request takes away what it does not name.
+    // AlterConfigs removes the configs that it does not name.
     let config =
         make!(alter_configs_request::AlterableConfig { name: "retention.ms".into(), value: Some("7000".into()) });
     let resource = make!(alter_configs_request::AlterConfigsResource {
@@ -561,7 +561,7 @@ async fn configs_of_a_topic_come_from_where_kafka_takes_them() {
 }
 
 #[tokio::test]
-async fn a_broker_tells_its_own_configs_only() {
+async fn a_broker_describes_only_its_own_configs() {
     let cluster = Cluster::new().await;
     let keys: &[&str] = &["node.id", "log.retention.ms", "log.cleaner.threads", "ssl.key.password"];
     expect![[r#"
@@ -587,7 +587,7 @@ async fn a_broker_tells_its_own_configs_only() {
 async fn configs_that_cannot_be_set_are_refused_with_kafka_s_code() {
     let cluster = Cluster::new().await;
     cluster.create("t", 1, 1).await;
-    let mut told = vec![];
+    let mut shown = vec![];
     for (resource_type, name, changes) in [
         (TOPIC, "t", vec![set("retention.ms", 0, Some("soon"))]),
         (TOPIC, "t", vec![set("retention.years", 0, Some("1"))]),
@@ -603,7 +603,7 @@ async fn configs_that_cannot_be_set_are_refused_with_kafka_s_code() {
         (BROKER, "one", vec![set("log.cleaner.threads", 0, Some("2"))]),
         (9, "t", vec![]),
     ] {
-        told.push(alter(&cluster, resource_type, name, changes).await);
+        shown.push(alter(&cluster, resource_type, name, changes).await);
     }
     expect![[r#"
         INVALID_CONFIG Invalid value soon for configuration retention.ms: Not a number of type LONG
@@ -619,7 +619,7 @@ async fn configs_that_cannot_be_set_are_refused_with_kafka_s_code() {
         INVALID_REQUEST No broker with id 77 found.
         INVALID_REQUEST Broker id must be an integer, but it is: one
         INVALID_REQUEST Unknown resource type 9
-    "#]].assert_eq(&lines(told));
+    "#]].assert_eq(&lines(shown));
 
     let resource = make!(incremental_alter_configs_request::AlterConfigsResource {
         resource_type: TOPIC,
@@ -713,13 +713,14 @@ async fn topics_are_described_page_by_page() {
         response_partition_limit: 2000,
     });
     let response = cluster.ask(0, &request).await;
-    let told = response.topics.iter().map(|topic| format!("{:?} {}", topic.name.as_deref(), name_of(topic.error_code)));
+    let shown =
+        response.topics.iter().map(|topic| format!("{:?} {}", topic.name.as_deref(), name_of(topic.error_code)));
     expect![[r#"
         Some("a b") INVALID_TOPIC_EXCEPTION
         Some("b") NONE
         Some("z") UNKNOWN_TOPIC_OR_PARTITION
     "#]]
-    .assert_eq(&lines(told));
+    .assert_eq(&lines(shown));
 }
 
 #[tokio::test]
@@ -735,8 +736,8 @@ async fn the_quorum_is_described_at_every_version() {
         let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.error_code, partition.leader_id, partition.leader_epoch), (0, 2, 5));
         let members = partition.current_voters.iter().chain(&partition.observers);
-        let told: Vec<_> = members.map(|member| (member.replica_id, member.log_end_offset)).collect();
-        assert_eq!(told, [(1, 41), (2, 41), (3, -1)]);
+        let shown: Vec<_> = members.map(|member| (member.replica_id, member.log_end_offset)).collect();
+        assert_eq!(shown, [(1, 41), (2, 41), (3, -1)]);
         assert_eq!(response.nodes.len(), if version >= 2 { 3 } else { 0 });
     }
     let response = cluster.ask(2, &request("t")).await;
@@ -753,7 +754,7 @@ async fn leaders_are_elected_at_every_version() {
         };
         let topic_partitions = Some(vec![topic("t", vec![0, 7]), topic("u", vec![0])]);
         let response = cluster.ask(version, &make!(ElectLeadersRequest { topic_partitions })).await;
-        let told = response.replica_election_results.iter().flat_map(|topic| {
+        let shown = response.replica_election_results.iter().flat_map(|topic| {
             let name = |partition: &elect_leaders_response::PartitionResult| {
                 format!("{}-{} {}", topic.topic, partition.partition_id, name_of(partition.error_code))
             };
@@ -764,7 +765,7 @@ async fn leaders_are_elected_at_every_version() {
             t-7 UNKNOWN_TOPIC_OR_PARTITION
             u-0 UNKNOWN_TOPIC_OR_PARTITION
         "#]]
-        .assert_eq(&lines(told));
+        .assert_eq(&lines(shown));
         let response = cluster.ask(version, &make!(ElectLeadersRequest { topic_partitions: None })).await;
         let results = response.replica_election_results.iter();
         let elected: Vec<_> = results.map(|topic| (topic.topic.as_str(), topic.partition_result.len())).collect();
@@ -773,7 +774,7 @@ async fn leaders_are_elected_at_every_version() {
 }
 
 #[tokio::test]
-async fn replicas_move_and_stop_moving() {
+async fn reassignments_are_started_and_cancelled() {
     let cluster = Cluster::new().await;
     let mut topic = creatable("t", -1, -1, &[]);
     topic.assignments =
@@ -787,14 +788,14 @@ async fn replicas_move_and_stop_moving() {
             name: name.into(),
             partitions: vec![partition],
         })];
-        let mut told = String::new();
+        let mut shown = String::new();
         for version in [0, 1] {
             let request = make!(AlterPartitionReassignmentsRequest { topics: topics.clone() });
             let response = cluster.ask(version, &request).await;
             assert_eq!(response.error_code, 0);
-            told = name_of(response.responses[0].partitions[0].error_code).to_owned();
+            shown = name_of(response.responses[0].partitions[0].error_code).to_owned();
         }
-        told
+        shown
     };
     let list = async || {
         let response = cluster.ask(0, &make!(ListPartitionReassignmentsRequest { topics: None })).await;
@@ -806,12 +807,12 @@ async fn replicas_move_and_stop_moving() {
     assert_eq!(alter("t", Some(vec![2, 9])).await, "INVALID_REPLICA_ASSIGNMENT");
     assert_eq!(alter("t", Some(vec![1, 2])).await, "NONE");
     assert_eq!(list().await, Some((vec![1, 2, 3], vec![1], vec![3])));
-    assert_eq!(alter("t", None).await, "NO_REASSIGNMENT_IN_PROGRESS", "the first of the two called it off");
+    assert_eq!(alter("t", None).await, "NO_REASSIGNMENT_IN_PROGRESS", "the first of the two cancelled it");
     assert_eq!(list().await, None);
 }
 
 #[tokio::test]
-async fn a_broker_is_forgotten() {
+async fn a_broker_is_unregistered() {
     let cluster = Cluster::new().await;
     let ask = async |broker_id| {
         let response = cluster.ask(0, &make!(UnregisterBrokerRequest { broker_id })).await;
@@ -847,7 +848,7 @@ async fn create_on(cluster: &Cluster, name: &str, broker_ids: Vec<i32>, configs:
 }
 
 #[tokio::test]
-async fn what_is_sent_behind_a_batch_that_waited_in_vain_is_refused_at_once() {
+async fn requests_behind_a_catch_up_timeout_are_rejected_at_once() {
     let cluster = Cluster::new().await;
     let partition_data = vec![make!(produce_request::PartitionProduceData { index: 0, records: None })];
     let topic_data = vec![make!(produce_request::TopicProduceData { name: "later".into(), partition_data })];
@@ -855,7 +856,10 @@ async fn what_is_sent_behind_a_batch_that_waited_in_vain_is_refused_at_once() {
     let began = Instant::now();
     cluster.ask(9, &request).await;
     let first = began.elapsed();
-    assert!(first >= Duration::from_millis(300), "another broker may have told of the topic: {first:?}");
+    assert!(
+        first >= Duration::from_millis(300),
+        "the client may have learned of the topic from another broker: {first:?}"
+    );
     let began = Instant::now();
     for _ in 0..20 {
         cluster.ask(9, &request).await;
@@ -937,7 +941,7 @@ async fn records_are_deleted_and_log_directories_described_at_every_version() {
     assert_eq!(delete(2, "t", 1, 0).await, "UNKNOWN_TOPIC_OR_PARTITION -1");
     assert_eq!(delete(2, "u", 0, 0).await, "UNKNOWN_TOPIC_OR_PARTITION -1");
     assert_eq!(delete(2, "kept", 0, 0).await, "POLICY_VIOLATION -1");
-    // Broker 2 is alive, and never says where its log starts.
+    // Broker 2 is alive, but never reports its log start offset.
     led_here(&cluster, "followed").await;
     assert_eq!(delete(2, "followed", 0, 0).await, "REQUEST_TIMED_OUT -1");
 

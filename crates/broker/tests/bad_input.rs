@@ -1,4 +1,4 @@
-//! Input that no client should send: answered with an error or with a closed connection, and the broker serves on.
+//! Invalid input gets an error or a closed connection, and the broker keeps serving.
 
 mod support;
 
@@ -19,10 +19,10 @@ use support::TestBroker;
 /// Only a test that fails waits this long.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Resident memory is that of the whole process, so the tests that measure it take turns.
+/// Resident memory is measured for the whole process, so the tests that measure it run one at a time.
 static MEASURING: Mutex<()> = Mutex::const_new(());
 
-/// What became of a connection after some input.
+/// The broker's reaction to some input.
 #[derive(Debug, PartialEq, Eq)]
 enum Reaction {
     Answered(Bytes),
@@ -123,7 +123,7 @@ async fn unknown_keys_and_versions_close_the_connection() {
         let mut connection = broker.connect().await;
         assert_eq!(reaction(&mut connection, &frame(key, version, false, &[])).await, Reaction::Closed, "{key}");
     }
-    // Client telemetry and the new consumer protocol exist in Kafka and are not built here: that much can be said.
+    // Some Kafka APIs that are not implemented here still have an error response.
     for key in [71, 68] {
         let mut connection = broker.connect().await;
         let reaction = reaction(&mut connection, &frame(key, 0, true, &[0; 40])).await;
@@ -147,20 +147,20 @@ async fn random_bytes_never_stop_the_broker() {
     for round in 0..200 {
         let mut connection = broker.connect().await;
         let bytes = random(&mut rng, 1 + round * 3);
-        // Both as they are, where they begin with a length, and with a proper length before them.
+        // Alternate between raw bytes, which start with a random length, and bytes with a correct length prefix.
         let input = if round % 2 == 0 { Bytes::from(bytes) } else { with_length(&bytes) };
         let _ = connection.send_bytes(&input).await;
     }
     check_serves(&broker).await;
 }
 
-/// Bodies that claim arrays, strings and byte fields as long as their type allows, with next to nothing behind them.
+/// Bodies that declare arrays, strings and byte fields of the maximum length, followed by almost no data.
 fn hostile_bodies(rng: &mut TestRng) -> Vec<Vec<u8>> {
     let mut bodies: Vec<Vec<u8>> = Vec::new();
     for fill in [0x00, 0x01, 0x7f, 0x80, 0xff] {
         bodies.push(vec![fill; 64]);
     }
-    // A long length at each of the first places, with small or null fields before it.
+    // A large length at each of the first positions, after small or null fields.
     for position in 0..16 {
         for length in [&[0x7f, 0xff, 0xff, 0xff][..], &[0x00, 0x0f, 0xff, 0xff], &[0xff, 0xff, 0xff, 0xff, 0x0f]] {
             for before in [0x00, 0x01, 0xff] {
@@ -184,7 +184,7 @@ async fn hostile_lengths_in_every_request_type_are_harmless() {
     for api in ApiKey::ALL.iter().copied() {
         for version in api.accepted_versions() {
             for body in hostile_bodies(&mut rng) {
-                // Each on a connection of its own, and not waited for: some are valid and take their time.
+                // Use one connection each, and do not wait: some of the requests are valid and slow.
                 let mut connection = broker.connect().await;
                 let input = frame(api.code(), version, api.is_flexible(version), &body);
                 let _ = connection.send_bytes(&input).await;
@@ -216,7 +216,7 @@ async fn a_million_small_elements_are_refused_before_they_cost_memory() {
 }
 
 #[tokio::test]
-async fn claims_of_large_frames_cost_nothing() {
+async fn large_declared_frame_lengths_allocate_little() {
     let _turn = MEASURING.lock().await;
     let broker = TestBroker::start(&[]).await;
     let before = resident_bytes();
@@ -232,12 +232,12 @@ async fn claims_of_large_frames_cost_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_is_not_served_without_end() {
+async fn a_client_that_does_not_read_gets_backpressure() {
     let _turn = MEASURING.lock().await;
     let broker = TestBroker::start(&[("auto.create.topics.enable", "false")]).await;
     let mut connection = broker.connect().await;
     let before = resident_bytes();
-    // Each answer takes about 40 kB; nobody reads them.
+    // Each response is about 40 kB, and the client reads none.
     let topic = |i: usize| make!(MetadataRequestTopic { name: Some(format!("missing-{i:020}").into()) });
     let request = make!(MetadataRequest { topics: Some((0..1000).map(topic).collect()) });
     let mut sent = 0;
@@ -252,12 +252,12 @@ async fn a_client_that_does_not_read_is_not_served_without_end() {
 }
 
 #[tokio::test]
-async fn connections_are_bounded_in_all_and_by_address() {
+async fn connections_are_limited_in_total_and_per_address() {
     let broker = TestBroker::start(&[("max.connections.per.ip", "3")]).await;
     let mut open = Vec::new();
     for _ in 0..3 {
         let mut connection = broker.connect().await;
-        connection.call(0, &make!(ApiVersionsRequest {})).await.expect("room");
+        connection.call(0, &make!(ApiVersionsRequest {})).await.expect("a free slot");
         open.push(connection);
     }
     let mut refused = broker.connect().await;
@@ -271,7 +271,7 @@ async fn connections_are_bounded_in_all_and_by_address() {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(served, "closed connections make room");
+    assert!(served, "closing a connection frees its slot");
 }
 
 #[tokio::test]
@@ -288,7 +288,7 @@ async fn stopping_finishes_requests_and_closes_connections() {
     let mut connection = broker.connect().await;
     connection.call(0, &make!(ApiVersionsRequest {})).await.expect("an answer");
     let address = broker.address.clone();
-    timeout(Duration::from_secs(5), broker.server.stop()).await.expect("no request is in work");
+    timeout(Duration::from_secs(5), broker.server.stop()).await.expect("no request is in flight");
     assert!(matches!(connection.receive_frame().await, Err(ClientError::Closed | ClientError::Io(_))));
     assert!(Connection::connect(&address, support::options()).await.is_err());
 }

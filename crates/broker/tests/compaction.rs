@@ -136,7 +136,7 @@ async fn a_compacted_topic_keeps_the_last_value_of_each_key() {
     })
     .await;
 
-    // Everything goes on after a restart.
+    // Compaction and reads continue after a restart.
     let broker = broker.restart(&CLEANER).await;
     let mut client = broker.client();
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -162,8 +162,8 @@ async fn the_policy_changes_at_run_time() {
 }
 
 #[tokio::test]
-async fn the_cleaner_tells_what_it_cannot_clean_and_what_it_has_done() {
-    // Of 24 bytes a key, and one free: nine keys, where a batch has ten.
+async fn the_cleaner_reports_uncleanable_logs_and_its_progress() {
+    // Each key takes 24 bytes and one slot stays free, so nine keys fit. A batch has ten.
     let broker = TestBroker::start(&[CLEANER[0], CLEANER[1], ("log.cleaner.dedupe.buffer.size", "240")]).await;
     let never = ("min.cleanable.dirty.ratio", "1.0");
     create(&broker, "waits", &[("cleanup.policy", "compact"), ("segment.bytes", "1048576"), never]).await;
@@ -182,14 +182,14 @@ async fn the_cleaner_tells_what_it_cannot_clean_and_what_it_has_done() {
     let before = status().last_run;
     eventually("another look", || status().last_run > before).await;
 
-    // With room for 18 keys it is cleaned.
+    // With space for 18 keys the log is cleaned.
     alter_config(&broker, (4, ""), "log.cleaner.dedupe.buffer.size", "480").await;
     eventually("a pass", || status().passes > 0 && status().uncleanable_partitions == 0).await;
     assert_eq!(status().uncleanable_bytes, 0);
     assert!((status().buffer_utilization - 10.0 / 18.0).abs() < 1e-9, "{:?}", status());
     assert!(status().bytes_read > 2 * MIB && (1..MIB).contains(&status().bytes_written), "{:?}", status());
     assert!(status().max_dirty_ratio > 0.99, "the other log still waits");
-    // Nobody asks whether a log can be cleaned whose topic is not compacted any more.
+    // A log no longer counts as uncleanable once its topic is not compacted.
     alter_config(&broker, (4, ""), "log.cleaner.dedupe.buffer.size", "240").await;
     produce_rounds(&mut client, "t", 30).await;
     eventually("a log that cannot be cleaned", || status().uncleanable_partitions == 1).await;
@@ -277,7 +277,7 @@ async fn the_offsets_topic_stays_small_under_steady_commits() {
     println!("{written} bytes written, at most {largest} at a time, {} at the end", offsets.size_bytes());
     assert!(largest < 8 * MIB, "{largest} bytes");
 
-    // The group is read back from what is left.
+    // The group is reloaded from the compacted log.
     drop(connection);
     let broker = broker.restart(&properties).await;
     let mut connection = broker.connect().await;

@@ -1,4 +1,4 @@
-//! What clients get from one broker, over real sockets.
+//! Client requests to one broker, over real sockets.
 
 #[path = "serving/data_path.rs"]
 mod data_path;
@@ -53,7 +53,7 @@ fn error_name(code: i16) -> String {
     ErrorCode::from_code(code).map_or_else(|| code.to_string(), |code| code.to_string())
 }
 
-/// What every version shows, with versions in a row that show the same under one head.
+/// Formats the result of each version, merging adjacent versions with equal results.
 fn by_version(shown: impl IntoIterator<Item = (i16, String)>) -> String {
     let mut runs: Vec<(i16, i16, String)> = Vec::new();
     for (version, shown) in shown {
@@ -91,7 +91,7 @@ async fn produce(
 }
 
 #[tokio::test]
-async fn records_come_back_as_they_went_in_and_missing_topics_appear() {
+async fn records_round_trip_and_missing_topics_are_created() {
     let broker = TestBroker::start(&[("num.partitions", "2")]).await;
     let mut client = broker.client();
     let metadata = client.metadata(Some(&["made-on-demand"]), true).await.expect("metadata");
@@ -140,7 +140,7 @@ async fn produce_in_every_version() {
 }
 
 #[tokio::test]
-async fn produce_refuses_what_it_must() {
+async fn produce_rejects_invalid_requests() {
     let broker = TestBroker::start(&[("message.max.bytes", "2000")]).await;
     broker.create_topic("t", 1).await;
     broker.create_topic("__consumer_offsets", 1).await;
@@ -185,7 +185,7 @@ async fn produce_refuses_what_it_must() {
 }
 
 #[tokio::test]
-async fn acks_0_is_not_answered_and_closes_the_connection_where_it_fails() {
+async fn acks_0_gets_no_response_and_a_failure_closes_the_connection() {
     let broker = TestBroker::start(&[]).await;
     broker.create_topic("t", 1).await;
     let mut connection = broker.connect().await;
@@ -281,7 +281,7 @@ async fn fetch_in_every_version() {
 }
 
 #[tokio::test]
-async fn a_clients_fetch_cannot_pass_for_a_followers() {
+async fn a_client_cannot_fetch_as_a_follower() {
     let broker = TestBroker::start(&[]).await;
     broker.create_topic("t", 1).await;
     let topic_id = broker.broker.image().topic_id("t").expect("it was created").to_wire();
@@ -328,7 +328,7 @@ async fn a_fetch_waits_for_records_and_no_longer_than_asked() {
 }
 
 #[tokio::test]
-async fn a_first_batch_above_all_limits_is_sent_all_the_same() {
+async fn a_first_batch_above_all_limits_is_still_sent() {
     let broker = TestBroker::start(&[]).await;
     broker.create_topic("t", 1).await;
     let mut connection = broker.connect().await;
@@ -367,7 +367,7 @@ async fn a_fetch_session_over_the_wire() {
 }
 
 #[tokio::test]
-async fn list_offsets_knows_ends_and_times() {
+async fn list_offsets_returns_log_bounds_and_offsets_by_time() {
     let broker = TestBroker::start(&[]).await;
     broker.create_topic("t", 1).await;
     let mut connection = broker.connect().await;
@@ -420,14 +420,14 @@ async fn list_offsets_knows_ends_and_times() {
 }
 
 #[test]
-fn offsets_by_time_are_looked_up_where_waiting_for_a_disk_holds_up_nobody() {
+fn timestamp_lookups_do_not_block_request_threads() {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let broker = TestBroker::start(&[]).await;
         broker.create_topic("t", 1).await;
         let mut connection = broker.connect().await;
         produce(&mut connection, 9, "t", Uuid::ZERO, -1, batch(&["a", "b", "c"])).await;
-        // The only thread that may wait for disks does so until `disk` is dropped.
+        // Block the only thread for disk waits until `disk` is dropped.
         let (disk, hangs) = std::sync::mpsc::channel::<()>();
         task::spawn(task::blocking(move || hangs.recv()));
         let request = |timestamp| {
@@ -446,21 +446,21 @@ fn offsets_by_time_are_looked_up_where_waiting_for_a_disk_holds_up_nobody() {
 }
 
 #[tokio::test]
-async fn offset_for_leader_epoch_tells_where_epochs_end() {
+async fn offset_for_leader_epoch_returns_epoch_end_offsets() {
     let broker = TestBroker::start(&[]).await;
     broker.create_topic("t", 1).await;
     let mut connection = broker.connect().await;
     produce(&mut connection, 9, "t", Uuid::ZERO, -1, batch(&["a", "b", "c"])).await;
     let mut story = String::new();
-    for (version, believed, epoch) in [(2, -1, 0), (3, 0, 0), (4, 0, 5), (4, 9, 0), (4, -1, -1)] {
+    for (version, current_epoch, epoch) in [(2, -1, 0), (3, 0, 0), (4, 0, 5), (4, 9, 0), (4, -1, -1)] {
         let wanted =
-            make!(OffsetForLeaderPartition { partition: 0, current_leader_epoch: believed, leader_epoch: epoch });
+            make!(OffsetForLeaderPartition { partition: 0, current_leader_epoch: current_epoch, leader_epoch: epoch });
         let topics = vec![make!(OffsetForLeaderTopic { topic: "t".into(), partitions: vec![wanted] })];
         let request = make!(OffsetForLeaderEpochRequest { replica_id: -2, topics });
         let response = connection.call(version, &request).await.expect("an answer");
         let found = &response.topics[0].partitions[0];
         let (error, end) = (error_name(found.error_code), found.end_offset);
-        writeln!(story, "v{version} {epoch} in {believed}: {error} {} ends at {end}", found.leader_epoch)
+        writeln!(story, "v{version} {epoch} in {current_epoch}: {error} {} ends at {end}", found.leader_epoch)
             .expect("memory");
     }
     expect![[r#"
@@ -487,12 +487,16 @@ async fn producer_ids_are_given_once_and_transactions_are_refused() {
         }
         let request = make!(InitProducerIdRequest { transactional_id: Some("t".into()), transaction_timeout_ms: 1 });
         let response = connection.call(version, &request).await.expect("an answer");
-        assert_eq!(response.error_code, ErrorCode::NotCoordinator.code(), "nobody has looked for a coordinator");
+        assert_eq!(
+            response.error_code,
+            ErrorCode::NotCoordinator.code(),
+            "no FindCoordinator request has created the topic"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_client_that_comes_before_the_broker_serves_is_soon_free_to_ask_another() {
+async fn an_early_client_is_disconnected_soon_so_that_it_tries_another_broker() {
     let properties = [
         ("node.id", "1"),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
@@ -510,7 +514,7 @@ async fn a_client_that_comes_before_the_broker_serves_is_soon_free_to_ask_anothe
 }
 
 #[tokio::test]
-async fn a_panicking_handler_costs_its_connection_and_no_other() {
+async fn a_panicking_handler_closes_only_its_own_connection() {
     let broker = TestBroker::start(&[]).await;
     let mut victim = broker.connect().await;
     let mut bystander = broker.connect().await;
@@ -648,8 +652,7 @@ async fn all_topics_no_topics_and_topics_by_id() {
     .assert_eq(&story);
 }
 
-/// Asks in `version`; four keys a line.
-/// Commits 5 for partition 0 of a topic.
+/// Commits offset 5 for partition 0 of a topic.
 async fn commit(connection: &mut Connection, topic: &str) -> ErrorCode {
     let partitions = vec![make!(OffsetCommitRequestPartition { committed_offset: 5 })];
     let topics = vec![make!(OffsetCommitRequestTopic { name: topic.into(), partitions })];
@@ -677,7 +680,7 @@ async fn committed(connection: &mut Connection, version: i16, topic: &str) -> Re
     result(group.error_code, group.topics.first().map(|topic| topic.partitions[0].committed_offset))
 }
 
-/// Also while the tombstones of the old offsets cannot be written, here because the disk is full.
+/// This holds even while the tombstones of the old offsets cannot be written, here because the disk is full.
 #[tokio::test]
 async fn a_recreated_topic_does_not_inherit_offsets_that_are_asked_for_by_name() {
     let offsets_topic = [("offsets.topic.num.partitions", "1"), ("offsets.topic.replication.factor", "1")];
@@ -687,7 +690,7 @@ async fn a_recreated_topic_does_not_inherit_offsets_that_are_asked_for_by_name()
     let mut connection = broker.connect().await;
     let deadline = Instant::now() + Duration::from_secs(10);
     while commit(&mut connection, "t").await != ErrorCode::None {
-        assert!(Instant::now() < deadline, "the coordinator does not begin");
+        assert!(Instant::now() < deadline, "the coordinator did not start");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     drop(connection);
@@ -699,14 +702,14 @@ async fn a_recreated_topic_does_not_inherit_offsets_that_are_asked_for_by_name()
         assert!(Instant::now() < deadline, "{error}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let mut told = vec![committed(&mut connection, 7, "t").await, committed(&mut connection, 9, "t").await];
+    let mut output = vec![committed(&mut connection, 7, "t").await, committed(&mut connection, 9, "t").await];
     let topics = vec![make!(DeleteTopicState { name: Some("t".into()) })];
     let deleted =
         connection.call(6, &make!(DeleteTopicsRequest { topics, timeout_ms: 10_000 })).await.expect("an answer");
     assert_eq!(deleted.responses[0].error_code, 0);
     broker.create_topic("t", 1).await;
-    told.extend([committed(&mut connection, 7, "t").await, committed(&mut connection, 9, "t").await]);
-    assert_eq!(told, [Ok(5), Ok(5), Ok(-1), Ok(-1)]);
+    output.extend([committed(&mut connection, 7, "t").await, committed(&mut connection, 9, "t").await]);
+    assert_eq!(output, [Ok(5), Ok(5), Ok(-1), Ok(-1)]);
 }
 
 async fn served_apis(broker: &TestBroker, version: i16) -> String {
@@ -766,7 +769,7 @@ async fn api_versions_in_every_version() {
     connection.send_bytes(&[0, 0, 0, 12, 0, 18, 0x7f, 0xff, 0, 0, 0, 42, 0xff, 0xff, 9, 9]).await.expect("sent");
     let frame = connection.receive_frame().await.expect("an answer");
     assert_eq!(frame[..], [0, 0, 0, 42, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
-    // A client that does not name itself properly.
+    // A client with an invalid software name.
     let request = make!(ApiVersionsRequest { client_software_name: "-x-".into(), client_software_version: "1".into() });
     let response = connection.call(3, &request).await.expect("an answer");
     assert_eq!((response.error_code, response.api_keys.len()), (ErrorCode::InvalidRequest.code(), 0));

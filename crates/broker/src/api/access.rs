@@ -126,7 +126,7 @@ pub struct AccessContext<'a> {
     pub principal: &'a Principal,
     pub budget: &'a Budget<'a>,
     grants: Option<&'a Grants>,
-    /// What the handler may ask for. `None` while the declaration itself asks.
+    /// The permissions that the handler may check. `None` during the check of the whole request.
     declared: Option<Permissions>,
 }
 
@@ -189,7 +189,7 @@ impl<'a> AccessContext<'a> {
         allowed.map_or(0, |()| self.authorized_operations(Resource::CLUSTER))
     }
 
-    /// The topics that the caller may describe, by the ACLs of the moment at which the filter is asked.
+    /// A filter for the topics that the caller may describe. Each call uses the current ACLs.
     pub fn describable_topics(&self) -> Option<TopicFilter> {
         self.authorizer(Operation::Describe, ResourceType::Topic)?;
         let (broker, principal, address) = (Arc::clone(self.broker), self.principal.clone(), self.connection.peer.ip());

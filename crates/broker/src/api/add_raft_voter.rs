@@ -9,21 +9,21 @@ use vltava_types::ErrorCode;
 use crate::api::RequestContext;
 use crate::api::access::Access;
 use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, refuse, told};
+use crate::api::refused::{ControllerTimeout, denied, error_fields, refuse};
 use crate::api::voter_changes::{change_voter, read_voter};
 
 /// Keeps the forwarded request small.
 const MAX_LISTENERS: usize = 100;
 
 pub const ACCESS: Access<AddRaftVoterRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
     make!(AddRaftVoterResponse { error_code, error_message })
 })
 .audited(changes::add_raft_voter);
 
 /// Always responds after the commit, which also satisfies a client that unsets `ack_when_committed`.
 pub async fn handle(context: &RequestContext<'_>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
-    let (error_code, error_message) = told(&add(context, &request).await);
+    let (error_code, error_message) = error_fields(&add(context, &request).await);
     make!(AddRaftVoterResponse { error_code, error_message })
 }
 

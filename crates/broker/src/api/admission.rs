@@ -1,7 +1,8 @@
-//! Decides whether a request is served now, waits for memory, or is refused. Every request passes here before it is decoded.
+//! Decides whether a request is served now, waits for memory, or is refused. Every request passes here before it is
+//! decoded.
 //!
-//! What a request takes follows from its own shape, which [`estimate`] prices, and from stored state that its response
-//! repeats, which its handler charges to the [`Budget`]. docs/limits.md states the limits.
+//! A request's memory has two parts. [`estimate`] derives the first from the request's shape. The second is the stored
+//! state that its response repeats, which its handler charges to the [`Budget`]. docs/limits.md states the limits.
 
 mod budget;
 mod error_responses;
@@ -27,10 +28,11 @@ pub(crate) use budget::{Budget, RequestMemory};
 use error_responses::ErrorResponse;
 pub(crate) use pool::{Lease, READ_TIMEOUT};
 
-/// An entry's decoded form, its part of the response, and what the handler keeps in between. Fetch needs the most.
+/// The memory of one request entry: its decoded form, its part of the response, and the handler's state. Fetch needs
+/// the most.
 pub(super) const ENTRY_BYTES: usize = 1024;
 
-/// The same for a request that is only decoded to answer each entry with an error.
+/// The memory of one entry of a request that is decoded only to build its error response.
 const REFUSED_ENTRY_BYTES: usize = 512;
 
 /// A string may go into keys, a controller request, a record, an error message, the audit log and the response.
@@ -51,7 +53,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// A JoinGroup or SyncGroup may wait for minutes. After this long it is part of its group's state and leaves the pool.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Begins or refuses a request. `None` is a refusal that no response can express: it is logged, and the connection closes.
+/// Starts or refuses a request. Returns `None` if no response can express the refusal; it is then logged, and the
+/// connection closes.
 pub(crate) async fn serve(
     caller: &Caller<'_>,
     context: &RequestContext<'_>,
@@ -78,8 +81,8 @@ pub(crate) async fn serve(
     Box::pin(serve_large(caller, context, header, &body, wanted)).await
 }
 
-/// Reserves `wanted` bytes and serves the request. One that turns out to need more than is free gives everything back,
-/// waits for more and begins again: a request that waited while it held memory could deadlock with another.
+/// Reserves `wanted` bytes and serves the request. If the request needs more than is free, it releases its reservation,
+/// waits for a larger one and restarts. Waiting while holding memory could deadlock with another request.
 async fn serve_large(
     caller: &Caller<'_>,
     context: &RequestContext<'_>,
@@ -128,7 +131,7 @@ async fn run<T>(budget: &Budget<'_>, mut handler: Pin<&mut impl Future<Output = 
     outcome
 }
 
-/// The most memory that a request takes by its own shape.
+/// An upper bound on a request's memory, from its shape alone.
 fn estimate(footprint: Footprint) -> usize {
     let entries = footprint.entries.saturating_mul(ENTRY_BYTES);
     let values = footprint.value_bytes.saturating_mul(VALUE_COPIES);
@@ -240,7 +243,7 @@ async fn refuse(
     budget.release();
     context.broker.request_memory.refusals(cause).fetch_add(1, Ordering::Relaxed);
     let message = cause.message(header.api, entries, budget.limit());
-    if let Some(suppressed) = context.broker.request_memory.take_turn_to_log(Instant::now()) {
+    if let Some(suppressed) = context.broker.request_memory.try_log_refusal(Instant::now()) {
         let client_id = context.client_id.map(|id| &id[..id.floor_char_boundary(100)]);
         let (api, peer, principal) = (header.api.name(), context.connection.peer, caller.principal.as_str());
         tracing::warn!(api, %peer, principal, client_id, suppressed, "refused a request: {message}");

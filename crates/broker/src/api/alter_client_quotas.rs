@@ -16,7 +16,7 @@ use vltava_types::ErrorCode;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::Change;
 use crate::api::describe_client_quotas::IP;
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 use crate::api::security_changes::{decide, merge};
 
 /// An entity as the request names it: a name, or `None` for the default, by entity type.
@@ -136,7 +136,7 @@ fn read(parts: &Parts<'_>, operations: &[OpData]) -> Result<QuotaAlteration, Con
 
 fn write(parts: &Parts<'_>, result: &Result<(), ControllerError>) -> alter_client_quotas_response::EntryData {
     use alter_client_quotas_response::{EntityData, EntryData};
-    let (error_code, error_message) = told(result);
+    let (error_code, error_message) = error_fields(result);
     let part = |(kind, name): (&&str, &Option<&str>)| {
         make!(EntityData { entity_type: (*kind).into(), entity_name: name.map(Into::into) })
     };

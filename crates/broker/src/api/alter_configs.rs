@@ -1,4 +1,4 @@
-//! AlterConfigs, the older way: what is not named goes back to its default.
+//! AlterConfigs: replaces all configs of a resource. Configs that the request omits revert to their defaults.
 
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_protocol::make;
@@ -10,7 +10,7 @@ use vltava_types::ErrorCode;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 
 pub const ACCESS: Access<AlterConfigsRequest> = Access::per_resource(ALTER_PERMISSIONS).audited(changes::alter_configs);
 
@@ -22,7 +22,7 @@ pub async fn handle(context: &AccessContext<'_>, request: AlterConfigsRequest) -
     });
     let outcomes = alter(context, alterations.collect(), true, request.validate_only).await;
     let responses = request.resources.iter().zip(&outcomes).map(|(resource, outcome)| {
-        let (error_code, error_message) = told(outcome);
+        let (error_code, error_message) = error_fields(outcome);
         make!(AlterConfigsResourceResponse {
             error_code,
             error_message,

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: moves replicas, or calls a move off (KIP-455).
+//! AlterPartitionReassignments: starts or cancels reassignments (KIP-455).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 use crate::api::RequestContext;
 use crate::api::access::Access;
 use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
+use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 
 pub const ACCESS: Access<AlterPartitionReassignmentsRequest> =
     Access::cluster(Operation::Alter, deny).audited(changes::alter_partition_reassignments);
@@ -44,7 +44,7 @@ pub async fn handle(
             Err(_unavailable) => Some(unanswered(ErrorCode::RequestTimedOut)),
         };
         if let Some(failure) = &failure {
-            (response.error_code, response.error_message) = told::<()>(&Err(failure.clone()));
+            (response.error_code, response.error_message) = error_fields::<()>(&Err(failure.clone()));
         }
     }
 
@@ -63,7 +63,7 @@ pub async fn handle(
                     Err(refuse(ErrorCode::UnknownTopicOrPartition, message))
                 }
             };
-            let (error_code, error_message) = told(&outcome);
+            let (error_code, error_message) = error_fields(&outcome);
             make!(ReassignablePartitionResponse { partition_index: index.value(), error_code, error_message })
         });
         make!(ReassignableTopicResponse { name: topic.name.clone(), partitions: partitions.collect() })
@@ -91,7 +91,7 @@ fn wanted(context: &RequestContext<'_>, request: &AlterPartitionReassignmentsReq
 }
 
 fn deny(_: i16, request: AlterPartitionReassignmentsRequest, error: ErrorCode) -> AlterPartitionReassignmentsResponse {
-    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
     let responses = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
             let (partition_index, error_message) = (asked.partition_index, error_message.clone());

@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs (KIP-113): moves replicas between the log directories of this broker, while they serve.
+//! AlterReplicaLogDirs (KIP-113): moves replicas between the log directories of this broker while they stay online.
 
 use std::path::Path;
 

@@ -16,7 +16,7 @@ use vltava_security::sasl;
 
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::Change;
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 use crate::api::security_changes::decide;
 
 pub const ACCESS: Access<AlterUserScramCredentialsRequest> =
@@ -95,7 +95,7 @@ fn shows(image: &ClusterImage, alteration: &ScramAlteration) -> bool {
 
 fn respond(results: &UserResults) -> AlterUserScramCredentialsResponse {
     let results = results.iter().map(|(user, result)| {
-        let (error_code, error_message) = told(result);
+        let (error_code, error_message) = error_fields(result);
         make!(AlterUserScramCredentialsResult { user: user.as_str().into(), error_code, error_message })
     });
     make!(AlterUserScramCredentialsResponse { results: results.collect() })

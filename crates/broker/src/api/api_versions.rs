@@ -1,4 +1,5 @@
-//! ApiVersions: what this broker speaks. The one request whose client may not know yet what it may send.
+//! ApiVersions: the APIs, versions and features of this broker. A client sends it before it knows which versions are
+//! supported.
 
 use bytes::Bytes;
 use vltava_metadata::features;
@@ -46,7 +47,8 @@ pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -
     response
 }
 
-/// The answer to a version above ours, in version 0, which every client reads: it names what to retry with (KIP-511).
+/// The response to an unsupported version. It uses version 0, which every client can read, and lists the versions to
+/// retry with (KIP-511).
 pub fn too_new(correlation_id: i32) -> Bytes {
     let response = make!(ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
@@ -61,7 +63,7 @@ pub fn describe(api: ApiKey) -> ApiVersion {
     make!(ApiVersion { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end() })
 }
 
-/// Letters and digits, and between them also dots and dashes.
+/// Whether a name consists of letters and digits, with dots and dashes allowed inside.
 fn is_software_name(name: &str) -> bool {
     let bytes = name.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return false };

@@ -30,7 +30,7 @@ pub struct Change {
     pub error_code: i16,
 }
 
-/// An administrative request under way. If its connection breaks first, the change may still take effect.
+/// An administrative request in flight. If its connection breaks first, the change may still take effect.
 pub(super) struct PendingChange<'a> {
     context: &'a AccessContext<'a>,
     is_finished: bool,

@@ -1,9 +1,10 @@
-//! A client can know of a new leader before that leader does: it asked a broker that has heard of it earlier.
+//! Delays Produce and ListOffsets requests briefly while this broker's metadata is behind the client's.
 //!
-//! Such a client is right, and one that does not retry would fail for nothing: kafka-python 2.0.2 loses its record,
-//! administration with kafkajs and franz-go breaks off. So requests to leaders wait a moment for this broker to catch
-//! up, and are refused only then. Consumers' fetches need no such patience: all consumers retry them.
-//! Nothing waits for a denied topic, because the delay would reveal whether it exists.
+//! A client can learn of a new leader from another broker before the leader itself has applied the change. Some clients
+//! do not retry the resulting error: kafka-python 2.0.2 loses the record, and admin calls of kafkajs and franz-go fail.
+//! These requests therefore wait for the broker to catch up before they are rejected. Fetch does not wait, because all
+//! consumers retry it. A request never waits for a denied topic, because the delay would reveal whether the topic
+//! exists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +20,27 @@ use crate::Broker;
 use crate::api::RequestContext;
 use crate::api::access::AccessContext;
 
-/// Later requests of the connection wait as well, so this is short: some times what a follower of the quorum lags.
-const PATIENCE: Duration = Duration::from_millis(300);
+/// A few times the usual lag of a quorum follower. It is short, because the wait blocks the connection's later
+/// requests.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A connection's. Once a request has waited in vain, those behind it do not wait: a partition that does not know an idempotent
-/// producer takes whatever number comes first, and librdkafka then believes that the refused batch before it was written too.
+/// A connection's timeout for waiting until the broker has caught up with the metadata.
+///
+/// After one request has timed out, the requests queued behind it do not wait, so that they fail too. Otherwise a later
+/// batch could succeed, because a partition accepts any sequence number from an unknown idempotent producer. librdkafka
+/// would then assume that the rejected batch was written as well.
 #[derive(Default)]
-pub struct Patience {
-    lost_at: Mutex<Option<Instant>>,
+pub struct CatchUpTimeout {
+    timed_out_at: Mutex<Option<Instant>>,
 }
 
-impl Patience {
-    fn left(&self) -> Duration {
-        if self.lost_at.lock().is_some_and(|at| at.elapsed() < PATIENCE) { Duration::ZERO } else { PATIENCE }
+impl CatchUpTimeout {
+    fn remaining(&self) -> Duration {
+        if self.timed_out_at.lock().is_some_and(|at| at.elapsed() < CATCH_UP_TIMEOUT) {
+            Duration::ZERO
+        } else {
+            CATCH_UP_TIMEOUT
+        }
     }
 }
 
@@ -71,16 +80,17 @@ async fn wait_until(context: &RequestContext<'_>, is_ready: impl Fn(&ClusterImag
         return Arc::clone(&context.image);
     }
     let mut images = context.broker.replicas.applied_images();
-    // In an older image the name of a topic may be that of one that is deleted by now: what it gets is lost.
+    // Never use an older image: there the name may belong to a topic that has since been deleted, and records appended
+    // to it would be lost.
     let ready = images.wait_for(|image| context.image.offset <= image.offset && is_ready(image));
-    if let Ok(Ok(image)) = tokio::time::timeout(context.patience.left(), ready).await {
+    if let Ok(Ok(image)) = tokio::time::timeout(context.patience.remaining(), ready).await {
         return Arc::clone(&image);
     }
-    *context.patience.lost_at.lock() = Some(Instant::now());
+    *context.patience.timed_out_at.lock() = Some(Instant::now());
     context.broker.image()
 }
 
-/// Whether all partitions are known, and those that this broker should lead are led.
+/// Whether all partitions are in the image, and this broker has become leader of those that the image assigns to it.
 fn is_caught_up(broker: &Broker, topic: Option<&TopicImage>, partitions: impl IntoIterator<Item = i32>) -> bool {
     let Some(topic) = topic else { return false };
     partitions.into_iter().all(|index| {

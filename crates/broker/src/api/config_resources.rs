@@ -1,4 +1,4 @@
-//! What configs belong to, as requests name it.
+//! Config resources as requests name them, and the logic that AlterConfigs and IncrementalAlterConfigs share.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::api::create_topics::duplicates;
 use crate::api::refused::{denied, mismatched, refuse, unanswered};
 use crate::topic_creation::is_valid_name;
 
-/// What both APIs that alter configs check.
+/// The permissions that both APIs check.
 pub const ALTER_PERMISSIONS: &[(Operation, acl::ResourceType)] = &[
     (Operation::AlterConfigs, acl::ResourceType::Topic),
     (Operation::AlterConfigs, acl::ResourceType::Group),
@@ -81,7 +81,7 @@ pub fn configs<'a>(context: &'a RequestContext<'_>) -> Configs<'a> {
     Configs { image: &context.image, broker_id: context.broker.node_id, properties: &context.broker.config.properties }
 }
 
-/// The topic of this name, or why there is none.
+/// Resolves a topic name to its config resource.
 pub fn topic_resource(image: &ClusterImage, name: &str) -> Result<ConfigResource, ControllerError> {
     match image.topic_by_name(name) {
         Some(topic) => Ok(ConfigResource::Topic(topic.topic_id)),
@@ -124,7 +124,7 @@ pub fn broker_id(name: &str) -> Result<BrokerId, ControllerError> {
 pub struct Alteration<'a> {
     pub type_code: i8,
     pub name: &'a str,
-    /// Or why they cannot be read.
+    /// An error if the request's operations are invalid.
     pub operations: Result<Vec<ConfigOperation>, ControllerError>,
 }
 
@@ -149,7 +149,7 @@ pub fn check_distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Co
     Err(refuse(ErrorCode::InvalidRequest, "Error due to duplicate config keys"))
 }
 
-/// Has the controller decide what is in order, and answers for each alteration in turn.
+/// Sends the valid alterations to the controller. Returns one result for each alteration, in order.
 pub async fn alter(
     context: &AccessContext<'_>,
     alterations: Vec<Alteration<'_>>,
@@ -157,7 +157,7 @@ pub async fn alter(
     validate_only: bool,
 ) -> Vec<Result<(), ControllerError>> {
     let mut resources: Vec<(ConfigResource, Vec<ConfigOperation>)> = vec![];
-    // For each alteration: its place among the resources, or why it has none.
+    // For each alteration: its index in `resources`, or its validation error.
     let mut places: Vec<Result<usize, ControllerError>> = vec![];
     let repeated = duplicates(alterations.iter().map(|alteration| (alteration.type_code, alteration.name)));
     for alteration in alterations {
@@ -205,7 +205,7 @@ pub async fn alter(
     places.into_iter().map(|place| place.and_then(|index| outcomes[index].clone())).collect()
 }
 
-/// The response has no place for a warning, so it goes to the log.
+/// Logs a warning for settings that have no effect, because the response has no field for it.
 fn warn_of_ignored_tuning(
     resources: &[(ConfigResource, Vec<ConfigOperation>)],
     outcomes: &[Result<(), ControllerError>],
@@ -222,7 +222,7 @@ fn warn_of_ignored_tuning(
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
-/// A client that goes on with this broker reads what it has set.
+/// Waits until this broker's image has the new values, so that the client can read its own writes here.
 async fn wait_until_seen(
     context: &RequestContext<'_>,
     resources: &[(ConfigResource, Vec<ConfigOperation>)],
@@ -238,14 +238,14 @@ async fn wait_until_seen(
             match operation {
                 ConfigOperation::Set { name, value } => expected.push((resource, name, Some(value.as_str()))),
                 ConfigOperation::Delete { name } => expected.push((resource, name, None)),
-                // What comes out of these depends on what was there before.
+                // The result depends on the previous value, so there is no known value to wait for.
                 ConfigOperation::Append { .. } | ConfigOperation::Subtract { .. } => {}
             }
         }
     }
     let is_seen =
         |image: &ClusterImage| expected.iter().all(|(resource, name, value)| image.config(resource, name) == *value);
-    // Another client may set the same config meanwhile, so this is not worth waiting for long.
+    // Wait only briefly: another client may overwrite the value before it appears.
     let soon = deadline.min(Instant::now() + Duration::from_secs(1));
     context.broker.wait_for_image(soon, is_seen).await;
 }

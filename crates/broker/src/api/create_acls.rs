@@ -12,7 +12,7 @@ use vltava_types::ErrorCode;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::Change;
 use crate::api::describe_acls::check_authorizer;
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 use crate::api::security_changes::{decide, merge};
 
 pub const ACCESS: Access<CreateAclsRequest> =
@@ -69,6 +69,6 @@ fn read(creation: &AclCreation) -> Result<AclBinding, ControllerError> {
 }
 
 fn write(result: &Result<(), ControllerError>) -> AclCreationResult {
-    let (error_code, error_message) = told(result);
+    let (error_code, error_message) = error_fields(result);
     make!(AclCreationResult { error_code, error_message })
 }

@@ -1,4 +1,4 @@
-//! CreatePartitions: more partitions for topics that exist.
+//! CreatePartitions: adds partitions to existing topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::create_topics::duplicates;
-use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
+use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 
 pub const ACCESS: Access<CreatePartitionsRequest> =
     Access::per_resource(&[(Operation::Alter, ResourceType::Topic)]).audited(changes::create_partitions);
@@ -40,7 +40,7 @@ pub async fn handle(context: &AccessContext<'_>, request: CreatePartitionsReques
         outcomes.extend(expand(context, &wanted, request.validate_only, timeout).await);
     }
     let results = outcomes.iter().map(|(name, outcome)| {
-        let (error_code, error_message) = told(outcome);
+        let (error_code, error_message) = error_fields(outcome);
         make!(CreatePartitionsTopicResult { name: name.as_str().into(), error_code, error_message })
     });
     make!(CreatePartitionsResponse { results: results.collect() })

@@ -1,4 +1,4 @@
-//! CreateTopics: partitions placed by the controller, or where the client says.
+//! CreateTopics: creates topics, with replicas assigned by the controller or by the client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +17,12 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::configs;
-use crate::api::refused::{ControllerTimeout, mismatched, refuse, told, unanswered};
+use crate::api::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
 
-/// The controller creates no more partitions for one request, and so no more topics.
+/// The controller's limit on new partitions per request, which also limits the number of topics.
 const MAX_CREATED: usize = 10_000;
 
 pub const ACCESS: Access<CreateTopicsRequest> = Access::per_resource(&[
@@ -39,7 +39,7 @@ pub async fn handle(context: &AccessContext<'_>, request: CreateTopicsRequest) -
     let timeout = ControllerTimeout::start(request.timeout_ms);
     let outcomes = create(context, &request, timeout).await;
     if !request.validate_only {
-        // A client that goes on with this broker finds its topics here.
+        // Wait, so that the client's next request to this broker finds the new topics.
         let created: Vec<TopicId> = outcomes.values().flatten().map(|(_, detail)| detail.topic_id).collect();
         let are_known = |image: &ClusterImage| created.iter().all(|id| image.topic(*id).is_some());
         context.broker.wait_for_image(timeout.deadline, are_known).await;
@@ -104,7 +104,7 @@ pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> 
     names.filter(|name| !seen.insert(*name)).collect()
 }
 
-/// What the controller is asked for, as far as the request itself is in order.
+/// Validates one topic of the request and converts it for the controller.
 fn to_create(context: &AccessContext<'_>, topic: &CreatableTopic) -> Result<CreateTopic, ControllerError> {
     if topic.name.as_str() == CLUSTER_METADATA_TOPIC {
         let message = format!("Creation of internal topic {CLUSTER_METADATA_TOPIC} is prohibited.");
@@ -148,7 +148,7 @@ fn to_create(context: &AccessContext<'_>, topic: &CreatableTopic) -> Result<Crea
 }
 
 fn describe(context: &AccessContext<'_>, name: &str, outcome: &Outcome) -> CreatableTopicResult {
-    let (error_code, error_message) = told(outcome);
+    let (error_code, error_message) = error_fields(outcome);
     let mut result = make!(CreatableTopicResult { name: name.into(), error_code, error_message });
     let Ok((topic, detail)) = outcome else { return result };
     if context.version >= 7 {

@@ -12,7 +12,7 @@ use vltava_types::ErrorCode;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::Change;
 use crate::api::describe_acls::check_authorizer;
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 use crate::api::security_changes::{decide, merge};
 
 type Deleted = Result<Vec<AclBinding>, ControllerError>;
@@ -77,7 +77,7 @@ fn read(filter: &DeleteAclsFilter) -> Result<AclFilter, ControllerError> {
 }
 
 fn write(result: &Deleted) -> DeleteAclsFilterResult {
-    let (error_code, error_message) = told(result);
+    let (error_code, error_message) = error_fields(result);
     let matching = result.iter().flatten().map(|acl| {
         make!(DeleteAclsMatchingAcl {
             error_message: None,

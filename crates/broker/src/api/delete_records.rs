@@ -1,5 +1,5 @@
-//! DeleteRecords: moves the start of a log, and answers once every replica that may lead has moved its own, durably: neither
-//! an election nor a crash brings back what was deleted.
+//! DeleteRecords: advances the log start offset. Responds once every replica that could become leader has durably
+//! advanced its own, so neither an election nor a crash brings deleted records back.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::api::routing::by_topic;
 use crate::partition::Partition;
 use crate::topic_creation::is_internal;
 
-/// Where a deletion ends if all that may be read is to go.
+/// The special offset that deletes everything below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 pub const ACCESS: Access<DeleteRecordsRequest> =
@@ -77,7 +77,7 @@ async fn delete(
     let partition = context.broker.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
     let deleting = Arc::clone(&partition);
     let start = task::blocking(move || deleting.delete_records_before(before)).await?;
-    // Retention may have come further than was asked for, which nobody has to wait for.
+    // Retention may have advanced the start further than requested. Wait only for the requested offset.
     let target = before.map_or(start, |before| before.min(start));
     // The timeout bounds the wait for followers, not the leader's own checkpoint.
     let deadline = if has_followers { deadline } else { deadline.max(Instant::now() + MIN_COMMIT_TIMEOUT) };
@@ -85,7 +85,7 @@ async fn delete(
     waited.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
 
-/// Waits until no replica that may lead can serve anything below `target` again.
+/// Waits until no replica that could become leader can serve a record below `target` again.
 async fn wait_for_replicas(partition: &Arc<Partition>, target: Offset) -> Result<Offset, ErrorCode> {
     let waiter = Arc::new(Notify::new());
     let _subscription = partition.subscribe(&waiter);

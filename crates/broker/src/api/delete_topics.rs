@@ -1,7 +1,7 @@
-//! DeleteTopics: by name, and since version 6 by name or id.
+//! DeleteTopics: deletes topics by name, or from version 6 on by name or id.
 //!
-//! The controller is told the id of a topic that was given by name. Its answer may be lost and the request be repeated, and
-//! by then the name may be that of another topic.
+//! The broker resolves names to ids before it calls the controller. The call may be retried after a lost response, and
+//! by then the name may belong to a new topic.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use vltava_types::{ErrorCode, TopicId};
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
+use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 
 pub const ACCESS: Access<DeleteTopicsRequest> = Access::per_resource(&[
     (Operation::Delete, ResourceType::Cluster),
@@ -69,17 +69,18 @@ pub async fn handle(context: &AccessContext<'_>, request: DeleteTopicsRequest) -
         (Ok((topic_id, name)), _) => describe(context, Some(name), *topic_id, outcome),
         (Err(_), TopicSelector::Name(name)) => describe(context, Some(name), TopicId::ZERO, outcome),
         (Err(refused), TopicSelector::Id(topic_id)) => match selected.get(topic_id) {
-            Some(Some(name)) => describe::<()>(context, Some(name), TopicId::ZERO, &Err(as_for_a_name(refused))),
+            Some(Some(name)) => describe::<()>(context, Some(name), TopicId::ZERO, &Err(error_for_name(refused))),
             _ => describe(context, None, *topic_id, outcome),
         },
     }));
     make!(DeleteTopicsResponse { responses: results })
 }
 
-/// The topics to delete that are known, each with its name if it was given by that.
+/// The known topics to delete, each with its name if the request used the name.
 type Selected = BTreeMap<TopicId, Option<String>>;
 
-/// Name and id of each topic, as given, and how often. A topic given once by name and once by id has one entry with both.
+/// Counts how often the request lists each name and id. A topic listed once by name and once by id gets one entry with
+/// both.
 fn selections(
     context: &AccessContext<'_>,
     request: &DeleteTopicsRequest,
@@ -110,7 +111,7 @@ fn selections(
     counts
 }
 
-/// Says which topic is meant. One that the request names more than once is not deleted.
+/// Validates, authorizes and resolves one entry. A topic that the request lists more than once is not deleted.
 fn select(
     context: &AccessContext<'_>,
     name: Option<&str>,
@@ -134,7 +135,7 @@ fn select(
             authorize_by_name(context, name)?;
             match context.image.topic_by_name(name) {
                 Some(topic) => topic.topic_id,
-                // The controller may have heard of it already.
+                // The controller may know a topic that this image does not have yet.
                 None => return Ok(TopicSelector::Name(name.to_owned())),
             }
         }
@@ -170,8 +171,8 @@ fn authorize_by_id(context: &AccessContext<'_>, topic_id: TopicId) -> Result<(),
     context.authorize(Operation::Delete, Resource::topic(name)).map_err(denied)
 }
 
-/// Who gave a name is not told of an id.
-fn as_for_a_name(refused: &ControllerError) -> ControllerError {
+/// Converts an error about a topic id for a client that sent a name.
+fn error_for_name(refused: &ControllerError) -> ControllerError {
     match refused.code {
         ErrorCode::UnknownTopicId => {
             refuse(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
@@ -186,7 +187,7 @@ fn describe<T>(
     topic_id: TopicId,
     outcome: &Result<T, ControllerError>,
 ) -> DeletableTopicResult {
-    let (error_code, error_message) = told(outcome);
+    let (error_code, error_message) = error_fields(outcome);
     let mut result = make!(DeletableTopicResult { name: name.map(Into::into), error_code });
     if context.version >= 5 {
         result.error_message = error_message;

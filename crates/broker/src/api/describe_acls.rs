@@ -8,7 +8,7 @@ use vltava_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 
 pub const ACCESS: Access<DescribeAclsRequest> =
     Access::cluster(Operation::Describe, |_, _, code| respond(Err(refuse(code, ""))));
@@ -26,7 +26,7 @@ pub fn check_authorizer(context: &AccessContext<'_>) -> Result<(), ControllerErr
 }
 
 fn respond(outcome: Result<Vec<DescribeAclsResource>, ControllerError>) -> DescribeAclsResponse {
-    let (error_code, error_message) = told(&outcome);
+    let (error_code, error_message) = error_fields(&outcome);
     make!(DescribeAclsResponse { error_code, error_message, resources: outcome.unwrap_or_default() })
 }
 

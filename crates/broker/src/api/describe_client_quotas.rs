@@ -12,7 +12,7 @@ use vltava_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuota
 use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 
 /// Kafka's entity type for connection quotas. No entity has it here.
 pub const IP: &str = "ip";
@@ -40,7 +40,7 @@ pub async fn handle(context: &AccessContext<'_>, request: DescribeClientQuotasRe
 }
 
 fn respond(outcome: Result<Vec<EntryData>, ControllerError>) -> DescribeClientQuotasResponse {
-    let (error_code, error_message) = told(&outcome);
+    let (error_code, error_message) = error_fields(&outcome);
     make!(DescribeClientQuotasResponse { error_code, error_message, entries: outcome.ok() })
 }
 

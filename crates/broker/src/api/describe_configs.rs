@@ -1,4 +1,4 @@
-//! DescribeConfigs: the values in force, where each comes from, and what it would be otherwise.
+//! DescribeConfigs: the effective value of each config, its source and its synonyms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use vltava_types::ErrorCode;
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::config_resources::{ResourceType, authorize_configs, broker_id, configs, topic_resource};
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 
 /// Kafka's `ConfigSource` of client metrics subscriptions.
 const CLIENT_METRICS_SOURCE: i8 = 7;
@@ -35,7 +35,7 @@ pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
 ]);
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    // A resource's first appearance pays for its repeats too, so that too many are refused before any is described.
+    // Charge for a resource's repeats at its first appearance, so that too many are refused before any is described.
     let mut unpaid: BTreeMap<_, usize> = BTreeMap::new();
     for resource in &request.resources {
         *unpaid.entry(identity(resource)).or_default() += 1;
@@ -65,7 +65,7 @@ fn describe_resource(
     resource: &DescribeConfigsResource,
 ) -> (DescribeConfigsResult, usize) {
     let entries = entries(context, resource);
-    let (error_code, error_message) = told(&entries);
+    let (error_code, error_message) = error_fields(&entries);
     let mut entries = entries.unwrap_or_default();
     let count = entries.len();
     let keys: BTreeSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();

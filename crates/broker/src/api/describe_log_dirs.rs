@@ -1,4 +1,4 @@
-//! DescribeLogDirs: what this broker keeps where, and how much room is left.
+//! DescribeLogDirs: the replicas and the free space of each log directory of this broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::replica_manager::LogDirStatus;
 type Wanted = Option<BTreeSet<(String, i32)>>;
 
 pub const ACCESS: Access<DescribeLogDirsRequest> = Access::cluster(Operation::Describe, |version, _, error| {
-    // Before version 3 an empty list stands for this error.
+    // Before version 3, an empty list signals this error.
     make!(DescribeLogDirsResponse { error_code: if version >= 3 { error.code() } else { 0 } })
 });
 
@@ -70,9 +70,9 @@ fn describe(version: i16, directory: &LogDirStatus, wanted: &Wanted) -> Describe
         topics.into_iter().map(|(name, partitions)| make!(DescribeLogDirsTopic { name: name.into(), partitions }));
     result.topics = topics.collect();
     if version >= 4 {
-        let told = |bytes: Option<u64>| bytes.and_then(|bytes| i64::try_from(bytes).ok()).unwrap_or(-1);
-        result.total_bytes = told(directory.total_bytes);
-        result.usable_bytes = told(directory.usable_bytes);
+        let byte_count = |bytes: Option<u64>| bytes.and_then(|bytes| i64::try_from(bytes).ok()).unwrap_or(-1);
+        result.total_bytes = byte_count(directory.total_bytes);
+        result.usable_bytes = byte_count(directory.usable_bytes);
     }
     result
 }

@@ -1,4 +1,4 @@
-//! DescribeProducers: which idempotent producers a replica remembers (KIP-664).
+//! DescribeProducers: the active producers of a replica (KIP-664).
 
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;

@@ -1,6 +1,7 @@
-//! DescribeQuorum: the metadata quorum's leader, and how far each member has come (KIP-595). Only the leader knows that,
-//! so that it is asked, whichever broker the client has asked. Without a leader that a majority follows, the answer is
-//! LEADER_NOT_AVAILABLE.
+//! DescribeQuorum: the metadata quorum's leader, and each member's replication progress (KIP-595).
+//!
+//! Only the leader knows the progress, so any broker forwards the request to it. Without a leader that a majority
+//! follows, the error is LEADER_NOT_AVAILABLE.
 
 use std::time::Duration;
 
@@ -76,7 +77,7 @@ fn replica(version: i16, member: &ReplicaStatus) -> ReplicaState {
     state
 }
 
-/// Where other nodes reach this one.
+/// A node's endpoint for other nodes.
 fn node(image: &ClusterImage, node_id: BrokerId) -> Node {
     let peer = image.broker(node_id).map(|broker| {
         let port = broker.peer.port;

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions: topics page by page, with what the controller knows of eligible leaders (KIP-966).
+//! DescribeTopicPartitions: describes topics in pages, including their eligible leader replicas (KIP-966).
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ pub async fn handle(
             break;
         }
         let Some(topic) = image.topic_by_name(name) else {
-            // Nobody asked for a topic by name if all are wanted, so one that is gone is not missed.
+            // Report a missing topic only if the request named it.
             if !request.topics.is_empty() {
                 topics.push(missing(name));
             }
@@ -68,9 +68,9 @@ pub async fn handle(
             .collect();
         remaining -= page.len();
         let end = first.saturating_add(i32::try_from(page.len()).unwrap_or(i32::MAX));
-        let is_cut = topic.partition(PartitionIndex(end)).is_some();
+        let has_more = topic.partition(PartitionIndex(end)).is_some();
         topics.push(describe_topic(topic, page));
-        if is_cut {
+        if has_more {
             next_cursor = Some(make!(Cursor { topic_name: name.into(), partition_index: end }));
             break;
         }
@@ -88,7 +88,7 @@ pub async fn handle(
     make!(DescribeTopicPartitionsResponse { topics, next_cursor })
 }
 
-/// Names in order, from the cursor on.
+/// The requested topic names in sorted order, starting at the cursor.
 fn wanted<'a>(
     image: &'a ClusterImage,
     request: &'a DescribeTopicPartitionsRequest,

@@ -12,7 +12,7 @@ use vltava_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUse
 use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 
 pub const ACCESS: Access<DescribeUserScramCredentialsRequest> =
     Access::cluster(Operation::Describe, |_, request, code| deny(&request, code));
@@ -54,7 +54,7 @@ fn describe(stored: &ScramCredentials, user: &str, is_repeated: bool) -> Describ
     } else {
         Ok(infos)
     };
-    let (error_code, error_message) = told(&outcome);
+    let (error_code, error_message) = error_fields(&outcome);
     let credential_infos = outcome.unwrap_or_default();
     make!(DescribeUserScramCredentialsResult { user: user.into(), error_code, error_message, credential_infos })
 }

@@ -1,4 +1,4 @@
-//! ElectLeaders: back to preferred leaders, or to anyone at all if nothing else is left (KIP-183, KIP-460).
+//! ElectLeaders: triggers preferred or unclean leader elections (KIP-183, KIP-460).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 use crate::api::RequestContext;
 use crate::api::access::Access;
 use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, mismatched, refuse, told, unanswered};
+use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 
 /// By topic and partition.
 type Outcomes = BTreeMap<String, BTreeMap<i32, Result<(), ControllerError>>>;
@@ -37,9 +37,9 @@ fn respond(
         let results = indexes.iter().map(|&partition_id| {
             let (error_code, error_message) = match elected {
                 Ok(outcomes) => {
-                    told(outcomes.get(topic).and_then(|topic| topic.get(&partition_id)).unwrap_or(&unknown))
+                    error_fields(outcomes.get(topic).and_then(|topic| topic.get(&partition_id)).unwrap_or(&unknown))
                 }
-                Err(_) => told(elected),
+                Err(_) => error_fields(elected),
             };
             make!(PartitionResult { partition_id, error_code, error_message })
         });
@@ -54,14 +54,14 @@ fn respond(
     };
     let mut response = make!(ElectLeadersResponse { replica_election_results });
     if version >= 1 {
-        response.error_code = told(elected).0;
+        response.error_code = error_fields(elected).0;
     }
     response
 }
 
 /// Unknown partitions have no outcome.
 async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> Result<Outcomes, ControllerError> {
-    // Version 0 knew preferred elections only.
+    // Version 0 supports only preferred elections.
     let election_type = match request.election_type {
         0 => ElectionType::Preferred,
         1 => ElectionType::Unclean,
@@ -72,7 +72,7 @@ async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> R
     match &partitions {
         Some(partitions) if partitions.is_empty() => return Ok(outcomes),
         Some(_) => {}
-        // Kafka lists every topic, also those in which no election was needed.
+        // Kafka lists every topic, including those that needed no election.
         None => outcomes.extend(context.image.topic_ids.keys().map(|name| (name.clone(), BTreeMap::new()))),
     }
     let asked = ControllerRequest::ElectLeaders { election_type, partitions };

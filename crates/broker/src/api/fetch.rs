@@ -1,7 +1,7 @@
-//! Fetch: reads partitions for consumers, and waits where there is too little to read.
+//! Fetch: reads partitions for consumers, and waits until `min_bytes` are available.
 //!
-//! Only replica streams move the high watermark, and they do not come this way: a request that claims to be from a
-//! replica is refused, whatever id it brings.
+//! Followers replicate through replica streams, not through this API, so a Fetch never advances the high watermark. A
+//! request that claims to be from a replica is rejected, whatever its replica id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolat
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};
-use crate::fetch::sessions::{PartitionKey, PartitionNews, Plan, PlanKind, Position, SessionRequest, TopicKey};
+use crate::fetch::sessions::{PartitionKey, PartitionUpdate, Plan, PlanKind, Position, SessionRequest, TopicKey};
 use crate::fetch::unsent_records::MAX_SHARE;
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResult};
@@ -37,13 +37,13 @@ use crate::quotas::Meter;
 /// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
 const FUTURE_REPLICA: i32 = -3;
 
-/// What a partition takes, besides its topic's name, while its request waits for records.
+/// The memory of one partition of a waiting request, excluding its topic name.
 const WAITING_PARTITION_BYTES: usize = 512;
 
 /// Every request of a session authorizes all of the session's partitions again.
 pub const ACCESS: Access<FetchRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
-/// Answers a request. Long runs of records are not copied into the answer.
+/// Handles a request. Long runs of records are sent from their files, without a copy.
 pub async fn answer(
     context: &AccessContext<'_>,
     meter: &Meter<'_>,
@@ -65,7 +65,7 @@ pub async fn answer(
     Ok(Answer::Pieces(pieces))
 }
 
-/// A response, and the records of those of its partitions that have none of their own, in order.
+/// A response and its records. `records` has one entry for each partition whose `records` field is `None`, in order.
 struct Fetched {
     response: FetchResponse,
     records: Vec<Piece>,
@@ -99,8 +99,8 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         let session_id = if let PlanKind::Incremental { session_id, .. } = plan.kind { session_id } else { 0 };
         return make!(FetchResponse { session_id }).into();
     }
-    // The request has paid for the partitions that it names, but not for the others of its session. If it is served
-    // again, its session epoch is stale, and the client sends a full request.
+    // Admission charged for the partitions in the request, but not for the others in its session. If admission retries
+    // the request, its session epoch is stale, and the client falls back to a full request.
     if !context.budget.charge_and_continue(plan.partitions.len().saturating_sub(named) * ENTRY_BYTES).await {
         return FetchResponse::default().into();
     }
@@ -142,7 +142,8 @@ fn count(broker: &Broker, targets: &[Target]) {
     }
 }
 
-/// Replaces whatever was found of a denied topic by the error. Adjacent partitions of a topic share one decision.
+/// Replaces the results of denied topics with the authorization error. Adjacent partitions of a topic share one
+/// decision.
 fn authorize(context: &AccessContext<'_>, plan: &Plan, targets: &mut [Target]) {
     if context.broker.authorizer.is_none() {
         return;
@@ -169,7 +170,7 @@ fn is_consumer(version: i16, request: &FetchRequest) -> bool {
     replica_id < 0 && replica_id != FUTURE_REPLICA
 }
 
-/// As Kafka refuses a client that may not act as a broker.
+/// Returns the error that Kafka gives a client that is not authorized to act as a broker.
 fn refuse_replica(context: &RequestContext<'_>, request: FetchRequest) -> FetchResponse {
     tracing::warn!(
         peer = %context.connection.peer,
@@ -191,14 +192,14 @@ pub(super) fn refuse_partitions(request: FetchRequest, error: ErrorCode) -> Fetc
     make!(FetchResponse { responses: responses.collect() })
 }
 
-/// What holds for all partitions of a request.
+/// The parameters that apply to all partitions of a request.
 struct Limits {
     min_bytes: usize,
     max_bytes: usize,
     isolation: Isolation,
     /// Clients that know of KIP-392 may read from followers.
     allow_follower: bool,
-    /// `client.rack`, if consumers are sent to replicas near to them.
+    /// `client.rack`, if the rack-aware replica selector is enabled.
     client_rack: Option<String>,
 }
 
@@ -222,7 +223,7 @@ fn bytes(number: i32) -> usize {
 }
 
 fn session_request(principal: &Principal, version: i16, request: FetchRequest) -> SessionRequest {
-    // Names are copied: a session must not hold on to the buffer that its request came in.
+    // Copy the names, so that a session does not keep the request's buffer alive.
     let uses_topic_ids = version >= 13;
     let key = |name: &str, id| {
         if uses_topic_ids { TopicKey::Id(TopicId::from_wire(id)) } else { TopicKey::Name(name.to_owned()) }
@@ -254,14 +255,14 @@ fn session_request(principal: &Principal, version: i16, request: FetchRequest) -
     }
 }
 
-/// One partition under way.
+/// The state of one partition during a request.
 struct Target {
     id: Option<TopicPartition>,
     partition: Option<Arc<Partition>>,
     position: Position,
-    /// The follower that the client should ask instead. It is told so at once, and gets no records here.
+    /// The follower that the client should fetch from instead. If set, the broker responds at once and without records.
     preferred_replica: Option<BrokerId>,
-    /// What the last read gave.
+    /// The result of the last read.
     result: Result<ReadResult, ErrorCode>,
     aborted: Vec<AbortedTransaction>,
 }
@@ -292,7 +293,7 @@ impl Target {
         self.result.as_ref().map_or(0, ReadResult::record_bytes)
     }
 
-    /// Of the records, those in memory.
+    /// The size of the records that were copied into memory.
     fn copied_bytes(&self) -> usize {
         self.result.as_ref().map_or(0, |result| result.records.len())
     }
@@ -314,7 +315,7 @@ impl Target {
         result.next_offset().unwrap_or(Offset(self.position.fetch_offset)) < end_offset
     }
 
-    /// Whether reading again could give something else.
+    /// Whether another read could return a different result.
     fn has_changed(&self) -> bool {
         match (&self.partition, &self.result) {
             (Some(partition), Ok(result)) => {
@@ -330,12 +331,12 @@ impl Target {
 
     async fn read(&mut self, broker: &Broker, limits: &Limits, left: BytesLeft, at_least_one_batch: bool) {
         let Some(partition) = &self.partition else { return };
-        let is_elsewhere = self.preferred_replica.is_some();
+        let is_redirected = self.preferred_replica.is_some();
         let request = ReadRequest {
             offset: Offset(self.position.fetch_offset),
-            max_bytes: if is_elsewhere { 0 } else { bytes(self.position.max_bytes).min(left.records) },
+            max_bytes: if is_redirected { 0 } else { bytes(self.position.max_bytes).min(left.records) },
             max_copied_bytes: left.copied,
-            at_least_one_batch: at_least_one_batch && !is_elsewhere,
+            at_least_one_batch: at_least_one_batch && !is_redirected,
             isolation: limits.isolation,
             current_leader_epoch: epoch_of_client(self.position.current_leader_epoch),
             last_fetched_epoch: epoch_of_client(self.position.last_fetched_epoch),
@@ -347,7 +348,7 @@ impl Target {
                 let (disk, partition) = (partition.disk(), Arc::clone(partition));
                 let unsent_records = broker.unsent_records.clone();
                 let read = move || {
-                    // Others have read while this waited for its turn.
+                    // Other reads may have used up memory while this one was queued.
                     let max_copied_bytes = request.max_copied_bytes.min(unsent_records.share());
                     partition.fetch(&ReadRequest { max_copied_bytes, ..request })
                 };
@@ -366,14 +367,14 @@ impl Target {
     }
 }
 
-/// What the rest of a response may have.
+/// The remaining byte limits of a response.
 #[derive(Clone, Copy)]
 struct BytesLeft {
     records: usize,
     copied: usize,
 }
 
-/// Reads until there is enough, something to be told at once, no time left, or another request needs the memory.
+/// Reads until the response is ready (see [`is_enough`]), the deadline passes, or another request needs the memory.
 async fn read_until(
     context: &AccessContext<'_>,
     plan: &Plan,
@@ -389,7 +390,7 @@ async fn read_until(
     context.budget.shrink_to(waiting_bytes(plan));
     let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, context.budget.contended()));
     let changed = Arc::new(Notify::new());
-    // Subscribed first and checked then, so that no change is missed.
+    // Subscribe before checking again, so that no change is missed.
     let partitions: Vec<Arc<Partition>> = targets.iter().filter_map(|target| target.partition.clone()).collect();
     let _subscriptions: Vec<_> = partitions.iter().map(|partition| partition.subscribe(&changed)).collect();
     loop {
@@ -410,8 +411,8 @@ fn waiting_bytes(plan: &Plan) -> usize {
     plan.partitions.iter().map(|(key, _)| WAITING_PARTITION_BYTES + name_bytes(key)).sum()
 }
 
-/// Reads in order while there are bytes left. The first partition that has any records gives at least one batch, however
-/// large, so that a consumer always gets on (KIP-74).
+/// Reads the partitions in order, within the byte limits. The first partition with records returns at least one batch,
+/// however large, so that a consumer always makes progress (KIP-74).
 async fn read_all(broker: &Broker, targets: &mut [Target], limits: &Limits, needs_reading: impl Fn(&Target) -> bool) {
     let mut left = BytesLeft { records: limits.max_bytes, copied: broker.unsent_records.share() };
     let mut is_empty = true;
@@ -427,28 +428,28 @@ async fn read_all(broker: &Broker, targets: &mut [Target], limits: &Limits, need
 }
 
 fn is_enough(broker: &Broker, targets: &[Target], limits: &Limits) -> bool {
-    // Clients go on asking for a deleted or denied topic for a while, and wait for the others as ever.
+    // Clients keep fetching a deleted or denied topic for a while. That must not end the wait for their other topics.
     let is_gone = |target: &Target| target.result.as_ref().is_err_and(|error| is_unknown_or_denied(*error));
-    let must_be_told = |target: &Target| match &target.result {
+    let must_report = |target: &Target| match &target.result {
         Ok(result) => result.diverging.is_some() || target.preferred_replica.is_some(),
         Err(_) => !is_gone(target),
     };
     let found: usize = targets.iter().map(Target::record_bytes).sum();
-    // A batch may not have fitted in what was left; waiting does not make it fit.
+    // A batch may have exceeded the remaining memory share, and waiting would not make it fit.
     let (copied, share) = (targets.iter().map(Target::copied_bytes).sum::<usize>(), broker.unsent_records.share());
     let is_full = copied >= share / 2 || (copied > 0 && share < MAX_SHARE);
     // Reads return whole batches, so a full response is usually a little smaller than its limit.
-    let is_cut_short = || found > 0 && targets.iter().any(|target| target.has_backlog(limits.isolation));
+    let has_backlog = || found > 0 && targets.iter().any(|target| target.has_backlog(limits.isolation));
     targets.iter().all(is_gone)
         || found >= limits.min_bytes
         || is_full
-        || is_cut_short()
-        || targets.iter().any(must_be_told)
+        || has_backlog()
+        || targets.iter().any(must_report)
 }
 
 fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: &[Target]) -> Fetched {
-    let news: Vec<PartitionNews> = targets.iter().map(news).collect();
-    let finished = context.broker.fetch_sessions.lock().finish(plan, &news, clock::now(), random::u64);
+    let updates: Vec<PartitionUpdate> = targets.iter().map(partition_update).collect();
+    let finished = context.broker.fetch_sessions.lock().finish(plan, &updates, clock::now(), random::u64);
     let outcome = match finished {
         Ok(outcome) => outcome,
         Err(error) => return make!(FetchResponse { error_code: error.code() }).into(),
@@ -476,20 +477,20 @@ fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: 
     Fetched { response, records }
 }
 
-fn news(target: &Target) -> PartitionNews {
+fn partition_update(target: &Target) -> PartitionUpdate {
     match &target.result {
-        Ok(result) => PartitionNews {
+        Ok(result) => PartitionUpdate {
             has_records: result.record_bytes() > 0,
             high_watermark: result.high_watermark,
             log_start_offset: result.log_start_offset,
-            must_be_told: result.diverging.is_some() || target.preferred_replica.is_some(),
+            must_report: result.diverging.is_some() || target.preferred_replica.is_some(),
             is_error: false,
         },
-        Err(_) => PartitionNews {
+        Err(_) => PartitionUpdate {
             has_records: false,
             high_watermark: Offset(-1),
             log_start_offset: Offset(-1),
-            must_be_told: true,
+            must_report: true,
             is_error: true,
         },
     }
@@ -522,7 +523,8 @@ fn describe(
         high_watermark: result.high_watermark.value(),
         last_stable_offset: result.last_stable_offset.value(),
         log_start_offset: result.log_start_offset.value(),
-        // Never null on the wire, where clients of some languages fail on it: where there are records, they take the place.
+        // Never null on the wire, because some clients fail on null. `None` marks where the encoder inserts the
+        // records.
         records: (result.record_bytes() == 0).then(Bytes::new),
     });
     if context.version >= 11
@@ -530,7 +532,7 @@ fn describe(
     {
         data.preferred_read_replica = replica.value();
     }
-    // Null says that the client did not ask.
+    // Null unless the client reads committed.
     data.aborted_transactions = (limits.isolation == Isolation::ReadCommitted).then(|| target.aborted.clone());
     if context.version >= 12
         && let Some(diverging) = result.diverging

@@ -18,13 +18,13 @@ use crate::api::access::{Access, AccessContext};
 use crate::topic_creation::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::transactions::{DISABLED_MESSAGE, check_enabled};
 
-/// The kinds of coordinators, as `key_type` numbers them.
+/// The values of `key_type`.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-/// How long the first request waits for the topic to come into being. Clients ask again anyway, but then they have
-/// waited for their whole backoff.
+/// How long a request waits for the internal topic to be created. Clients retry anyway, but only after their full
+/// backoff.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub const ACCESS: Access<FindCoordinatorRequest> = Access::per_resource(&[
@@ -87,7 +87,7 @@ fn topic_of(context: &RequestContext<'_>, key_type: i8) -> Result<&'static str, 
     match key_type {
         GROUP => Ok(CONSUMER_OFFSETS_TOPIC),
         TRANSACTION => check_enabled(&context.image).map(|()| TRANSACTION_STATE_TOPIC),
-        // Not built yet: to a client, a coordinator that is not there at the moment.
+        // Share groups are not implemented. Clients see an unavailable coordinator.
         SHARE if context.version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
         _ => Err(ErrorCode::InvalidRequest),
     }
@@ -100,12 +100,12 @@ pub(super) async fn image_with_topic(context: &RequestContext<'_>, topic: &str) 
     }
     let names = BTreeSet::from([topic.to_owned()]);
     let deadline = Instant::now() + CREATION_TIMEOUT;
-    // What is refused stays missing from the image, and is asked for again with the client's next try.
+    // If creation fails, the topic stays missing and the client's retry attempts it again.
     context.broker.topic_creation.create(context.broker, &names, deadline).await;
     context.broker.image()
 }
 
-/// The broker that leads the key's partition, as reached over the client's own listener.
+/// The leader of the key's partition, with its endpoint on the client's listener.
 fn find(
     context: &RequestContext<'_>,
     image: &ClusterImage,

@@ -1,4 +1,4 @@
-//! What the authorizer last allowed a connection. A producer or consumer asks the same with every request.
+//! Caches a connection's last successful authorizations. A producer or consumer needs the same ones for every request.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! Heartbeat: a member is alive, and learns whether a rebalance is under way.
+//! Heartbeat: extends a member's session, and reports whether its group is rebalancing.
 
 use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
@@ -17,14 +17,14 @@ pub const ACCESS: Access<HeartbeatRequest> = Access::checked(
 pub async fn handle(context: &RequestContext<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
     let outcome = context.broker.groups.heartbeat(request).await;
     unless_replaced(context, outcome).unwrap_or_else(|error| match error {
-        // All sessions start afresh when the load ends, so the member may believe that all is well.
+        // All sessions restart when loading ends, so the member need not act.
         ErrorCode::CoordinatorLoadInProgress => make!(HeartbeatResponse { error_code: ErrorCode::None.code() }),
         error => make!(HeartbeatResponse { error_code: error.code() }),
     })
 }
 
-/// A heartbeat extends the session even on a cut-off broker, in case no other takes over. But the member must look for
-/// a new coordinator before that one expires it.
+/// Replaces the outcome with NOT_COORDINATOR on an isolated broker. The heartbeat has still extended the session here,
+/// in case no other broker takes over. But the member must find any new coordinator before that one expires it.
 pub(super) fn unless_replaced<T>(context: &RequestContext<'_>, outcome: Result<T, ErrorCode>) -> Result<T, ErrorCode> {
     if presumed_fenced(context.broker, &context.image).is_some() { Err(ErrorCode::NotCoordinator) } else { outcome }
 }

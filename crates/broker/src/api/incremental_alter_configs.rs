@@ -1,4 +1,5 @@
-//! IncrementalAlterConfigs: sets, deletes, and changes of lists; what is not named stays (KIP-339).
+//! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
+//! (KIP-339).
 
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_protocol::make;
@@ -10,7 +11,7 @@ use vltava_types::ErrorCode;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::refused::{refuse, told};
+use crate::api::refused::{error_fields, refuse};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
@@ -29,7 +30,7 @@ pub async fn handle(
     });
     let outcomes = alter(context, alterations.collect(), false, request.validate_only).await;
     let responses = request.resources.iter().zip(&outcomes).map(|(resource, outcome)| {
-        let (error_code, error_message) = told(outcome);
+        let (error_code, error_message) = error_fields(outcome);
         make!(AlterConfigsResourceResponse {
             error_code,
             error_message,

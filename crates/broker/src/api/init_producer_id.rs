@@ -28,7 +28,7 @@ pub async fn handle(context: &RequestContext<'_>, request: InitProducerIdRequest
 fn authorize(context: &AccessContext<'_>, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
     match &request.transactional_id {
         Some(id) => context.authorize(Operation::Write, Resource::transactional_id(id)),
-        // Whoever may write to some topic may do so idempotently (KIP-679).
+        // Write on any topic implies the permission to write idempotently (KIP-679).
         None if context.allows_any(Operation::Write, ResourceType::Topic) => Ok(()),
         None => context.authorize(Operation::IdempotentWrite, Resource::CLUSTER),
     }
@@ -50,7 +50,7 @@ async fn initialize(
             check_enabled(&context.image)?;
             context.broker.transactions.initialize(id, request.transaction_timeout_ms, expected, allocate).await
         }
-        // A producer without transactions that lost its place simply begins anew (KIP-360).
+        // A producer without a transactional id always gets a new id, even when it reinitializes (KIP-360).
         None => Ok(ProducerIdAndEpoch { id: allocate.await?, epoch: ProducerEpoch(0) }),
     }
 }

@@ -1,4 +1,4 @@
-//! JoinGroup: enters a group or its next generation; answered when the join phase ends.
+//! JoinGroup: joins a group or its next generation. The response is sent when the join phase ends.
 
 use vltava_acl::{Operation, Resource};
 use vltava_coordinator::group::Caller;
@@ -18,7 +18,7 @@ pub const ACCESS: Access<JoinGroupRequest> = Access::checked(
 
 pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest) -> JoinGroupResponse {
     if context.version == 0 {
-        // There was one timeout for both.
+        // Version 0 has one timeout for both the session and the rebalance.
         request.rebalance_timeout_ms = request.session_timeout_ms;
     }
     let member_id = request.member_id.clone();
@@ -28,7 +28,7 @@ pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest)
         _ => make!(JoinGroupResponse { error_code: error.code(), member_id }),
     });
     if context.version < 7 {
-        // Not nullable yet.
+        // The field is not nullable in this version.
         response.protocol_name.get_or_insert_default();
     } else {
         response.protocol_name.take_if(|name| name.is_empty());
@@ -36,7 +36,7 @@ pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest)
     response
 }
 
-/// Who asks, as groups remember it.
+/// The client id and host that a group stores for a member.
 pub(super) fn caller(context: &RequestContext<'_>) -> Caller {
     Caller {
         version: context.version,

@@ -1,4 +1,4 @@
-//! LeaveGroup: members go, by themselves or at an administrator's wish.
+//! LeaveGroup: removes members from a group, at their own or an administrator's request.
 
 use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;
@@ -21,7 +21,7 @@ pub async fn handle(context: &RequestContext<'_>, mut request: LeaveGroupRequest
     let outcome = context.broker.groups.leave_group(request).await;
     let mut response = outcome.unwrap_or_else(|error| make!(LeaveGroupResponse { error_code: error.code() }));
     if context.version < 3 {
-        // One member, so its error is that of the request.
+        // These versions have only one member, so its error is the top-level error.
         let member = response.members.pop();
         if response.error_code == ErrorCode::None.code() {
             response.error_code = member.map_or(ErrorCode::None.code(), |member| member.error_code);

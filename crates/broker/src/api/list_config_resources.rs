@@ -1,4 +1,5 @@
-//! ListConfigResources: what has configs (KIP-1142). Version 0 listed client metrics subscriptions only.
+//! ListConfigResources: lists the resources that have configs (KIP-1142). Version 0 lists only client metrics
+//! subscriptions.
 
 use std::collections::BTreeSet;
 

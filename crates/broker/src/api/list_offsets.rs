@@ -14,7 +14,7 @@ use crate::api::routing::{by_topic, hosted_partition_by_name, isolation, strict_
 use crate::api::{RequestContext, catch_up};
 use crate::partition::Isolation;
 
-/// Timestamps that stand for something else, and the first version that knows each.
+/// Special timestamps, each with the first version that supports it.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
@@ -22,7 +22,7 @@ const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
 const LATEST_TIERED: (i64, i16) = (-5, 9);
 const EARLIEST_PENDING_UPLOAD: (i64, i16) = (-6, 11);
 
-/// An answer for one partition. Unknown parts are -1 on the wire.
+/// The result for one partition. Unknown fields are -1 on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Found {
     offset: Offset,
@@ -37,7 +37,8 @@ impl Found {
 
 pub const ACCESS: Access<ListOffsetsRequest> = Access::per_resource(&[(Operation::Describe, ResourceType::Topic)]);
 
-/// Whoever asks is a consumer: offsets above the high watermark are for replicas, which do not ask here.
+/// Treats every caller as a consumer. Only replicas may see offsets above the high watermark, and they do not use this
+/// API.
 pub async fn handle(context: &AccessContext<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = catch_up::image_for_list_offsets(context, &request).await;
     let caught_up = RequestContext { image, ..**context };
@@ -87,28 +88,28 @@ async fn find(
 ) -> Result<Found, ErrorCode> {
     check_timestamp(context.version, asked.timestamp)?;
     let partition = hosted_partition_by_name(context.broker, &context.image, topic, asked.partition_index)?;
-    let believed = strict_epoch_of_client(asked.current_leader_epoch);
+    let current_leader_epoch = strict_epoch_of_client(asked.current_leader_epoch);
     let at_end = |(offset, leader_epoch)| Found { offset, timestamp: TimestampMs::NONE, leader_epoch };
     let found = match asked.timestamp {
-        LATEST => return partition.latest_offset(isolation, believed).map(at_end),
+        LATEST => return partition.latest_offset(isolation, current_leader_epoch).map(at_end),
         timestamp if timestamp == EARLIEST || timestamp == EARLIEST_LOCAL.0 => {
-            return partition.earliest_offset(believed).map(at_end);
+            return partition.earliest_offset(current_leader_epoch).map(at_end);
         }
-        // There is no tiered storage: nothing is there, and nothing waits to go there.
+        // There is no tiered storage, so no offset is tiered or pending upload.
         timestamp if timestamp == LATEST_TIERED.0 || timestamp == EARLIEST_PENDING_UPLOAD.0 => {
-            partition.earliest_offset(believed)?;
+            partition.earliest_offset(current_leader_epoch)?;
             None
         }
-        // The others are looked up in indexes and in the log, of which as much as a segment may have to be read.
+        // The other lookups use the indexes and the log, and may read a whole segment.
         timestamp => {
             let disk = partition.disk();
             let look_up = move || {
                 if timestamp == MAX_TIMESTAMP.0 {
-                    let (visible_end, _) = partition.latest_offset(isolation, believed)?;
+                    let (visible_end, _) = partition.latest_offset(isolation, current_leader_epoch)?;
                     let is_visible = |offset| isolation == Isolation::ReadUncommitted || offset < visible_end;
-                    Ok(partition.max_timestamp(believed)?.filter(|found| is_visible(found.offset)))
+                    Ok(partition.max_timestamp(current_leader_epoch)?.filter(|found| is_visible(found.offset)))
                 } else {
-                    partition.offset_for_timestamp(TimestampMs(timestamp), isolation, believed)
+                    partition.offset_for_timestamp(TimestampMs(timestamp), isolation, current_leader_epoch)
                 }
             };
             disk.cold_reads.run(look_up).await?

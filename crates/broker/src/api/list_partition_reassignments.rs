@@ -1,4 +1,4 @@
-//! ListPartitionReassignments: the moves under way (KIP-455).
+//! ListPartitionReassignments: lists the reassignments in progress (KIP-455).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
 use crate::api::RequestContext;
 use crate::api::access::Access;
-use crate::api::refused::{denied, told};
+use crate::api::refused::{denied, error_fields};
 
 pub const ACCESS: Access<ListPartitionReassignmentsRequest> = Access::cluster(Operation::Describe, deny);
 
@@ -37,7 +37,7 @@ pub async fn handle(
     make!(ListPartitionReassignmentsResponse { topics })
 }
 
-/// `None` if no wanted partition is being moved.
+/// `None` if no requested partition is being reassigned.
 fn describe<'a>(
     topic: &TopicImage,
     wanted: impl Iterator<Item = (PartitionIndex, &'a Arc<PartitionImage>)>,
@@ -59,7 +59,7 @@ fn describe<'a>(
 }
 
 fn deny(_: i16, request: ListPartitionReassignmentsRequest, error: ErrorCode) -> ListPartitionReassignmentsResponse {
-    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
     let topics = request.topics.into_iter().flatten().map(|topic| {
         let indexes = topic.partition_indexes.into_iter();
         let partitions = indexes.map(|partition_index| make!(OngoingPartitionReassignment { partition_index }));

@@ -1,4 +1,4 @@
-//! Metadata: which brokers there are, and who leads what. Missing topics may be created on the way.
+//! Metadata: lists brokers, topics and partition leaders. May create missing topics automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::api::create_topics::authorize_creation;
 use crate::api::routing::presumed_fenced;
 use crate::topic_creation::{is_internal, is_valid_name};
 
-/// How long a client waits here for topics that it made us create; after that it asks again.
+/// How long a request waits for automatic topic creation. After that the client retries.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// No more topics are created for one request; the client asks again for the rest.
+/// The most topics that one request creates. The client retries for the rest.
 const MAX_CREATED_AT_ONCE: usize = 200;
 
 pub const ACCESS: Access<MetadataRequest> = Access::per_resource(&[
@@ -90,12 +90,12 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
 
 enum Wanted {
     All,
-    /// In the order asked for, each once.
+    /// In request order, without duplicates.
     Named(Vec<String>),
     Identified(Vec<TopicId>),
 }
 
-/// What is asked for: "all topics" was an empty list in version 0 and is null since.
+/// The requested topics. "All topics" is an empty list in version 0 and null in later versions.
 fn wanted_topics(version: i16, request: &MetadataRequest) -> Result<Wanted, MetadataResponse> {
     let Some(topics) = &request.topics else { return Ok(Wanted::All) };
     if version == 0 && topics.is_empty() {
@@ -167,7 +167,7 @@ fn missing_names(image: &ClusterImage, wanted: &Wanted) -> BTreeSet<String> {
     names.iter().filter(is_missing).take(MAX_CREATED_AT_ONCE).cloned().collect()
 }
 
-/// The controller if clients can reach it, else this broker, which forwards what is the controller's.
+/// The controller if clients can reach it. Otherwise a live broker, preferably this one, which forwards admin requests.
 pub(super) fn controller_id(context: &RequestContext<'_>, image: &ClusterImage) -> BrokerId {
     let listener = &context.connection.listener;
     let is_reachable = |id: &BrokerId| {
@@ -191,9 +191,9 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    /// Those that a client can reach and that serve, or did a moment ago.
+    /// The live and recently fenced brokers that have the client's listener.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let is_listed = |id: BrokerId, fenced: bool| !fenced || self.broker.fenced_lately.contains(id);
+        let is_listed = |id: BrokerId, fenced: bool| !fenced || self.broker.recently_fenced.contains(id);
         let brokers = self.image.brokers.values().filter(|broker| broker.is_broker);
         let listed = brokers.filter(|broker| is_listed(broker.broker_id, broker.fenced));
         listed
@@ -258,7 +258,7 @@ impl View<'_> {
         let mut isr = partition.isr.clone();
         let mut error = ErrorCode::None;
         if self.version == 0 {
-            // The first version names only nodes that it also gives endpoints of.
+            // Version 0 lists only replicas whose endpoints are in the response.
             replicas.retain(|replica| !self.is_offline(*replica));
             isr.retain(|replica| !self.is_offline(*replica));
             if replicas.len() < partition.replicas.len() || isr.len() < partition.isr.len() {

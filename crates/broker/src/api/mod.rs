@@ -1,11 +1,13 @@
-//! Answers to requests, one file per API; this file finds the right one.
+//! Dispatches requests to their handlers. Each API has its own file.
 //!
-//! To add an API: write `pub async fn handle(context: &RequestContext<'_>, request: XRequest) -> XResponse` in a file
-//! of its own, declare the file here, and name it in [`handlers!`]. What is not named there is neither advertised
-//! nor accepted. The file must also declare what it authorizes, as `pub const ACCESS: Access<XRequest>`. A handler
-//! that checks single resources takes an `AccessContext` instead. Both types are in `access.rs`.
-//! `admission.rs` limits a request's memory; give the API an error response there. List the response's error codes in
-//! `error_codes.rs`.
+//! To add an API:
+//! 1. In a new file, write `pub async fn handle(context: &RequestContext<'_>, request: XRequest) -> XResponse`. A
+//!    handler that authorizes individual resources takes an `AccessContext` instead.
+//! 2. Declare its permissions in that file, as `pub const ACCESS: Access<XRequest>`. See `access.rs`.
+//! 3. Declare the module here and list it in [`handlers!`]. An API that is not listed is neither advertised nor
+//!    accepted.
+//! 4. Give it an error response in `admission/error_responses.rs`, for requests that exceed the memory limit.
+//! 5. List the response's error code fields in `error_codes.rs`.
 
 pub(crate) mod access;
 mod add_offsets_to_txn;
@@ -94,12 +96,14 @@ use vltava_storage::FileRegion;
 
 use crate::Broker;
 use crate::api::admission::Budget;
-pub use crate::api::catch_up::Patience;
+pub use crate::api::catch_up::CatchUpTimeout;
 use crate::api::delegation_tokens::{
     create as create_delegation_token, describe as describe_delegation_token, expire as expire_delegation_token,
     renew as renew_delegation_token,
 };
 use crate::api::throttle_time::ThrottleTime as _;
+#[allow(deprecated, reason = "keeps the alias at its released path")]
+pub use crate::compat::Patience;
 use crate::quotas::Meter;
 pub(crate) use grants::Grants;
 
@@ -111,14 +115,15 @@ pub struct RequestContext<'a> {
     pub version: i16,
     pub client_id: Option<&'a str>,
     pub connection: &'a ConnectionInfo,
-    pub patience: &'a Patience,
+    /// Bounds how long this connection's requests wait for the broker to apply newer metadata.
+    pub patience: &'a CatchUpTimeout,
 }
 
-/// Who asks, and over which listener.
+/// The client's address and the listener that it connected to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionInfo {
     pub peer: SocketAddr,
-    /// The client is told the endpoints that brokers advertise under this name.
+    /// Responses contain the endpoints that brokers advertise for this listener name.
     pub listener: String,
 }
 
@@ -130,13 +135,13 @@ pub(crate) struct Caller<'a> {
     pub budget: &'a Budget<'a>,
 }
 
-/// How a connection goes on after a request has begun.
+/// What the connection writes for a request.
 pub enum Answer {
     /// Write this frame.
     Frame(Bytes),
-    /// Write this frame, which lies in pieces.
+    /// Write the frame that consists of these pieces.
     Pieces(Vec<Piece>),
-    /// Write the frame that this completes with. Later requests of the connection may begin meanwhile.
+    /// Write the frame that this future returns. Later requests on the connection may start meanwhile.
     Later(BoxFuture<'static, Result<Bytes, Refusal>>),
     /// Write nothing (Produce with acks=0).
     Nothing,
@@ -150,7 +155,7 @@ pub enum Piece {
 }
 
 impl Piece {
-    /// Bytes.
+    /// The length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -164,7 +169,7 @@ impl Piece {
         self.len() == 0
     }
 
-    /// The first `count` bytes are written.
+    /// Discards the first `count` bytes, which have been written.
     pub fn advance(&mut self, count: usize) {
         match self {
             Self::Bytes(bytes) => bytes.advance(count),
@@ -173,7 +178,8 @@ impl Piece {
     }
 }
 
-/// Why a connection is closed instead of answered, as Kafka does where no answer would be understood.
+/// Why the broker closes a connection instead of responding. Kafka does the same when the client could not understand a
+/// response.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -182,8 +188,8 @@ pub enum Refusal {
     NotServed { name: &'static str },
     #[error("response cannot be encoded: {0}")]
     Unencodable(#[from] EncodeError),
-    /// A produce request without acknowledgements failed; closing is the only way to tell its client.
-    #[error("a request that expects no answer failed: {0}")]
+    /// A Produce request with `acks=0` failed. Closing the connection is the only way to notify the client.
+    #[error("a request with acks=0 failed: {0}")]
     Unanswerable(String),
 }
 
@@ -204,11 +210,12 @@ macro_rules! handlers {
                     let request: vltava_protocol::messages::$request = body.decode()?;
                     let context = &$module::ACCESS.context(context, header.api, caller);
                     let handler = |request| $module::handle(context, request);
-                    // Boxed, so that a connection is as large as the request under way and not as the largest of all.
+                    // Boxed, so that a connection's future is as large as its current request, not as the largest
+                    // handler.
                     let mut response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
                     response.set_throttle_time(caller.meter.throttle_time_ms());
                     let answer = respond_within(caller.budget, header, &response);
-                    // Otherwise the request is served again or refused.
+                    // With an exhausted budget this response is discarded, and the request is retried or rejected.
                     if !caller.budget.is_exhausted() {
                         context.broker.counters.on_response(header.api, &response);
                     }
@@ -292,7 +299,7 @@ pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes
     answer.ok_or(FrameError::TooLarge { api, size, limit: budget.limit() }.into())
 }
 
-/// Decodes, authorizes and begins a request that [`admission`] has let in.
+/// Decodes, authorizes and starts a request that [`admission`] has admitted.
 async fn begin(
     caller: &Caller<'_>,
     context: &RequestContext<'_>,
@@ -325,7 +332,8 @@ pub fn is_served(api: ApiKey) -> bool {
     matches!(api, ApiKey::Produce | ApiKey::Fetch) || HANDLED.contains(&api.code())
 }
 
-/// Charges for the frame first if the request can still be taken back. Admission discards the answer after a failed charge.
+/// Encodes a response. For a repeatable request it first charges the frame to the budget; if that fails, admission
+/// discards the result.
 fn respond_within<R: KafkaResponse>(budget: &Budget<'_>, header: &Header, response: &R) -> Result<Answer, Refusal> {
     if admission::is_repeatable(header.api)
         && !budget.charge_frame(response.encoded_len(ApiVersion::new(header.version))?)

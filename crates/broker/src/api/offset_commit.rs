@@ -1,4 +1,4 @@
-//! OffsetCommit: stores how far a group has come.
+//! OffsetCommit: stores a group's offsets.
 
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_coordinator::Outcome;
@@ -71,7 +71,7 @@ pub(super) fn deny(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCom
     make!(OffsetCommitResponse { topics: topics.collect() })
 }
 
-/// Authorizes a topic and gives it both its name and its id, whichever the client's version speaks of.
+/// Authorizes a topic and fills in its name or id, whichever the request version omits.
 fn resolve(context: &AccessContext<'_>, topic: &mut OffsetCommitRequestTopic) -> Result<(), ErrorCode> {
     let image = &context.image;
     if context.version >= 10 {

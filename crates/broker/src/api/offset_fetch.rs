@@ -1,4 +1,4 @@
-//! OffsetFetch: how far groups have come. From version 8 on for several groups at once.
+//! OffsetFetch: returns a group's committed offsets. From version 8 on, a request may name several groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::access::{Access, AccessContext};
 
-/// So many groups of a request are fetched at once.
+/// The most groups of a request that are fetched concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 64;
 
 pub const ACCESS: Access<OffsetFetchRequest> =
@@ -38,7 +38,7 @@ pub(super) fn deny(version: i16, request: OffsetFetchRequest, error: ErrorCode) 
     single_group(group_error(version, &only_group(request), error))
 }
 
-/// A group is never fetched twice at once, so what is not charged yet is no more than what is stored.
+/// Never fetches the same group twice concurrently, so the uncharged memory cannot exceed the stored offsets.
 async fn fetch_all(
     context: &AccessContext<'_>,
     groups: Vec<OffsetFetchRequestGroup>,
@@ -69,7 +69,7 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     make!(OffsetFetchRequestGroup { group_id: request.group_id, topics })
 }
 
-/// The form that the response had before version 8.
+/// Converts a group's result to the response format before version 8.
 fn single_group(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
@@ -130,8 +130,8 @@ async fn fetch(
     }
 }
 
-/// Leaves each partition once, because the coordinator would copy its metadata for every repeat. Returns the topics as
-/// they were if that changed them.
+/// Removes repeated partitions, because the coordinator would copy the offset metadata for each repeat. Returns the
+/// original topics if there were repeats.
 fn remove_repeats(topics: &mut [OffsetFetchRequestTopics]) -> Option<Vec<OffsetFetchRequestTopics>> {
     let original = topics.to_vec();
     let mut seen: BTreeMap<StrBytes, BTreeSet<i32>> = BTreeMap::new();
@@ -162,9 +162,11 @@ fn restore_repeats(
     topics.collect()
 }
 
-/// Gives topics both their names and their ids, whichever the client's version speaks of: by the id, the offsets of a
-/// deleted topic are told from those of a new one of the same name. Returns ids that do not exist apart. Names that do
-/// not exist stay without an id, and whatever is committed is told.
+/// Fills in each topic's name or id, whichever the request version omits. The id distinguishes the offsets of a deleted
+/// topic from those of a new topic with the same name.
+///
+/// Returns the resolved topics, and separately those with unknown ids. An unknown name stays without an id, and matches
+/// any offset committed under that name.
 fn resolve(
     image: &ClusterImage,
     version: i16,
@@ -181,8 +183,8 @@ fn resolve(
     resolved.partition(|topic| version < 10 || !topic.name.is_empty())
 }
 
-/// Offsets that were stored without an id get that of the topic of today. False if there is none, since the response
-/// could not name the topic then.
+/// Gives offsets that were stored without a topic id the id of the current topic. Returns `false` if there is no such
+/// topic, because the response could not identify it.
 fn fill_in_topic_id(image: &ClusterImage, topic: &mut OffsetFetchResponseTopics) -> bool {
     if TopicId::from_wire(topic.topic_id).is_zero()
         && let Some(known) = image.topic_by_name(&topic.name)
@@ -194,14 +196,14 @@ fn fill_in_topic_id(image: &ClusterImage, topic: &mut OffsetFetchResponseTopics)
 
 fn group_error(version: i16, asked: &OffsetFetchRequestGroup, error: ErrorCode) -> OffsetFetchResponseGroup {
     let error = match error {
-        // Older consumers know only the other of the two that make them look for the coordinator again.
+        // Both errors trigger coordinator discovery, but older consumers know only NOT_COORDINATOR here.
         ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
         error => error,
     };
     if version >= 2 {
         return make!(OffsetFetchResponseGroup { group_id: asked.group_id.clone(), error_code: error.code() });
     }
-    // Version 1 has room for errors in partitions only.
+    // Version 1 has no top-level error code.
     let topics = asked.topics.iter().flatten().map(|topic| with_error(topic, error));
     make!(OffsetFetchResponseGroup { group_id: asked.group_id.clone(), topics: topics.collect() })
 }

@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch: where the records of an epoch end, so that a consumer notices a truncation (KIP-320).
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320).
 
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
@@ -46,7 +46,7 @@ fn end_offset(
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     let partition = hosted_partition_by_name(context.broker, &context.image, topic, asked.partition)?;
-    let believed = strict_epoch_of_client(asked.current_leader_epoch);
-    let end = partition.end_offset_for_epoch(LeaderEpoch(asked.leader_epoch), believed)?;
+    let current_leader_epoch = strict_epoch_of_client(asked.current_leader_epoch);
+    let end = partition.end_offset_for_epoch(LeaderEpoch(asked.leader_epoch), current_leader_epoch)?;
     Ok(end.map(|end| (end.epoch, end.end_offset)))
 }

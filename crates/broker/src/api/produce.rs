@@ -1,6 +1,6 @@
-//! Produce: appends in the order of the connection, then waits for replicas while later requests begin.
+//! Produce: appends batches in request order, then waits for replication while the connection starts later requests.
 //!
-//! One request waits for all its partitions at once, against one deadline.
+//! A request waits for all its partitions concurrently, with one deadline.
 
 mod transactional;
 
@@ -43,7 +43,7 @@ const LEADER_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 pub const ACCESS: Access<ProduceRequest> =
     Access::per_resource(&[(Operation::Write, ResourceType::Topic), (Operation::Write, ResourceType::TransactionalId)]);
 
-/// Appends what the request brings. The answer comes later, once enough replicas have it.
+/// Appends the request's batches. The response is deferred until `acks` is satisfied.
 pub async fn begin(
     context: &AccessContext<'_>,
     meter: &Meter<'_>,
@@ -90,8 +90,8 @@ fn acks(acks: i16) -> Result<Acks, ErrorCode> {
     }
 }
 
-/// A produce request whose records are in the log, as far as they could be. Nothing of its frame is kept, which the records are
-/// the most of: a slow follower would have every connection fill the memory.
+/// A Produce request whose appends are done and which waits for acknowledgements. It keeps no reference to the request
+/// frame: otherwise a slow follower would make every connection hold its records in memory.
 struct PendingProduce {
     broker: Arc<Broker>,
     listener: String,
@@ -135,14 +135,14 @@ struct Failure {
 impl Failure {
     /// Omits the errors of single records if the request cannot afford them. They can be many times the size of the batch.
     fn within(self, budget: &Budget<'_>) -> Self {
-        // Each is held here, in the response and in its frame.
+        // Each error is held three times: here, in the response and in the encoded frame.
         let bytes = |rejection: &Rejection| 3 * (size_of::<BatchIndexAndErrorMessage>() + rejection.message.len());
         let is_affordable = budget.try_charge(self.record_errors.iter().map(bytes).sum());
         if is_affordable { self } else { Self { record_errors: vec![], ..self } }
     }
 
-    /// A producer tells by the log start offset whether retention has removed its state. Kafka reports it when the leader
-    /// refuses a well-formed batch of an acceptable size.
+    /// Adds the log start offset, from which a producer infers whether retention removed its state. Kafka reports it
+    /// when the leader rejects a well-formed batch of an acceptable size.
     fn at(self, partition: &Partition) -> Self {
         let is_omitted = matches!(
             self.code,
@@ -274,7 +274,7 @@ async fn append(
     let partition = hosted_partition(context.broker, &context.image, topic.topic_id, data.index)?;
     let records = data.records.clone().unwrap_or_default();
     let records = batch::validate_produce_format(context.version, &records).map_err(|invalid| match invalid {
-        // Kafka finds impossible offsets only at the append.
+        // Kafka detects invalid offsets only during the append, so this error carries the log start offset.
         batch::InvalidBatch::InvalidRecord(_) => Failure::from(AppendError::Invalid(invalid)).at(&partition),
         _ => AppendError::Invalid(invalid).into(),
     })?;
@@ -290,7 +290,7 @@ async fn append(
 }
 
 impl PendingProduce {
-    /// What an acks=0 client should know; it can only be told by closing its connection.
+    /// The first error of an `acks=0` request, which is logged as the reason for closing the connection.
     fn first_failure(&self) -> Option<(ErrorCode, String)> {
         let mut partitions = self.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
         partitions.find_map(|(topic, (index, written))| {
@@ -333,8 +333,8 @@ impl PendingProduce {
         response
     }
 
-    /// Waits for all partitions at once. What is not safe by the deadline is reported as REQUEST_TIMED_OUT: it may
-    /// become safe later.
+    /// Waits for all partitions concurrently. A partition that is not acknowledged by the deadline fails with
+    /// REQUEST_TIMED_OUT, although its records may still be committed.
     async fn wait(&mut self, acks: Acks) {
         let deadline = self.deadline;
         let partitions = self.topics.iter_mut().flat_map(|topic| &mut topic.partitions);

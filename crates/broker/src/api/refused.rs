@@ -1,4 +1,4 @@
-//! How refusals of the controller, or of a handler itself, are told to clients.
+//! Controller timeouts, and the conversion of controller and handler errors to response fields.
 
 use tokio::time::{Duration, Instant};
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
@@ -8,7 +8,7 @@ use vltava_types::ErrorCode;
 use crate::Broker;
 use crate::controller::ControllerUnavailable;
 
-/// The longest that one request may wait for the controller, whatever it asks for.
+/// The upper bound on a request's timeout.
 const MAX_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
 /// The time that a change gets to become durable, however short the request's timeout is. In Kafka the timeout bounds the
@@ -43,7 +43,7 @@ impl ControllerTimeout {
     }
 }
 
-/// How long a client that asked for this is kept waiting.
+/// A request's timeout, clamped to the allowed range.
 pub fn timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::from(timeout_ms.clamp(0, MAX_TIMEOUT_MS).unsigned_abs()))
 }
@@ -53,8 +53,8 @@ pub fn refuse(code: ErrorCode, message: impl Into<String>) -> ControllerError {
     ControllerError { code, message: message.into() }
 }
 
-/// An outcome as the two fields of a response.
-pub fn told<T>(outcome: &Result<T, ControllerError>) -> (i16, Option<StrBytes>) {
+/// The error code and error message of an outcome.
+pub fn error_fields<T>(outcome: &Result<T, ControllerError>) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(_) => (ErrorCode::None.code(), None),
         Err(error) if error.message.is_empty() => (error.code.code(), None),
@@ -75,7 +75,7 @@ pub fn denied(code: ErrorCode) -> ControllerError {
     refuse(code, message)
 }
 
-/// Nobody decided; the outcome is unknown.
+/// The error for a controller call without a response. The request may still take effect.
 pub fn unanswered(code: ErrorCode) -> ControllerError {
     let message = match code {
         ErrorCode::RequestTimedOut => "The active controller did not answer in time.",
@@ -84,8 +84,8 @@ pub fn unanswered(code: ErrorCode) -> ControllerError {
     refuse(code, message)
 }
 
-/// The answer is not of the request's kind, which the controller never does.
+/// The error for a controller response of the wrong kind, which would be a bug.
 pub fn mismatched(response: &ControllerResponse) -> ControllerError {
-    tracing::error!(?response, "the controller answered another request than was asked");
+    tracing::error!(?response, "the controller returned the wrong kind of response");
     refuse(ErrorCode::UnknownServerError, "")
 }

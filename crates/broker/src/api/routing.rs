@@ -1,4 +1,4 @@
-//! From names, ids and indexes of a request to the partitions hosted here, and to those who lead them otherwise.
+//! Resolves the topics and partitions of a request to local replicas, or to hints about their leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, To
 use crate::Broker;
 use crate::partition::{Isolation, Partition};
 
-/// The partition if it is hosted here. One that exists elsewhere is NOT_LEADER_OR_FOLLOWER: the client's metadata are
-/// old.
+/// The local replica of a partition. Fails with NOT_LEADER_OR_FOLLOWER if only other brokers host it, which means that
+/// the client's metadata is stale.
 pub fn hosted_partition(
     broker: &Broker,
     image: &ClusterImage,
@@ -35,8 +35,8 @@ pub fn hosted_partition_by_name(
     hosted_partition(broker, image, topic_id, partition)
 }
 
-/// This broker's id, if it is probably fenced although its image says otherwise. Clients ask for metadata where they
-/// are already connected, so a broker that is cut off from the quorum must stop naming itself as a leader.
+/// This broker's id, if it is probably fenced although its image says otherwise. Clients request metadata over existing
+/// connections, so a broker that is isolated from the quorum must stop naming itself as a leader.
 pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId> {
     let own_id = broker.node_id;
     let has_others =
@@ -44,12 +44,12 @@ pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId
     (broker.replicas.may_be_replaced() && image.is_live(own_id) && has_others()).then_some(own_id)
 }
 
-/// The epoch that a client says it believes in; -1 is none (KIP-320).
+/// The leader epoch in a client's request. A negative value means none (KIP-320).
 pub fn epoch_of_client(leader_epoch: i32) -> Option<LeaderEpoch> {
     (leader_epoch >= 0).then_some(LeaderEpoch(leader_epoch))
 }
 
-/// As [`epoch_of_client`], for the APIs in which Kafka takes epochs below -1 for stale ones.
+/// As [`epoch_of_client`], for the APIs in which Kafka treats epochs below -1 as stale.
 pub fn strict_epoch_of_client(leader_epoch: i32) -> Option<LeaderEpoch> {
     Some(LeaderEpoch(leader_epoch)).filter(|epoch| *epoch != LeaderEpoch::NONE)
 }
@@ -108,7 +108,7 @@ pub struct LeaderHints {
     leaders: BTreeSet<BrokerId>,
 }
 
-/// Where a named leader is reached.
+/// The endpoint of a hinted leader.
 pub struct NodeAddress {
     pub node_id: BrokerId,
     pub host: String,
@@ -117,7 +117,7 @@ pub struct NodeAddress {
 }
 
 impl LeaderHints {
-    /// The leader of a partition by the newest image: the one that the request began with may be what misled it.
+    /// Returns and records a partition's leader. Uses the newest image, because the request's own image may be stale.
     pub fn name(&mut self, broker: &Broker, partition: TopicPartition) -> Option<(BrokerId, LeaderEpoch)> {
         let image = broker.image();
         let partition = image.partition(partition.topic_id, partition.partition)?;

@@ -1,4 +1,4 @@
-//! What the APIs that change ACLs, SCRAM credentials and quotas share: the call to the controller.
+//! The controller call that the APIs for changing ACLs, SCRAM credentials and quotas share.
 
 use tokio::time::Instant;
 use vltava_metadata::ClusterImage;
@@ -9,9 +9,9 @@ use vltava_types::ErrorCode;
 use crate::api::RequestContext;
 use crate::api::refused::{mismatched, unanswered};
 
-/// Has the controller decide a request, and waits until this broker's image `shows` the outcome.
+/// Sends a request to the controller, and waits until this broker's image `shows` the outcome.
 ///
-/// `answer` takes the outcome out of the response of the request's kind. An error applies to the whole request.
+/// `answer` extracts the outcome from the matching response variant. An error applies to the whole request.
 pub async fn decide<T>(
     context: &RequestContext<'_>,
     request: ControllerRequest,

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader hands in the assignment, and every member gets its own.
+//! SyncGroup: the group leader submits the assignment, and each member receives its part.
 
 use vltava_acl::{Operation, Resource};
 use vltava_protocol::make;

@@ -68,7 +68,8 @@ async fn commit(
 
 fn verification_error(error: ErrorCode) -> ErrorCode {
     match error {
-        // These concern the transaction coordinator. The producer should retry without a new search for the group's.
+        // These errors concern the transaction coordinator. The producer should retry without rediscovering the group
+        // coordinator.
         ErrorCode::NetworkException
         | ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorNotAvailable

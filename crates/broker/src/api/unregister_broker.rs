@@ -1,4 +1,4 @@
-//! UnregisterBroker: forgets a broker that will not come back.
+//! UnregisterBroker: removes the registration of a decommissioned broker.
 
 use tokio::time::Instant;
 use vltava_acl::Operation;
@@ -10,10 +10,10 @@ use vltava_types::{BrokerId, ErrorCode};
 use crate::api::RequestContext;
 use crate::api::access::Access;
 use crate::api::audit::changes;
-use crate::api::refused::{denied, mismatched, told, unanswered};
+use crate::api::refused::{denied, error_fields, mismatched, unanswered};
 
 pub const ACCESS: Access<UnregisterBrokerRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
     make!(UnregisterBrokerResponse { error_code, error_message })
 })
 .audited(changes::unregister_broker);
@@ -26,6 +26,6 @@ pub async fn handle(context: &RequestContext<'_>, request: UnregisterBrokerReque
         Ok(other) => Err(mismatched(&other)),
         Err(_unavailable) => Err(unanswered(ErrorCode::RequestTimedOut)),
     };
-    let (error_code, error_message) = told(&outcome);
+    let (error_code, error_message) = error_fields(&outcome);
     make!(UnregisterBrokerResponse { error_code, error_message })
 }

@@ -14,7 +14,7 @@ use vltava_types::ErrorCode;
 use crate::api::RequestContext;
 use crate::api::access::Access;
 use crate::api::audit::changes;
-use crate::api::refused::{denied, refuse, told, unanswered};
+use crate::api::refused::{denied, error_fields, refuse, unanswered};
 
 /// Keeps the forwarded request within the size of a peer message.
 const MAX_UPDATES: usize = 100;
@@ -23,14 +23,14 @@ const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
 pub const ACCESS: Access<UpdateFeaturesRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = told::<()>(&Err(denied(error)));
+    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
     make!(UpdateFeaturesResponse { error_code, error_message })
 })
 .audited(changes::update_features);
 
 pub async fn handle(context: &RequestContext<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let outcome = update(context, &request).await;
-    let (error_code, error_message) = told(&outcome);
+    let (error_code, error_message) = error_fields(&outcome);
     let mut response = make!(UpdateFeaturesResponse { error_code, error_message });
     if outcome.is_ok() && context.version < 2 {
         let names = request.feature_updates.into_iter().map(|update| update.feature);

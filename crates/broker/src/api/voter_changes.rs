@@ -29,7 +29,7 @@ pub fn read_voter(
     Ok((BrokerId(voter_id), directory_id))
 }
 
-/// Has the controller record the change, and waits until the quorum has committed its new voters.
+/// Asks the controller to record the change, and waits until the quorum has committed its new voters.
 pub async fn change_voter(
     context: &RequestContext<'_>,
     change: VoterChange,

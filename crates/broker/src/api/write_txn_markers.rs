@@ -17,7 +17,7 @@ use crate::api::audit::changes;
 use crate::api::routing::hosted_partition_by_name;
 use crate::transactions::{check_enabled, write_marker};
 
-/// Markers of one request that wait for replication at a time.
+/// The most markers of one request that wait for replication concurrently.
 const MAX_CONCURRENT_MARKERS: usize = 256;
 
 pub const ACCESS: Access<WriteTxnMarkersRequest> = Access::checked(
@@ -32,7 +32,7 @@ pub const ACCESS: Access<WriteTxnMarkersRequest> = Access::checked(
 .audited(changes::write_txn_markers);
 
 pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    // By producer id, topic and partition. As in Kafka, the last result for a partition stands.
+    // By producer id, topic and partition. As in Kafka, the last result for a partition wins.
     let mut results: BTreeMap<i64, BTreeMap<&str, BTreeMap<i32, ErrorCode>>> = BTreeMap::new();
     for requested in &request.markers {
         let marker = EndTxnMarker {

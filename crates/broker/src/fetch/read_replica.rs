@@ -1,6 +1,7 @@
-//! Which replica a consumer should read from (KIP-392).
+//! Chooses the preferred read replica of a consumer (KIP-392).
 //!
-//! The leader names it in its answer to a Fetch; the consumer asks it from then on, for some minutes or until it fails.
+//! The leader returns it in a Fetch response. The consumer then fetches from that replica for some minutes, or until a
+//! fetch fails.
 
 use vltava_types::{BrokerId, Offset};
 
@@ -12,7 +13,8 @@ pub struct Candidate<'a> {
     pub rack: Option<&'a str>,
 }
 
-/// The follower in the consumer's rack that has most; `None` is the leader, if it is there itself or nobody is.
+/// The most up-to-date follower in the consumer's rack. `None` selects the leader: it is in that rack itself, or no
+/// follower is.
 pub fn preferred_follower<'a>(
     client_rack: &str,
     leader_rack: Option<&str>,
@@ -39,11 +41,11 @@ mod tests {
     #[test]
     fn a_follower_in_the_rack_is_preferred_to_a_leader_elsewhere() {
         let followers = [(2, 10, Some("b")), (3, 12, Some("c")), (4, 11, Some("b")), (5, 11, Some("b")), (6, 99, None)];
-        assert_eq!(check("b", Some("a"), &followers), Some(5), "the one that has most, and the larger id among equals");
+        assert_eq!(check("b", Some("a"), &followers), Some(5), "the highest log end offset wins, then the larger id");
         assert_eq!(check("c", None, &followers), Some(3));
-        assert_eq!(check("a", Some("a"), &followers), None, "the leader is near");
-        assert_eq!(check("b", Some("b"), &followers), None, "the leader is near");
-        assert_eq!(check("d", Some("a"), &followers), None, "nobody is near");
-        assert_eq!(check("", Some("a"), &followers), None, "the consumer does not say where it is");
+        assert_eq!(check("a", Some("a"), &followers), None, "the leader is in the rack");
+        assert_eq!(check("b", Some("b"), &followers), None, "the leader is in the rack");
+        assert_eq!(check("d", Some("a"), &followers), None, "no replica is in the rack");
+        assert_eq!(check("", Some("a"), &followers), None, "the consumer has no rack");
     }
 }

@@ -1,9 +1,10 @@
-//! Incremental fetch sessions (KIP-227): the broker remembers what a client fetches, so that a request names only what
-//! changed, and a response only what has news.
+//! Incremental fetch sessions (KIP-227). The broker caches the partitions that a client fetches, so that requests and
+//! responses list only the partitions that changed.
 //!
-//! Pure state. The fetch path calls [`FetchSessions::begin`], reads, and calls [`FetchSessions::finish`] with what it
-//! found. The cache is bounded twice: by sessions (`max.incremental.fetch.session.cache.slots`) and by the partitions
-//! of all sessions. A client without a session is served all the same, in full each time.
+//! This module does no I/O. The fetch path calls [`FetchSessions::begin`], reads the logs, and passes the results to
+//! [`FetchSessions::finish`]. The cache limits both the number of sessions
+//! (`max.incremental.fetch.session.cache.slots`) and their total number of partitions. A client that gets no session is
+//! still served, with full responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +14,10 @@ use vltava_types::{ErrorCode, Offset, TimestampMs, TopicId};
 #[cfg(test)]
 mod tests;
 
-/// A session that was not used for this long makes room for a new one.
+/// A session that has been idle this long may be evicted for a new one.
 const EVICTABLE_AFTER_MS: i64 = 120_000;
 
-/// Partitions remembered over all sessions, at a few hundred bytes each.
+/// The limit on cached partitions across all sessions. Each takes a few hundred bytes.
 const MAX_CACHED_PARTITIONS: usize = 250_000;
 
 /// Session id and epoch of requests outside of any session.
@@ -59,19 +60,19 @@ pub struct SessionRequest {
     pub forgotten: Vec<PartitionKey>,
 }
 
-/// What is to be read for a request.
+/// The partitions to read for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub principal: Principal,
     pub kind: PlanKind,
-    /// In the order to read in.
+    /// In read order.
     pub partitions: Vec<(PartitionKey, Position)>,
 }
 
 /// How the request relates to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlanKind {
-    /// No session, and none wanted.
+    /// The client has no session and does not ask for one.
     Sessionless,
     /// The client wants a session over these partitions.
     Full { uses_topic_ids: bool },
@@ -79,22 +80,22 @@ pub enum PlanKind {
     Incremental { session_id: i32, epoch: i32 },
 }
 
-/// What reading one partition gave, as far as a session remembers it.
+/// The parts of a partition's read result that decide whether an incremental response includes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartitionNews {
+pub struct PartitionUpdate {
     pub has_records: bool,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
-    /// An error, a diverging epoch, or another replica to read from.
-    pub must_be_told: bool,
+    /// The result has an error, a diverging epoch or a preferred read replica.
+    pub must_report: bool,
     pub is_error: bool,
 }
 
-/// What to answer.
+/// The session id and the partitions of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     pub session_id: i32,
-    /// For each partition of the plan, whether it belongs into the response.
+    /// For each partition of the plan, whether the response includes it.
     pub included: Vec<bool>,
 }
 
@@ -105,21 +106,21 @@ pub struct FetchSessions {
     sessions: BTreeMap<i32, Session>,
     /// Least recently used first.
     by_use: BTreeSet<(TimestampMs, i32)>,
-    /// Invariant: the sum of all sessions' partitions.
+    /// Invariant: equals the sum of all sessions' weights.
     cached_partitions: usize,
 }
 
 struct Session {
     owner: Principal,
     uses_topic_ids: bool,
-    /// What the next request must carry.
+    /// The epoch that the next request must carry.
     epoch: i32,
     created: TimestampMs,
     used: TimestampMs,
-    /// In the order to read in: partitions that had records go to the end, so that each gets its turn.
+    /// In read order. A partition that returned records moves to the end, so that it cannot starve the others.
     partitions: BTreeMap<u64, CachedPartition>,
-    place_of: BTreeMap<PartitionKey, u64>,
-    next_place: u64,
+    order_of: BTreeMap<PartitionKey, u64>,
+    next_order: u64,
     /// The sum of its partitions' weights.
     weight: usize,
 }
@@ -127,7 +128,7 @@ struct Session {
 struct CachedPartition {
     key: PartitionKey,
     position: Position,
-    /// As last sent; -1 where the next answer must be sent whatever it is.
+    /// The value last sent, or [`NOT_SENT`] to force the partition into the next response.
     high_watermark: Offset,
     log_start_offset: Offset,
 }
@@ -145,12 +146,13 @@ impl FetchSessions {
         }
     }
 
-    /// Finds what a request asks for. Errors concern the session, not a partition.
+    /// Applies a request to its session and returns the partitions to read. An error is a top-level error of the
+    /// response.
     pub fn begin(&mut self, request: SessionRequest, now: TimestampMs) -> Result<Plan, ErrorCode> {
         let SessionRequest { principal, session_id, session_epoch, uses_topic_ids, partitions, forgotten } = request;
         let own_session = self.sessions.get_mut(&session_id).filter(|session| session.owner == principal);
         if session_epoch == INITIAL_EPOCH || session_epoch == FINAL_EPOCH {
-            // A full request ends whatever session it names.
+            // A full request closes the session that it names.
             if own_session.is_some() {
                 self.remove(session_id);
             }
@@ -189,36 +191,36 @@ impl FetchSessions {
             return Ok(Plan { kind: PlanKind::Sessionless, partitions: distinct(partitions), ..plan });
         }
         if self.cached_partitions > self.max_partitions {
-            // The client begins again with a full request, which is answered without a session.
+            // The client retries with a full request, which is served without a session.
             self.remove(session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(plan)
     }
 
-    /// Decides what of the news goes into the response. `fresh_id` draws random numbers.
+    /// Updates the session and selects the partitions of the response. `fresh_id` returns random numbers.
     pub fn finish(
         &mut self,
         plan: &Plan,
-        news: &[PartitionNews],
+        updates: &[PartitionUpdate],
         now: TimestampMs,
         fresh_id: impl FnMut() -> u64,
     ) -> Result<Outcome, ErrorCode> {
-        assert_eq!(plan.partitions.len(), news.len(), "every partition of a plan is read");
+        assert_eq!(plan.partitions.len(), updates.len(), "every partition of a plan is read");
         match plan.kind {
-            PlanKind::Sessionless => Ok(Outcome { session_id: NO_SESSION, included: vec![true; news.len()] }),
+            PlanKind::Sessionless => Ok(Outcome { session_id: NO_SESSION, included: vec![true; updates.len()] }),
             PlanKind::Full { uses_topic_ids } => {
-                let session_id = self.create(plan, uses_topic_ids, news, now, fresh_id).unwrap_or(NO_SESSION);
-                Ok(Outcome { session_id, included: vec![true; news.len()] })
+                let session_id = self.create(plan, uses_topic_ids, updates, now, fresh_id).unwrap_or(NO_SESSION);
+                Ok(Outcome { session_id, included: vec![true; updates.len()] })
             }
             PlanKind::Incremental { session_id, epoch } => {
                 let session = self.sessions.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
                 if session.epoch != epoch {
-                    // Another request of the session overtook this one.
+                    // A later request has advanced the session's epoch.
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
                 }
                 let keys = plan.partitions.iter().map(|(key, _)| key);
-                let included = keys.zip(news).map(|(key, news)| session.tell(key, news)).collect();
+                let included = keys.zip(updates).map(|(key, update)| session.record_update(key, update)).collect();
                 Ok(Outcome { session_id, included })
             }
         }
@@ -228,12 +230,12 @@ impl FetchSessions {
         &mut self,
         plan: &Plan,
         uses_topic_ids: bool,
-        news: &[PartitionNews],
+        updates: &[PartitionUpdate],
         now: TimestampMs,
         mut fresh_id: impl FnMut() -> u64,
     ) -> Option<i32> {
         let size = plan.partitions.iter().map(|(key, _)| key.weight()).sum();
-        if size == 0 || !self.make_room(size, now) {
+        if size == 0 || !self.evict_for(size, now) {
             return None;
         }
         let mut session = Session {
@@ -243,15 +245,15 @@ impl FetchSessions {
             created: now,
             used: now,
             partitions: BTreeMap::new(),
-            place_of: BTreeMap::new(),
-            next_place: 0,
+            order_of: BTreeMap::new(),
+            next_order: 0,
             weight: 0,
         };
         for (key, position) in &plan.partitions {
             session.set(key.clone(), *position);
         }
-        for ((key, _), news) in plan.partitions.iter().zip(news) {
-            session.tell(key, news);
+        for ((key, _), update) in plan.partitions.iter().zip(updates) {
+            session.record_update(key, update);
         }
         let session_id = loop {
             // Positive, and hard to guess.
@@ -266,9 +268,9 @@ impl FetchSessions {
         Some(session_id)
     }
 
-    /// Whether there is room for a session of `size` partitions, which a stale session, or an old one that is smaller, may
-    /// have had to leave.
-    fn make_room(&mut self, size: usize, now: TimestampMs) -> bool {
+    /// Frees space for a session of `size` partitions, by evicting idle sessions or old, smaller ones. Returns whether
+    /// the session fits.
+    fn evict_for(&mut self, size: usize, now: TimestampMs) -> bool {
         if self.max_sessions == 0 || size > self.max_partitions {
             return false;
         }
@@ -284,7 +286,7 @@ impl FetchSessions {
         true
     }
 
-    /// The smallest session that has had its time, if smaller than `size`.
+    /// The smallest session that is older than [`EVICTABLE_AFTER_MS`] and smaller than `size`.
     fn smaller_and_old(&self, size: usize, now: TimestampMs) -> Option<i32> {
         let evictable = self
             .sessions
@@ -302,7 +304,7 @@ impl FetchSessions {
 }
 
 impl PartitionKey {
-    /// How many partitions it counts as in the cache: one, unless its topic's name is too long to be valid.
+    /// The partition's share of the cache limit: one, unless the topic name is too long to be valid.
     fn weight(&self) -> usize {
         match &self.topic {
             TopicKey::Id(_) => 1,
@@ -313,47 +315,47 @@ impl PartitionKey {
 
 impl Session {
     fn set(&mut self, key: PartitionKey, position: Position) {
-        if let Some(place) = self.place_of.get(&key) {
-            self.partitions.get_mut(place).expect("both maps have the same partitions").position = position;
+        if let Some(order) = self.order_of.get(&key) {
+            self.partitions.get_mut(order).expect("both maps have the same partitions").position = position;
             return;
         }
         self.weight += key.weight();
-        self.place_of.insert(key.clone(), self.next_place);
+        self.order_of.insert(key.clone(), self.next_order);
         let partition = CachedPartition { key, position, high_watermark: NOT_SENT, log_start_offset: NOT_SENT };
-        self.partitions.insert(self.next_place, partition);
-        self.next_place += 1;
+        self.partitions.insert(self.next_order, partition);
+        self.next_order += 1;
     }
 
     fn forget(&mut self, key: &PartitionKey) {
-        if let Some(place) = self.place_of.remove(key) {
+        if let Some(order) = self.order_of.remove(key) {
             self.weight -= key.weight();
-            self.partitions.remove(&place);
+            self.partitions.remove(&order);
         }
     }
 
-    /// Whether a partition has news for the client, which are then taken as told.
-    fn tell(&mut self, key: &PartitionKey, news: &PartitionNews) -> bool {
-        let Some(place) = self.place_of.get_mut(key) else { return false };
-        let partition = self.partitions.get_mut(place).expect("both maps have the same partitions");
-        let is_news = news.has_records
-            || news.must_be_told
-            || news.is_error
-            || partition.high_watermark != news.high_watermark
-            || partition.log_start_offset != news.log_start_offset;
-        // When an error goes away, the client must hear of it, whatever the offsets are then.
-        partition.high_watermark = if news.is_error { NOT_SENT } else { news.high_watermark };
-        partition.log_start_offset = news.log_start_offset;
-        if news.has_records {
-            let partition = self.partitions.remove(place).expect("it was found above");
-            *place = self.next_place;
-            self.partitions.insert(self.next_place, partition);
-            self.next_place += 1;
+    /// Records `update` as sent. Returns whether the response must include the partition.
+    fn record_update(&mut self, key: &PartitionKey, update: &PartitionUpdate) -> bool {
+        let Some(order) = self.order_of.get_mut(key) else { return false };
+        let partition = self.partitions.get_mut(order).expect("both maps have the same partitions");
+        let has_changed = update.has_records
+            || update.must_report
+            || update.is_error
+            || partition.high_watermark != update.high_watermark
+            || partition.log_start_offset != update.log_start_offset;
+        // After an error the next response must include the partition, even if its offsets have not changed.
+        partition.high_watermark = if update.is_error { NOT_SENT } else { update.high_watermark };
+        partition.log_start_offset = update.log_start_offset;
+        if update.has_records {
+            let partition = self.partitions.remove(order).expect("it was found above");
+            *order = self.next_order;
+            self.partitions.insert(self.next_order, partition);
+            self.next_order += 1;
         }
-        is_news
+        has_changed
     }
 }
 
-/// A partition that a request names more than once is read once, at the position given last.
+/// Removes duplicate partitions. The last position given for a partition wins.
 fn distinct(partitions: Vec<(PartitionKey, Position)>) -> Vec<(PartitionKey, Position)> {
     let mut last = BTreeMap::new();
     last.extend(partitions.iter().map(|(key, position)| (key, *position)));
@@ -363,7 +365,7 @@ fn distinct(partitions: Vec<(PartitionKey, Position)>) -> Vec<(PartitionKey, Pos
     partitions.iter().filter_map(|(key, _)| Some((key.clone(), last.remove(key)?))).collect()
 }
 
-/// Epochs of incremental requests go from 1 to the largest and then to 1 again: 0 and -1 mean something else.
+/// Epochs of incremental requests wrap around to 1, because 0 and -1 are reserved.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }

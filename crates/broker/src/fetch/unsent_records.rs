@@ -1,39 +1,40 @@
-//! Records in memory until their clients have taken them.
+//! Limits the memory of records that were read for Fetch responses and are not yet sent.
 //!
-//! Most records go to clients from their files. Old ones are read through memory, and many clients that read slowly may ask for
-//! much of them: so an answer gets a share of what all answers may hold together, and the rest is for the next request.
+//! Most records are sent directly from their files. Old records are copied into memory first, and many slow clients
+//! could request a lot of them. Each response therefore gets a share of a common limit, and the client fetches the rest
+//! with its next request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// Of all answers together. Beyond that each one has its least share, or its first batch.
+/// The limit for all responses together. Above it, a response still gets [`MIN_SHARE`] or its first batch.
 const MAX_BYTES: usize = 256 << 20;
 
-/// Of one answer.
+/// The limit for one response.
 pub const MAX_SHARE: usize = 4 << 20;
 const MIN_SHARE: usize = 64 << 10;
 
-/// Counts them.
+/// Counts the bytes of unsent records.
 #[derive(Clone, Default)]
 pub struct UnsentRecords {
     bytes: Arc<AtomicUsize>,
 }
 
-/// Records that count as long as anybody holds a part of them.
+/// Records that are counted until the last reference to any part of them is dropped.
 struct Counted {
     records: Bytes,
     all: UnsentRecords,
 }
 
 impl UnsentRecords {
-    /// How many bytes one more answer may have. Answers that are read for at the same time do not know of each other.
+    /// How many bytes a new response may copy. Concurrent reads do not account for each other.
     pub fn share(&self) -> usize {
         MAX_BYTES.saturating_sub(self.bytes.load(Ordering::Relaxed)).clamp(MIN_SHARE, MAX_SHARE)
     }
 
-    /// The same records, which count until they are sent or given up.
+    /// Wraps `records` so that they are counted until they are sent or dropped.
     pub fn count(&self, records: Bytes) -> Bytes {
         if records.is_empty() {
             return records;
@@ -72,7 +73,7 @@ mod tests {
         assert_eq!(unsent.share(), MIN_SHARE);
         drop(last);
         being_sent.advance(being_sent.len() - 1);
-        assert_eq!(unsent.share(), MIN_SHARE + 1, "memory is given back as a whole");
+        assert_eq!(unsent.share(), MIN_SHARE + 1, "a buffer is released only as a whole");
         drop(being_sent);
         assert_eq!(unsent.share(), MAX_SHARE);
         drop(unread);

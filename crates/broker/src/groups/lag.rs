@@ -1,9 +1,9 @@
-//! How far groups are behind, in records and in time, for metrics.
+//! Computes consumer lag, in records and in seconds, for the metrics.
 //!
-//! Told for whatever is committed to a coordinator here, whether a group has members or not: a consumer that has stopped
-//! is the one to worry about. A group's coordinator knows its offsets, a partition's leader its log, so that the one asks
-//! the other now and then. Bounded: so many offsets, one question to a leader at a time, and nothing is read from a log
-//! again for an offset that has not moved.
+//! Lag is reported for every offset committed to a local coordinator, even if its group is empty: a stopped consumer is
+//! the case that matters most. The coordinator has the committed offsets and the partition leaders have the logs, so
+//! this module polls the leaders. The cost is bounded: it tracks at most [`MAX_OFFSETS`] offsets, sends one request at
+//! a time, and does not read a log again for an offset that has not moved.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,22 +12,22 @@ use parking_lot::Mutex;
 use tokio::time::Duration;
 use vltava_coordinator::group::{CommittedOffset, CommittedOffsets};
 use vltava_metadata::ClusterImage;
-use vltava_peer::positions::{self, MAX_POSITIONS, Position, PositionsHandler as _, Question, Standing};
+use vltava_peer::positions::{self, LagInfo, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
 use vltava_peer::{Plane, client};
 use vltava_types::{BrokerId, Offset, TimestampMs, TopicPartition};
 
 use crate::Broker;
 
-/// How often leaders are asked.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How often the partition leaders are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a leader may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of one request to a leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Offsets that are looked at. What is committed beyond them is counted, and not told of.
+/// The most offsets to track. Further offsets only count towards [`Lags::unknown`].
 const MAX_OFFSETS: usize = 5_000;
 
-/// What was found at the last look.
+/// The result of the latest poll.
 #[derive(Debug, Default)]
 pub struct GroupLags {
     latest: Mutex<Arc<Lags>>,
@@ -37,7 +37,7 @@ pub struct GroupLags {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lags {
     pub partitions: Vec<PartitionLag>,
-    /// Committed offsets whose lag is not known: there are too many, or the partition's leader has not told.
+    /// The number of committed offsets with unknown lag, because there are too many or the leader did not respond.
     pub unknown: usize,
 }
 
@@ -45,24 +45,24 @@ pub struct Lags {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionLag {
     pub committed: CommittedOffset,
-    standing: Standing,
+    info: LagInfo,
 }
 
 impl PartitionLag {
-    /// Records between the committed offset and the high watermark; offsets that compaction took count, as in Kafka.
+    /// The distance from the committed offset to the high watermark. As in Kafka, it includes compacted offsets.
     #[must_use]
     pub fn records(&self) -> i64 {
-        (self.standing.high_watermark.value() - self.committed.offset.value()).max(0)
+        (self.info.high_watermark.value() - self.committed.offset.value()).max(0)
     }
 
-    /// How long the oldest record that the group has not consumed has been waiting. Nothing if there is none, and `None` if
-    /// it does not say when it was written.
+    /// The age of the oldest record that the group has not consumed. Zero if there is no such record, and `None` if it
+    /// has no timestamp.
     #[must_use]
     pub fn seconds(&self, now: TimestampMs) -> Option<f64> {
         if self.records() == 0 {
             return Some(0.0);
         }
-        let written = self.standing.timestamp?;
+        let written = self.info.timestamp?;
         Some(now.value().saturating_sub(written.value()).max(0) as f64 / 1000.0)
     }
 }
@@ -74,24 +74,24 @@ impl GroupLags {
     }
 }
 
-/// Looks again and again, until the broker is gone.
-pub(crate) async fn keep_looking(broker: Weak<Broker>) {
+/// Refreshes the lags periodically until the broker is dropped.
+pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(broker) = broker.upgrade() else { return };
-        let lags = look(&broker).await;
+        let lags = poll(&broker).await;
         *broker.group_lags.latest.lock() = Arc::new(lags);
     }
 }
 
-async fn look(broker: &Broker) -> Lags {
+async fn poll(broker: &Broker) -> Lags {
     let committed = broker.groups.committed_offsets(MAX_OFFSETS).await;
     let image = broker.image();
     let plan = Plan::new(committed, &image, &broker.group_lags.latest());
-    let mut answers = BTreeMap::new();
-    for (leader, asked) in plan.questions() {
+    let mut responses = BTreeMap::new();
+    for (leader, asked) in plan.by_leader() {
         for asked in asked.chunks(MAX_POSITIONS) {
-            let question = Question {
+            let question = PositionsRequest {
                 cluster_id: image.cluster_id.clone(),
                 leader,
                 positions: asked.iter().map(|index| plan.entries[*index].position).collect(),
@@ -100,21 +100,21 @@ async fn look(broker: &Broker) -> Lags {
                 broker.replicas.find(question).await
             } else {
                 let Some(registration) = image.broker(leader) else { continue };
-                positions::find(client::connect(&registration.peer, Plane::Data), question, ANSWER_TIMEOUT).await
+                positions::find(client::connect(&registration.peer, Plane::Data), question, REQUEST_TIMEOUT).await
             };
             match found {
-                Ok(found) => answers.extend(asked.iter().copied().zip(found).filter_map(|(index, found)| {
-                    // Leadership is on its way elsewhere, say: the next look will tell.
-                    found.ok().map(|standing| (index, standing))
+                Ok(found) => responses.extend(asked.iter().copied().zip(found).filter_map(|(index, found)| {
+                    // The next poll retries a failed partition, for example one whose leader is changing.
+                    found.ok().map(|info| (index, info))
                 })),
-                Err(error) => tracing::debug!(%leader, %error, "cannot tell how far groups are behind"),
+                Err(error) => tracing::debug!(%leader, %error, "cannot get partition offsets for consumer lag"),
             }
         }
     }
-    plan.conclude(&answers)
+    plan.into_lags(&responses)
 }
 
-/// What to ask about the committed offsets, and what is known of them.
+/// The committed offsets of one poll, with the results of the previous poll.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     entries: Vec<Entry>,
@@ -126,14 +126,14 @@ struct Entry {
     committed: CommittedOffset,
     leader: Option<BrokerId>,
     position: Position,
-    /// What the leader said when the offset was the same.
-    known: Option<Standing>,
+    /// The leader's previous response, if the committed offset has not moved since.
+    known: Option<LagInfo>,
 }
 
 impl Plan {
     fn new(committed: CommittedOffsets, image: &ClusterImage, previous: &Lags) -> Self {
-        let known: BTreeMap<&CommittedOffset, Standing> =
-            previous.partitions.iter().map(|lag| (&lag.committed, lag.standing)).collect();
+        let known: BTreeMap<&CommittedOffset, LagInfo> =
+            previous.partitions.iter().map(|lag| (&lag.committed, lag.info)).collect();
         let entries = committed.offsets.into_iter().filter_map(|committed| {
             let topic = image.topic_by_name(&committed.topic)?;
             // An offset of a deleted topic says nothing about a new one of the same name.
@@ -153,26 +153,28 @@ impl Plan {
         Self { entries: entries.collect(), unknown: committed.untold }
     }
 
-    /// The indexes of the entries that each leader is asked about.
-    fn questions(&self) -> BTreeMap<BrokerId, Vec<usize>> {
-        let mut questions: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
+    /// The indexes of the entries, grouped by leader.
+    fn by_leader(&self) -> BTreeMap<BrokerId, Vec<usize>> {
+        let mut by_leader: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
         for (index, entry) in self.entries.iter().enumerate() {
             if let Some(leader) = entry.leader {
-                questions.entry(leader).or_default().push(index);
+                by_leader.entry(leader).or_default().push(index);
             }
         }
-        questions
+        by_leader
     }
 
-    /// Without an answer, what was known before holds: time goes on for a group that waits for a leader.
-    fn conclude(self, answers: &BTreeMap<usize, Standing>) -> Lags {
+    /// An entry without a response keeps its previous result, so its lag in seconds keeps growing while there is no
+    /// leader.
+    fn into_lags(self, responses: &BTreeMap<usize, LagInfo>) -> Lags {
         let mut lags = Lags { partitions: Vec::with_capacity(self.entries.len()), unknown: self.unknown };
         for (index, Entry { committed, known, .. }) in self.entries.into_iter().enumerate() {
             let known_timestamp = known.and_then(|known| known.timestamp);
-            let told =
-                answers.get(&index).map(|told| Standing { timestamp: told.timestamp.or(known_timestamp), ..*told });
-            match told.or(known) {
-                Some(standing) => lags.partitions.push(PartitionLag { committed, standing }),
+            let response = responses
+                .get(&index)
+                .map(|response| LagInfo { timestamp: response.timestamp.or(known_timestamp), ..*response });
+            match response.or(known) {
+                Some(info) => lags.partitions.push(PartitionLag { committed, info }),
                 None => lags.unknown += 1,
             }
         }
@@ -186,14 +188,14 @@ mod tests {
 
     use vltava_coordinator::group::{CommittedOffset, CommittedOffsets};
     use vltava_metadata::{ClusterImage, MetadataRecord, PartitionRecord};
-    use vltava_peer::positions::Standing;
+    use vltava_peer::positions::LagInfo;
     use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 
     use super::{Lags, PartitionLag, Plan};
 
     const TOPIC: TopicId = TopicId(vltava_types::Uuid([1; 16]));
 
-    /// Topic `t`, whose partition 0 broker 1 leads, and partition 1 nobody.
+    /// Topic `t`. Broker 1 leads partition 0, and partition 1 has no leader.
     fn image() -> ClusterImage {
         let mut image = ClusterImage::default();
         image.replay(&MetadataRecord::Topic { topic_id: TOPIC, name: "t".to_owned() });
@@ -227,66 +229,66 @@ mod tests {
         }
     }
 
-    fn standing(high_watermark: i64, timestamp: Option<i64>) -> Standing {
-        Standing { high_watermark: Offset(high_watermark), timestamp: timestamp.map(TimestampMs) }
+    fn info(high_watermark: i64, timestamp: Option<i64>) -> LagInfo {
+        LagInfo { high_watermark: Offset(high_watermark), timestamp: timestamp.map(TimestampMs) }
     }
 
-    fn lag(offset: i64, standing: Standing) -> PartitionLag {
-        PartitionLag { committed: committed(TOPIC, 0, offset), standing }
+    fn lag(offset: i64, info: LagInfo) -> PartitionLag {
+        PartitionLag { committed: committed(TOPIC, 0, offset), info }
     }
 
-    /// One offset in partition 0, what was known of it, and what its leader says if it does. Returns whether the leader is
-    /// asked for a time, and what is known then.
-    fn look(offset: i64, previous: Option<PartitionLag>, answer: Option<Standing>) -> (bool, Lags) {
+    /// Runs one poll for an offset in partition 0, given the previous result and the leader's response. Returns whether
+    /// the poll requested a timestamp, and the new lags.
+    fn poll(offset: i64, previous: Option<PartitionLag>, answer: Option<LagInfo>) -> (bool, Lags) {
         let offsets = CommittedOffsets { offsets: vec![committed(TOPIC, 0, offset)], untold: 0 };
         let previous = Lags { partitions: previous.into_iter().collect(), unknown: 0 };
         let plan = Plan::new(offsets, &image(), &previous);
-        assert_eq!(plan.questions(), BTreeMap::from([(BrokerId(1), vec![0])]));
+        assert_eq!(plan.by_leader(), BTreeMap::from([(BrokerId(1), vec![0])]));
         let with_timestamp = plan.entries[0].position.with_timestamp;
-        (with_timestamp, plan.conclude(&answer.map(|answer| (0, answer)).into_iter().collect()))
+        (with_timestamp, plan.into_lags(&answer.map(|answer| (0, answer)).into_iter().collect()))
     }
 
     #[test]
-    fn a_lag_is_counted_from_the_committed_offset_and_lasts_since_the_oldest_record_behind_it() {
+    fn lag_is_measured_from_the_first_unconsumed_record() {
         let now = TimestampMs(10_000);
-        for (offset, standing, records, seconds) in [
-            (7, standing(10, Some(4_000)), 3, Some(6.0)),
-            (10, standing(10, None), 0, Some(0.0)),
-            // A time of a record before, which has been consumed meanwhile.
-            (10, standing(10, Some(4_000)), 0, Some(0.0)),
-            // A leader that lost records, or a group that was set ahead of the log.
-            (11, standing(10, None), 0, Some(0.0)),
-            (7, standing(10, None), 3, None),
+        for (offset, info, records, seconds) in [
+            (7, info(10, Some(4_000)), 3, Some(6.0)),
+            (10, info(10, None), 0, Some(0.0)),
+            // The cached timestamp of a record that has since been consumed.
+            (10, info(10, Some(4_000)), 0, Some(0.0)),
+            // The leader lost records, or the group committed an offset past the log end.
+            (11, info(10, None), 0, Some(0.0)),
+            (7, info(10, None), 3, None),
             // A producer whose clock is ahead.
-            (7, standing(10, Some(11_000)), 3, Some(0.0)),
+            (7, info(10, Some(11_000)), 3, Some(0.0)),
         ] {
-            let lag = lag(offset, standing);
+            let lag = lag(offset, info);
             assert_eq!((lag.records(), lag.seconds(now)), (records, seconds), "{lag:?}");
         }
     }
 
     #[test]
-    fn a_time_is_looked_up_once_for_an_offset_that_does_not_move() {
-        let (with_timestamp, lags) = look(7, None, Some(standing(10, Some(4_000))));
+    fn timestamp_is_looked_up_once_while_the_offset_is_unchanged() {
+        let (with_timestamp, lags) = poll(7, None, Some(info(10, Some(4_000))));
         assert!(with_timestamp);
-        assert_eq!(lags.partitions, [lag(7, standing(10, Some(4_000)))]);
-        let (with_timestamp, lags) = look(7, lags.partitions.into_iter().next(), Some(standing(12, None)));
+        assert_eq!(lags.partitions, [lag(7, info(10, Some(4_000)))]);
+        let (with_timestamp, lags) = poll(7, lags.partitions.into_iter().next(), Some(info(12, None)));
         assert!(!with_timestamp);
-        assert_eq!(lags.partitions, [lag(7, standing(12, Some(4_000)))]);
-        let (with_timestamp, lags) = look(8, lags.partitions.into_iter().next(), Some(standing(12, Some(5_000))));
+        assert_eq!(lags.partitions, [lag(7, info(12, Some(4_000)))]);
+        let (with_timestamp, lags) = poll(8, lags.partitions.into_iter().next(), Some(info(12, Some(5_000))));
         assert!(with_timestamp);
-        assert_eq!(lags.partitions, [lag(8, standing(12, Some(5_000)))]);
+        assert_eq!(lags.partitions, [lag(8, info(12, Some(5_000)))]);
     }
 
     #[test]
-    fn without_an_answer_what_was_known_of_the_same_offset_holds() {
-        let before = lag(7, standing(10, Some(4_000)));
-        assert_eq!(look(7, Some(before.clone()), None).1, Lags { partitions: vec![before.clone()], unknown: 0 });
-        assert_eq!(look(8, Some(before), None).1, Lags { partitions: vec![], unknown: 1 });
+    fn previous_result_for_the_same_offset_is_kept_without_a_response() {
+        let before = lag(7, info(10, Some(4_000)));
+        assert_eq!(poll(7, Some(before.clone()), None).1, Lags { partitions: vec![before.clone()], unknown: 0 });
+        assert_eq!(poll(8, Some(before), None).1, Lags { partitions: vec![], unknown: 1 });
     }
 
     #[test]
-    fn offsets_of_other_topics_are_passed_over_and_those_without_a_leader_are_unknown() {
+    fn offsets_of_deleted_topics_are_skipped_and_leaderless_ones_are_unknown() {
         let other = TopicId(vltava_types::Uuid([2; 16]));
         let offsets = vec![committed(other, 0, 7), committed(TopicId::ZERO, 0, 7), committed(TOPIC, 1, 7), {
             let mut gone = committed(TOPIC, 0, 7);
@@ -294,8 +296,8 @@ mod tests {
             gone
         }];
         let plan = Plan::new(CommittedOffsets { offsets, untold: 40 }, &image(), &Lags::default());
-        assert_eq!(plan.questions(), BTreeMap::from([(BrokerId(1), vec![0])]));
-        let lags = plan.conclude(&BTreeMap::from([(0, standing(9, None))]));
+        assert_eq!(plan.by_leader(), BTreeMap::from([(BrokerId(1), vec![0])]));
+        let lags = plan.into_lags(&BTreeMap::from([(0, info(9, None))]));
         assert_eq!((lags.partitions.len(), lags.unknown), (1, 41));
     }
 }

@@ -11,7 +11,7 @@ use vltava_types::BrokerId;
 use super::*;
 use crate::controller::{ControllerUnavailable, QuorumStatus};
 
-/// Answers as the script says, one answer a request; silent once it has ended.
+/// A controller that returns one scripted response per request, and stops responding when the script ends.
 struct Scripted {
     script: Mutex<Vec<Answer>>,
     log: Arc<Mutex<String>>,
@@ -25,11 +25,11 @@ enum Answer {
     Epoch(i64),
     Fenced,
     Unfenced,
-    /// Unfenced, by one that has decided something which is not applied here.
+    /// Unfenced, with a decided metadata offset that the broker has not applied.
     Ahead,
     Release,
     Error(ErrorCode),
-    /// Unfenced, so many milliseconds later.
+    /// Unfenced, after a delay of this many milliseconds.
     Late(u64),
     Silence,
 }
@@ -79,7 +79,7 @@ impl Controller for Scripted {
                 };
                 (text, response)
             }
-            other => panic!("not asked by a lifecycle: {other:?}"),
+            other => panic!("unexpected request from the lifecycle: {other:?}"),
         };
         let _ = writeln!(self.log.lock(), "{at:>5} {text} -> {answer:?}");
         async move {
@@ -98,7 +98,7 @@ impl Controller for Scripted {
     }
 
     fn quorum_status(&self) -> QuorumStatus {
-        unreachable!("a lifecycle does not ask")
+        unreachable!("the lifecycle does not read the quorum status")
     }
 }
 
@@ -150,7 +150,7 @@ impl Replicas for Logged {
     }
 }
 
-/// How a broker becomes one that runs.
+/// The responses that bring a broker to the running state.
 const BEGINNING: [Answer; 2] = [Answer::Epoch(7), Answer::Unfenced];
 
 const BEGINNING_SHOWN: &str = "    0 register, epoch before -1 -> Epoch(7)
@@ -160,7 +160,7 @@ const BEGINNING_SHOWN: &str = "    0 register, epoch before -1 -> Epoch(7)
       unfenced, session until 3000
 ";
 
-/// Lets a lifecycle run against the script for some milliseconds, then asks it to leave if told so.
+/// Runs a lifecycle against the script for `run_ms`, then optionally requests a controlled shutdown.
 async fn run(script: &[Answer], run_ms: u64, leave: bool) -> String {
     run_under(watch::channel(None).1, watch::channel(image_at(5)).1, script, run_ms, leave).await
 }
@@ -209,14 +209,14 @@ async fn run_under(
     std::mem::take(&mut log.lock())
 }
 
-/// What a broker that runs does, for as long as the script has answers or `run_ms`.
+/// Checks the log of a broker from the moment it is running.
 async fn check(script: &[Answer], run_ms: u64, leave: bool, expected: Expect) {
     let shown = run(&[&BEGINNING, script].concat(), run_ms, leave).await;
-    expected.assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("all begin alike"));
+    expected.assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("the common start-up prefix"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn registers_until_taken_and_beats_faster_while_fenced() {
+async fn retries_registration_and_heartbeats_faster_while_fenced() {
     use Answer::*;
     let script =
         [Error(ErrorCode::DuplicateBrokerRegistration), Epoch(7), Fenced, Fenced, Unfenced, Unfenced, Unfenced];
@@ -240,7 +240,7 @@ async fn registers_until_taken_and_beats_faster_while_fenced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn beats_at_once_for_a_new_controller() {
+async fn heartbeats_immediately_when_the_controller_changes() {
     use Answer::*;
     let (leader_sender, leader) = watch::channel(Some(BrokerId(1)));
     let election = async {
@@ -258,11 +258,11 @@ async fn beats_at_once_for_a_new_controller() {
               unfenced, session until 4150
         Running
     "#]]
-    .assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("all begin alike"));
+    .assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("the common start-up prefix"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_15_a_broker_serves_no_longer_until_it_has_applied_what_was_decided() {
+async fn lease_is_not_extended_until_decided_metadata_is_applied() {
     use Answer::*;
     let (image_sender, images) = watch::channel(image_at(5));
     let log = async {
@@ -279,12 +279,12 @@ async fn trap_15_a_broker_serves_no_longer_until_it_has_applied_what_was_decided
               unfenced, session until 4500
         Running
     "#]]
-    .assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("all begin alike"));
+    .assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("the common start-up prefix"));
 }
 
-/// It would keep its session and its leaderships, and serve nobody.
+/// Otherwise it would keep its session and its leaderships while serving no client.
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_cannot_apply_what_was_decided_has_others_lead_until_it_can() {
+async fn a_broker_that_cannot_apply_metadata_asks_to_be_fenced_until_it_can() {
     use Answer::*;
     let (image_sender, images) = watch::channel(image_at(5));
     let disk = async {
@@ -308,11 +308,11 @@ async fn a_broker_that_cannot_apply_what_was_decided_has_others_lead_until_it_ca
               unfenced, session until 7100
         Running
     "#]]
-    .assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("all begin alike"));
+    .assert_eq(shown.strip_prefix(BEGINNING_SHOWN).expect("the common start-up prefix"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn registers_again_when_forgotten_and_claims_to_continue() {
+async fn registers_again_with_its_previous_epoch_when_unknown() {
     use Answer::*;
     let script = [Error(ErrorCode::StaleBrokerEpoch), Epoch(9), Unfenced];
     check(
@@ -333,7 +333,7 @@ async fn registers_again_when_forgotten_and_claims_to_continue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_answer_extends_the_session_from_when_the_heartbeat_was_sent() {
+async fn each_response_extends_the_session_from_when_the_heartbeat_was_sent() {
     use Answer::*;
     check(
         &[Unfenced, Late(400), Unfenced],
@@ -354,7 +354,7 @@ async fn each_answer_extends_the_session_from_when_the_heartbeat_was_sent() {
 
 /// The disks of the quorum are slow.
 #[tokio::test(start_paused = true)]
-async fn a_broker_goes_on_serving_when_every_answer_takes_almost_half_a_session() {
+async fn a_broker_keeps_serving_when_every_response_takes_almost_half_a_session() {
     use Answer::*;
     check(
         &[Late(1400), Late(1400), Late(1400)],
@@ -373,7 +373,7 @@ async fn a_broker_goes_on_serving_when_every_answer_takes_almost_half_a_session(
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_and_refusal_extend_nothing() {
+async fn missing_and_rejected_heartbeats_do_not_extend_the_session() {
     use Answer::*;
     check(
         &[Silence, Error(ErrorCode::UnknownServerError), Unfenced],
@@ -391,7 +391,7 @@ async fn silence_and_refusal_extend_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_15_stops_serving_when_the_session_has_run_out() {
+async fn stops_serving_when_the_session_expires() {
     use Answer::*;
     check(
         &[Unfenced, Silence, Unfenced],
@@ -407,9 +407,9 @@ async fn trap_15_stops_serving_when_the_session_has_run_out() {
     .await;
 }
 
-/// As after a long stop: others lead by now, and the images that say so are still on their way.
+/// As after a long pause: other brokers lead by now, and the images that show it have not arrived yet.
 #[tokio::test(start_paused = true)]
-async fn trap_15_does_not_serve_while_it_is_fenced() {
+async fn does_not_serve_while_fenced() {
     use Answer::*;
     check(
         &[Fenced, Fenced, Unfenced],
@@ -429,7 +429,7 @@ async fn trap_15_does_not_serve_while_it_is_fenced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_30_waits_until_the_controller_lets_it_go() {
+async fn controlled_shutdown_waits_for_the_controllers_approval() {
     use Answer::*;
     check(
         &[Unfenced, Fenced, Release],

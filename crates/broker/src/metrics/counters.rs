@@ -128,7 +128,7 @@ impl Counters {
 }
 
 impl Topics {
-    /// Scans only when at least half of the entries will go, so the cost for each topic is constant.
+    /// Scans only when at least half of the entries will be removed, so the amortized cost per topic is constant.
     fn forget_deleted(&mut self, image: &ClusterImage) {
         if self.by_id.len() < 2 * image.topics.len() {
             return;

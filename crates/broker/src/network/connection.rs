@@ -1,12 +1,14 @@
-//! One client connection: frames in, answers out, in the order of the requests.
+//! Serves one client connection: reads request frames and writes responses in request order.
 //!
-//! Requests are begun strictly one after another, so that the batches of one producer reach the log in the order sent.
-//! Only the wait of a produce request for its replicas overlaps with later requests.
+//! Requests start strictly one after another, so a producer's batches reach the log in the order sent. Only a Produce
+//! request's wait for replication overlaps with later requests.
 //!
-//! Everything here is bounded: a frame by `socket.request.max.bytes`, checked before anything is allocated, while the
-//! buffer grows with the bytes that really came and not with the length that was claimed; the answers that a client
-//! does not read by [`MAX_UNWRITTEN_BYTES`] and one more answer; requests in work by
-//! `vltava.connection.max.requests.in.flight`; what a request allocates by [`admission`].
+//! A connection's memory is bounded:
+//! - `socket.request.max.bytes` limits a frame, and is checked before any allocation. The buffer grows with the bytes
+//!   received, not with the declared length.
+//! - Unread responses are limited to [`MAX_UNWRITTEN_BYTES`] plus one response.
+//! - `vltava.connection.max.requests.in.flight` limits the requests in flight.
+//! - [`admission`] limits what a request allocates.
 
 mod discovery;
 mod encrypted;
@@ -33,21 +35,21 @@ use vltava_security::{Principal, sasl};
 
 use crate::Broker;
 use crate::api::admission::{self, Budget};
-use crate::api::{Answer, Caller, ConnectionInfo, Grants, Patience, Refusal, RequestContext, api_versions};
+use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, Refusal, RequestContext, api_versions};
 use crate::metrics::ListenerCounters;
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
 pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
-use crate::network::connection::writer::{AnswerQueue, WriteError, answer_queue};
+use crate::network::connection::writer::{ResponseQueue, WriteError, response_queue};
 use crate::network::stopped;
 use crate::quotas::Meter;
 
-/// A connection whose client leaves more than this unread begins no further request.
+/// A connection starts no further request while more response bytes than this are unwritten.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 
-/// How long a closing connection may still write answers that are due.
+/// How long a closing connection may spend writing its outstanding responses.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client's connection after its TLS handshake, if it has one.
@@ -61,8 +63,8 @@ pub(crate) struct Accepted {
     pub(crate) sasl: Option<sasl::ServerConfig>,
 }
 
-/// Serves a connection until its client closes it, breaks the protocol or says nothing for too long, or until
-/// `stopping`. Never panics, whatever a handler does.
+/// Serves a connection until the client closes it, violates the protocol or stays idle too long, or until `stopping` is
+/// set. A panic in a handler closes only this connection.
 pub(crate) async fn serve(
     broker: Arc<Broker>,
     info: ConnectionInfo,
@@ -83,7 +85,7 @@ pub(crate) async fn serve(
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
         Ok(Err(Ended::Idle)) => debug!(%peer, listener, "closing a connection that was idle for too long"),
-        Ok(Err(ended @ (Ended::CutOff | Ended::NotLoggedIn | Ended::OverBudget))) => {
+        Ok(Err(ended @ (Ended::Isolated | Ended::NotLoggedIn | Ended::OverBudget))) => {
             debug!(%peer, listener, "closing connection: {ended}")
         }
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
@@ -91,7 +93,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Why a connection ended otherwise than by its client's will.
+/// Why a connection ended, other than by an orderly close.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error(transparent)]
@@ -100,15 +102,15 @@ enum Ended {
     Write(#[from] WriteError),
     #[error("{refusal} (client id {client_id:?})")]
     Refused { refusal: Refusal, client_id: String },
-    #[error("no request came for too long")]
+    #[error("the connection was idle for too long")]
     Idle,
-    #[error("this broker is cut off from the quorum, so the client should ask another")]
-    CutOff,
+    #[error("this broker is isolated from the quorum, so the client should use another")]
+    Isolated,
     /// The audit log has the reason.
     #[error("the client is not logged in")]
     NotLoggedIn,
     /// Admission has logged the reason.
-    #[error("a request was refused, and no response could say so")]
+    #[error("a request exceeded its memory budget and has no error response")]
     OverBudget,
 }
 
@@ -122,7 +124,7 @@ impl Ended {
     }
 }
 
-/// Reads and answers requests. Answers that are due are still written before this returns.
+/// Reads and handles requests. Writes the outstanding responses before it returns.
 async fn exchange(
     broker: Arc<Broker>,
     info: ConnectionInfo,
@@ -132,16 +134,16 @@ async fn exchange(
     let network = &broker.config.network;
     let idle = network.connections_max_idle;
     let Accepted { transport, first_bytes, principal, sasl } = accepted;
-    let (answers, queued) = answer_queue(network.max_requests_in_flight);
+    let (responses, queued) = response_queue(network.max_requests_in_flight);
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Transport::Plain(stream) => {
             let (read_half, write_half) = stream.into_split();
-            (Box::new(read_half), task::spawn(writer::write_answers(queued, write_half, idle)))
+            (Box::new(read_half), task::spawn(writer::write_responses(queued, write_half, idle)))
         }
         encrypted @ Transport::Tls(_) => {
             let (read_half, mut write_half) = tokio::io::split(encrypted);
             let writer = async move {
-                let written = writer::write_answers(queued, EncryptedSink::new(&mut write_half), idle).await;
+                let written = writer::write_responses(queued, EncryptedSink::new(&mut write_half), idle).await;
                 if !matches!(written, Err(WriteError::SlowReader)) {
                     // Sends close_notify. The client may be gone already.
                     let _ = write_half.shutdown().await;
@@ -156,51 +158,51 @@ async fn exchange(
 
     let ended = tokio::select! {
         biased;
-        () = answers.closed() => Ok(()),
-        ended = answer_requests(&broker, &info, principal, sasl, &mut frames, &answers, &mut stopping) => ended,
+        () = responses.closed() => Ok(()),
+        ended = handle_requests(&broker, &info, principal, sasl, &mut frames, &responses, &mut stopping) => ended,
     };
-    drop(answers);
+    drop(responses);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
         Ok(Ok(written)) => written?,
         Ok(Err(failed)) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
         Ok(Err(_)) => {}
-        // Its client takes nothing, and is not to keep a file and memory that others may have.
+        // The client is not reading. Free its file descriptor and memory.
         Err(_) => writer.abort(),
     }
     ended
 }
 
-async fn answer_requests<R: AsyncRead + Unpin>(
+async fn handle_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
     mut principal: Principal,
     sasl: Option<sasl::ServerConfig>,
     frames: &mut FrameReader<R>,
-    answers: &AnswerQueue,
+    responses: &ResponseQueue,
     stopping: &mut watch::Receiver<bool>,
 ) -> Result<(), Ended> {
     let idle = broker.config.network.connections_max_idle;
-    let (patience, grants) = (Patience::default(), Grants::default());
+    let (catch_up_timeout, grants) = (CatchUpTimeout::default(), Grants::default());
     let mut session = None;
     if let Some(config) = sasl {
         let logged_in = tokio::select! {
             biased;
             () = stopped(stopping) => return Ok(()),
-            logged_in = Session::log_in(Channel { broker, info, frames, answers }, &config) => logged_in?,
+            logged_in = Session::log_in(Channel { broker, info, frames, responses }, &config) => logged_in?,
         };
         principal = session.insert(logged_in).principal.clone();
     }
     let mut discovery = Discovery::new(broker);
     loop {
-        answers.wait_until_below(MAX_UNWRITTEN_BYTES).await;
+        responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         let frame = tokio::select! {
             biased;
             () = stopped(stopping) => return Ok(()),
-            frame = next_frame(frames, answers, idle) => frame?,
+            frame = next_frame(frames, responses, idle) => frame?,
         };
         let Some(frame) = frame else { return Ok(()) };
 
-        let Frame { bytes, room } = frame;
+        let Frame { bytes, permits } = frame;
         let incoming = frame::read_header(bytes);
         if let Some(session) = &mut session {
             if let Ok(Incoming::Request { header, body }) = &incoming
@@ -209,7 +211,7 @@ async fn answer_requests<R: AsyncRead + Unpin>(
                 tokio::select! {
                     biased;
                     () = stopped(stopping) => return Ok(()),
-                    renewed = session.renew(Channel { broker, info, frames, answers }, header, body) => renewed?,
+                    renewed = session.renew(Channel { broker, info, frames, responses }, header, body) => renewed?,
                 }
                 continue;
             }
@@ -218,14 +220,14 @@ async fn answer_requests<R: AsyncRead + Unpin>(
         let mut meter = Meter::default();
         let answer = match incoming {
             Ok(Incoming::Request { header, .. }) if !discovery.admit(broker, header.api).await => {
-                return Err(Ended::CutOff);
+                return Err(Ended::Isolated);
             }
             Ok(Incoming::Request { header, body }) => {
                 let (image, client_id) = (broker.image(), header.client_id.as_deref());
                 meter = broker.quotas.meter(&image.client_quotas, &principal, client_id);
                 let version = header.version;
                 let context =
-                    RequestContext { broker, image, version, client_id, connection: info, patience: &patience };
+                    RequestContext { broker, image, version, client_id, connection: info, patience: &catch_up_timeout };
                 let budget = Budget::new(&broker.request_memory);
                 let caller = Caller { principal: &principal, grants: &grants, meter: &meter, budget: &budget };
                 let answer = begin(&caller, &context, &header, body)
@@ -233,42 +235,43 @@ async fn answer_requests<R: AsyncRead + Unpin>(
                     .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
                 let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
                 if let Some(lease) = lease {
-                    answers.add_lease(lease);
+                    responses.add_lease(lease);
                 }
                 answer
             }
             Ok(Incoming::NotBuilt { api_key, version, response }) => {
-                debug!(peer = %info.peer, api_key, version, "refusing an api that is not built yet");
+                debug!(peer = %info.peer, api_key, version, "rejecting a request for an unimplemented API");
                 Answer::Frame(response)
             }
             Ok(Incoming::ApiVersionsTooNew { correlation_id }) => Answer::Frame(api_versions::too_new(correlation_id)),
             Err(error) => return Err(Ended::Refused { refusal: error.into(), client_id: String::new() }),
         };
-        drop(room);
-        answers.send(answer).await;
+        drop(permits);
+        responses.send(answer).await;
         if !meter.delay().is_zero() && tokio::time::timeout(meter.delay(), stopped(stopping)).await.is_ok() {
             return Ok(());
         }
     }
 }
 
-/// The next frame, or `None` where the client is done. A connection with requests in work is not idle.
+/// The next frame, or `None` if the client closed the connection. The idle timeout does not apply while requests are in
+/// flight.
 async fn next_frame<R: AsyncRead + Unpin>(
     frames: &mut FrameReader<R>,
-    answers: &AnswerQueue,
+    responses: &ResponseQueue,
     idle: Option<Duration>,
 ) -> Result<Option<Frame>, Ended> {
     let Some(idle) = idle else { return Ok(frames.next().await?) };
     loop {
         match tokio::time::timeout(idle, frames.next()).await {
             Ok(frame) => return Ok(frame?),
-            Err(_) if answers.has_unanswered() => {}
+            Err(_) if responses.has_unwritten() => {}
             Err(_) => return Err(Ended::Idle),
         }
     }
 }
 
-/// Begins a request, and times it until its answer is there.
+/// Starts a request, and records its duration when the response is ready.
 async fn begin(
     caller: &Caller<'_>,
     context: &RequestContext<'_>,

@@ -1,9 +1,9 @@
-//! Tells a Kafka client on a controller listener that it must connect to a broker.
+//! Rejects Kafka clients on a controller listener, with advice to connect to a broker.
 //!
-//! Kafka's controllers serve admin clients that set `bootstrap.controllers` (KIP-919). Ours do not. A client takes a
-//! closed connection for a passing fault and retries until its timeout, so it gets an error that it treats as fatal:
-//! UNSUPPORTED_ENDPOINT_TYPE for DescribeCluster, or SASL_AUTHENTICATION_FAILED for a login. No request body is
-//! decoded and no state is read, so the client need not authenticate.
+//! Kafka's controllers serve admin clients that set `bootstrap.controllers` (KIP-919). Ours do not. A client treats a
+//! closed connection as transient and retries until its timeout, so it gets an error that it treats as fatal:
+//! UNSUPPORTED_ENDPOINT_TYPE for DescribeCluster, or SASL_AUTHENTICATION_FAILED for a login. No request body is decoded
+//! and no state is read, so the client need not authenticate.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,7 @@
 //! Accepts connections on the client listeners.
 //!
-//! Listeners are bound and accept before the broker is ready, because on a listener that other nodes share with
-//! clients the quorum must form first. A client that comes a moment early waits: its connection is served from the moment
-//! the broker is given to [`Server::open`].
+//! Listeners accept connections before the broker is ready, because the quorum must form first, possibly over a
+//! listener that nodes share with clients. A client that connects early waits briefly for [`Server::open`].
 
 mod limits;
 
@@ -33,18 +32,18 @@ use crate::network::server::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::{connection, stopped};
 use crate::security::Security;
 
-/// A failing `accept` (no file descriptors left) is retried after this.
+/// The backoff after `accept` fails, typically for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How long a client waits that comes before the broker serves. Not long, because Kafka's own client asks no other broker
-/// meanwhile, and of those that have given up nothing is heard. But kafka-python takes a broker that hangs up within 2 s for a
-/// very old one, and stays with that.
-const OPENING_PATIENCE: Duration = Duration::from_secs(3);
+/// How long an early connection waits for the broker to open. It is short, because Kafka's Java client tries no other
+/// broker meanwhile, and a client that has given up goes unnoticed. It exceeds 2 s, because kafka-python permanently
+/// treats a broker that disconnects sooner as a very old version.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long connections may finish the requests they have begun when the server stops.
+/// How long connections may take to finish their in-flight requests when the server stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The client listeners of one node, accepting.
+/// The bound client listeners of one node.
 pub struct Server {
     addresses: BTreeMap<String, SocketAddr>,
     broker: watch::Sender<Option<Arc<Broker>>>,
@@ -55,9 +54,9 @@ pub struct Server {
 
 /// How one listener receives its connections.
 #[derive(Clone)]
-struct Entrance {
+struct ListenerSecurity {
     listener: Arc<SecuredListener>,
-    /// Where other nodes share the listener with clients.
+    /// Set if other nodes share the listener with clients.
     gate: Option<Gate>,
 }
 
@@ -79,13 +78,13 @@ impl Shared {
 }
 
 impl Server {
-    /// Binds every client listener of `config` and begins to accept. Connections of other nodes on the listener that
-    /// they share with clients go to `peers`.
+    /// Binds every client listener of `config` and starts accepting. On a shared listener, connections from other nodes
+    /// are handed to `peers`.
     pub async fn bind(config: &BrokerConfig, peers: Option<Acceptor>) -> io::Result<Self> {
         Self::bind_secured(config, Arc::new(Security::load(config)?), peers).await
     }
 
-    /// The same, with the security that was loaded from `config`.
+    /// As [`Server::bind`], with a [`Security`] that was already loaded from `config`.
     pub async fn bind_secured(
         config: &BrokerConfig,
         security: Arc<Security>,
@@ -99,12 +98,17 @@ impl Server {
         for listener in &config.listeners {
             let secured = server.security.listener(&listener.name).expect("every listener was loaded");
             let gate = peers.clone().and_then(|peers| server.security.gate(&listener.name, peers));
-            let entrance = Entrance { listener: Arc::clone(secured), gate };
+            let listener_security = ListenerSecurity { listener: Arc::clone(secured), gate };
             for socket in bind(listener).await? {
                 let address = socket.local_addr()?;
                 info!(listener = listener.name, %address, "listening");
                 server.addresses.entry(listener.name.clone()).or_insert(address);
-                server.accepting.push(spawn_listener(socket, listener.name.clone(), entrance.clone(), shared.clone()));
+                server.accepting.push(spawn_listener(
+                    socket,
+                    listener.name.clone(),
+                    listener_security.clone(),
+                    shared.clone(),
+                ));
             }
         }
         Ok(server)
@@ -116,8 +120,8 @@ impl Server {
         &self.addresses
     }
 
-    /// Begins to answer clients. The image is current by now, so stored settings that override static ones
-    /// or have no effect are reported here.
+    /// Starts serving clients. The image is current by now, so this also warns about dynamic configs that override
+    /// static ones or have no effect.
     pub fn open(&self, broker: Arc<Broker>) {
         let image = broker.image();
         let configs = broker.config.with_image(&image);
@@ -128,7 +132,7 @@ impl Server {
         self.broker.send_replace(Some(broker));
     }
 
-    /// Accepts no more, lets every connection finish the requests it has begun, and closes them all.
+    /// Stops accepting, lets each connection finish its in-flight requests, and closes all connections.
     pub async fn stop(self) {
         self.stopping.send_replace(true);
         for accepting in self.accepting {
@@ -157,11 +161,16 @@ async fn bind(listener: &Listener) -> io::Result<Vec<TcpListener>> {
 
 /// A future is compiled in the crate that spawns it. This keeps the request path here, where it is optimized for speed.
 #[inline(never)]
-fn spawn_listener(listener: TcpListener, name: String, entrance: Entrance, shared: Shared) -> task::JoinHandle<()> {
-    task::spawn(task::vital("listener", accept(listener, name, entrance, shared)))
+fn spawn_listener(
+    listener: TcpListener,
+    name: String,
+    listener_security: ListenerSecurity,
+    shared: Shared,
+) -> task::JoinHandle<()> {
+    task::spawn(task::critical("listener", accept(listener, name, listener_security, shared)))
 }
 
-async fn accept(listener: TcpListener, name: String, entrance: Entrance, shared: Shared) {
+async fn accept(listener: TcpListener, name: String, listener_security: ListenerSecurity, shared: Shared) {
     let mut connections = JoinSet::new();
     let mut stopping = shared.stopping.clone();
     loop {
@@ -174,7 +183,7 @@ async fn accept(listener: TcpListener, name: String, entrance: Entrance, shared:
                     // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let info = ConnectionInfo { peer, listener: name.clone() };
-                    connections.spawn(admit(stream, info, entrance.clone(), shared.clone()));
+                    connections.spawn(admit(stream, info, listener_security.clone(), shared.clone()));
                 }
                 Err(error) => {
                     warn!(listener = name, "cannot accept a connection: {error}");
@@ -186,14 +195,14 @@ async fn accept(listener: TcpListener, name: String, entrance: Entrance, shared:
     drop(listener);
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(STOP_TIMEOUT, all_ended).await.is_err() {
-        debug!(listener = name, "closing connections that still have requests in work");
+        debug!(listener = name, "closing connections that still have requests in flight");
     }
-    // Dropping the set ends what is left.
+    // Dropping the set aborts the remaining connections.
 }
 
-/// Serves one connection, if there is room for it.
-async fn admit(stream: TcpStream, info: ConnectionInfo, entrance: Entrance, mut shared: Shared) {
-    let (accepted, _slot) = match receive(stream, &info, &entrance, &shared).await {
+/// Serves one connection, if the connection limits allow it.
+async fn admit(stream: TcpStream, info: ConnectionInfo, listener_security: ListenerSecurity, mut shared: Shared) {
+    let (accepted, _slot) = match receive(stream, &info, &listener_security, &shared).await {
         Ok(Some(received)) => received,
         Ok(None) => return,
         Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
@@ -201,7 +210,7 @@ async fn admit(stream: TcpStream, info: ConnectionInfo, entrance: Entrance, mut 
     let broker = tokio::select! {
         biased;
         () = stopped(&mut shared.stopping) => return,
-        broker = tokio::time::timeout(OPENING_PATIENCE, opened(&mut shared.broker)) => match broker {
+        broker = tokio::time::timeout(OPEN_TIMEOUT, opened(&mut shared.broker)) => match broker {
             Ok(Some(broker)) => broker,
             Ok(None) | Err(_) => return,
         },
@@ -209,11 +218,12 @@ async fn admit(stream: TcpStream, info: ConnectionInfo, entrance: Entrance, mut 
     connection::serve(broker, info, accepted, shared.stopping).await;
 }
 
-/// Runs the TLS handshake and takes a slot. `None` if there is none, or if the connection was another node's.
+/// Runs the TLS handshake and takes a connection slot. `None` if no slot is free, or if the connection is from another
+/// node.
 async fn receive(
     stream: TcpStream,
     info: &ConnectionInfo,
-    entrance: &Entrance,
+    listener_security: &ListenerSecurity,
     shared: &Shared,
 ) -> io::Result<Option<(Accepted, Slot)>> {
     let take_slot = || {
@@ -225,13 +235,13 @@ async fn receive(
             counters.over_limit.fetch_add(1, Ordering::Relaxed);
         }
         if let Err(limit) = &admitted
-            && shared.limits.is_worth_telling(Instant::now())
+            && shared.limits.should_log_rejection(Instant::now())
         {
             warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
         }
         admitted.ok()
     };
-    let ((transport, principal, first_bytes), slot) = match &entrance.gate {
+    let ((transport, principal, first_bytes), slot) = match &listener_security.gate {
         // The limits do not apply to nodes, so on a shared listener the slot is taken only after the first bytes.
         Some(gate) => {
             let Some(offered) = gate.offer(stream, info.peer).await? else { return Ok(None) };
@@ -240,16 +250,16 @@ async fn receive(
         }
         None => {
             let Some(slot) = take_slot() else { return Ok(None) };
-            let (transport, principal) = entrance.listener.accept(stream, info.peer).await?;
+            let (transport, principal) = listener_security.listener.accept(stream, info.peer).await?;
             ((transport, principal, Vec::new()), slot)
         }
     };
     let first_bytes = BytesMut::from(&first_bytes[..]);
-    let accepted = Accepted { transport, first_bytes, principal, sasl: entrance.listener.sasl().cloned() };
+    let accepted = Accepted { transport, first_bytes, principal, sasl: listener_security.listener.sasl().cloned() };
     Ok(Some((accepted, slot)))
 }
 
-/// The broker, once clients may be served.
+/// Waits until the broker is open to clients.
 async fn opened(broker: &mut watch::Receiver<Option<Arc<Broker>>>) -> Option<Arc<Broker>> {
     broker.wait_for(Option::is_some).await.ok()?.clone()
 }

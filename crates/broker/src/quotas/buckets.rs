@@ -55,7 +55,7 @@ impl Buckets {
 
     /// Adds `amount` to an account's usage. Returns how long its clients must wait to be within their quota.
     pub fn charge(&mut self, account: Account, amount: f64, now: Instant) -> Duration {
-        let id = if self.has_room_for(account.id, now) { account.id } else { account.overflow_id };
+        let id = if self.has_capacity_for(account.id, now) { account.id } else { account.overflow_id };
         let bucket = self.buckets.entry(id).or_insert(Bucket { used: 0.0, rate: account.rate, at: now });
         // Usage within the burst of a higher quota must not turn into a long delay when the quota is lowered.
         let carried = bucket.used_at(now) * (account.rate / bucket.rate).min(1.0);
@@ -64,7 +64,7 @@ impl Buckets {
         backlog.saturating_sub(self.burst).min(MAX_DELAY)
     }
 
-    fn has_room_for(&mut self, id: u64, now: Instant) -> bool {
+    fn has_capacity_for(&mut self, id: u64, now: Instant) -> bool {
         if self.buckets.len() >= MAX_BUCKETS && now >= self.next_sweep {
             self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);
             self.next_sweep = now + SWEEP_INTERVAL;
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_waits_as_told_gets_its_quota() {
+    fn a_client_that_obeys_throttling_gets_its_quota() {
         let (mut buckets, start) = buckets();
         let (mut now, mut sent) = (start, 0.0);
         for size in [1.0, 700.0, 16_384.0, 90.0].into_iter().cycle().take(4000) {

@@ -1,4 +1,4 @@
-//! The log under a coordinator, and how its state is read back from it.
+//! Encodes a coordinator's records as batches, and replays them from its log.
 
 use bytes::Bytes;
 use vltava_coordinator::{Coordinator, LogRecord};
@@ -9,10 +9,10 @@ use super::slice::Slice;
 
 pub(crate) use vltava_replica::coordinator_log::CoordinatorLog;
 
-/// How large a batch becomes before a decision's records are split: below the default `message.max.bytes`.
+/// A decision's records are split into batches of at most this size, which is below the default `message.max.bytes`.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
 
-/// How far a batch of the coordinators' topics may decompress.
+/// The limit on the decompressed size of a batch in a coordinator's topic.
 const MAX_UNCOMPRESSED_BYTES: usize = 64 * 1024 * 1024;
 
 /// A producer's transaction, in which the records of one decision are written. The log refuses them unless the
@@ -31,7 +31,7 @@ pub(crate) struct Marker {
     pub append: Box<dyn FnOnce(LeaderEpoch) -> Result<Offset, ErrorCode> + Send>,
 }
 
-/// Why a coordinator's state could not be read back.
+/// Why a coordinator's state could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error("the log cannot be read: {0}")]
@@ -71,10 +71,10 @@ pub(super) fn to_batches(
     batches
 }
 
-/// Replays whole batches from `next_offset` on, and returns where the next read begins.
+/// Replays the complete batches in `bytes` from `next_offset` on, and returns the offset of the next read.
 ///
-/// A record that cannot be understood is skipped with an error in the log: the other groups of the partition must not
-/// be held hostage by it. A batch that cannot be read ends the load.
+/// An undecodable record is logged and skipped, so that it does not make the partition's other groups unavailable. An
+/// unreadable batch is an error.
 pub(super) async fn replay_batches<C: Coordinator>(
     coordinator: &mut C,
     bytes: &Bytes,
@@ -86,8 +86,8 @@ pub(super) async fn replay_batches<C: Coordinator>(
             Err(BatchError::Incomplete { .. }) => break,
             view => view?,
         };
-        let whole = bytes.slice(view.position..view.position + view.header.size());
-        for record in batch::records(&whole, MAX_UNCOMPRESSED_BYTES)? {
+        let batch_bytes = bytes.slice(view.position..view.position + view.header.size());
+        for record in batch::records(&batch_bytes, MAX_UNCOMPRESSED_BYTES)? {
             let record = record?;
             slice.step().await;
             if record.offset >= next_offset {
@@ -107,7 +107,7 @@ fn replay_record<C: Coordinator>(coordinator: &mut C, header: &BatchHeader, reco
             coordinator.replay_marker(header.producer_id, kind == ControlKind::Commit);
         }
     } else if let Err(error) = replay(coordinator, header.is_transactional().then_some(header.producer_id), &record) {
-        tracing::error!(%offset, "skipped a record of a coordinator's log: {error}");
+        tracing::error!(%offset, "skipped an undecodable record in a coordinator's log: {error}");
     }
 }
 

@@ -12,7 +12,7 @@ use vltava_host::task;
 use vltava_metadata::{ClusterImage, TopicImage};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
-use super::shard::{Asker, Shard, ShardOptions};
+use super::shard::{Shard, ShardHandle, ShardOptions};
 use crate::replica_manager::ReplicaManager;
 
 /// Starts and stops shards as leadership moves, and routes keys to them.
@@ -25,7 +25,7 @@ pub(crate) struct ShardSet<C: Coordinator> {
     shards: Mutex<Shards<C>>,
 }
 
-type StartHook<C> = Box<dyn Fn(PartitionIndex, LeaderEpoch, Asker<C>) + Send + Sync>;
+type StartHook<C> = Box<dyn Fn(PartitionIndex, LeaderEpoch, ShardHandle<C>) + Send + Sync>;
 
 /// The shards as of one image.
 struct Shards<C: Coordinator> {
@@ -44,7 +44,7 @@ impl<C: Coordinator> ShardSet<C> {
         options: ShardOptions,
         replicas: &Arc<ReplicaManager>,
         new_coordinator: impl Fn(PartitionIndex, LeaderEpoch) -> C + Send + Sync + 'static,
-        started: impl Fn(PartitionIndex, LeaderEpoch, Asker<C>) + Send + Sync + 'static,
+        started: impl Fn(PartitionIndex, LeaderEpoch, ShardHandle<C>) + Send + Sync + 'static,
     ) -> Arc<Self> {
         let set = Arc::new(Self {
             topic,
@@ -54,7 +54,7 @@ impl<C: Coordinator> ShardSet<C> {
             started: Box::new(started),
             shards: Mutex::new(Shards { partition_count: 0, running: BTreeMap::new() }),
         });
-        task::spawn(task::vital("coordinators", follow(Arc::downgrade(&set), Arc::downgrade(replicas))));
+        task::spawn(task::critical("coordinators", follow(Arc::downgrade(&set), Arc::downgrade(replicas))));
         set
     }
 
@@ -65,21 +65,21 @@ impl<C: Coordinator> ShardSet<C> {
     }
 
     /// The shard that holds a key, or NOT_COORDINATOR.
-    pub fn shard_of(&self, key: &str) -> Result<Asker<C>, ErrorCode> {
+    pub fn shard_of(&self, key: &str) -> Result<ShardHandle<C>, ErrorCode> {
         self.shard(self.partition_of(key).ok_or(ErrorCode::NotCoordinator)?)
     }
 
     /// The shard of a partition, or NOT_COORDINATOR.
-    pub fn shard(&self, partition: PartitionIndex) -> Result<Asker<C>, ErrorCode> {
-        self.shards.lock().running.get(&partition).map(|(_, shard)| shard.asker()).ok_or(ErrorCode::NotCoordinator)
+    pub fn shard(&self, partition: PartitionIndex) -> Result<ShardHandle<C>, ErrorCode> {
+        self.shards.lock().running.get(&partition).map(|(_, shard)| shard.handle()).ok_or(ErrorCode::NotCoordinator)
     }
 
     /// Every shard on this broker.
-    pub fn askers(&self) -> Vec<Asker<C>> {
-        self.shards.lock().running.values().map(|(_, shard)| shard.asker()).collect()
+    pub fn handles(&self) -> Vec<ShardHandle<C>> {
+        self.shards.lock().running.values().map(|(_, shard)| shard.handle()).collect()
     }
 
-    /// Asks each shard about its keys, and returns those keys with the shard's outcome.
+    /// Sends each shard one event with its keys, and returns those keys with the shard's outcome.
     pub async fn ask_each(
         &self,
         keys: Vec<String>,
@@ -104,15 +104,14 @@ impl<C: Coordinator> ShardSet<C> {
         join_all(asked).await
     }
 
-    /// Starts and ends shards so that they are those of the image.
+    /// Starts and stops shards to match the partitions that this broker leads in `image`.
     fn apply(&self, image: &ClusterImage, replicas: &ReplicaManager) {
         let topic = image.topic_by_name(self.topic);
         let mut shards = self.shards.lock();
-        shards.partition_count = topic.map_or(0, |topic| {
-            i32::try_from(topic.partitions.len()).expect("a topic has fewer than two thousand million partitions")
-        });
+        shards.partition_count =
+            topic.map_or(0, |topic| i32::try_from(topic.partitions.len()).expect("a partition count fits in an i32"));
         let led = topic.map(|topic| self.led_partitions(topic)).unwrap_or_default();
-        // A change of epoch may hide that somebody else led meanwhile, so a shard never outlives its epoch.
+        // Another broker may have led between two epochs, so a shard never outlives its epoch.
         shards.running.retain(|partition, (topic_id, shard)| {
             let is_same_topic = topic.is_some_and(|topic| topic.topic_id == *topic_id);
             is_same_topic && led.get(partition) == Some(&shard.leader_epoch) && !shard.has_ended()
@@ -123,11 +122,11 @@ impl<C: Coordinator> ShardSet<C> {
                 continue;
             }
             let id = TopicPartition { topic_id: topic.topic_id, partition };
-            // Its log may have yet to be created; or its directory is offline, and the controller will find another leader.
+            // The log is not created yet, or its directory is offline and the controller will elect another leader.
             let Some(log) = replicas.partition(id) else { continue };
             let coordinator = (self.new_coordinator)(partition, leader_epoch);
             let shard = Shard::start(coordinator, log, leader_epoch, self.options);
-            (self.started)(partition, leader_epoch, shard.asker());
+            (self.started)(partition, leader_epoch, shard.handle());
             shards.running.insert(partition, (topic.topic_id, shard));
         }
     }

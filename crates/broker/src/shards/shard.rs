@@ -1,8 +1,9 @@
-//! The shell around one coordinator: one task for one led partition.
+//! Runs one coordinator as a task, for one partition that this broker leads.
 //!
-//! The task owns the coordinator, so that its decisions need no lock and their order no argument. It loads the state,
-//! then takes requests, appends and replays what they decide, and answers when the high watermark has passed. It ends
-//! when leadership under its epoch does; everyone who still waits is told NOT_COORDINATOR.
+//! The task owns the coordinator, so decisions are serialized without a lock. It first loads the state from the log.
+//! For each request it then appends and replays the decided records, and responds once the high watermark has passed
+//! them, so a failover cannot undo a response. The task ends with its leader epoch, and pending requests fail with
+//! NOT_COORDINATOR.
 //!
 //! The task shares its thread with heartbeats and appends, so every loop in it is bounded by a [`Slice`].
 
@@ -20,14 +21,14 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 use super::log::{CoordinatorLog, LoadError, Marker, Transaction, replay, replay_batches, to_batches};
 use super::slice::{Pace, Slice, is_large_request};
 
-/// Requests that wait for the task. Beyond this, clients' connections wait.
+/// The capacity of the request queue. A full queue blocks the client connections that send to it.
 const QUEUE_LENGTH: usize = 256;
 
-/// Requests decided before timers get their turn. Requests go first, so that heartbeats which waited while
-/// the process was stopped count before the sessions that they extend are taken for expired.
-const REQUESTS_PER_TURN: usize = QUEUE_LENGTH;
+/// The most requests to handle before timers run. Requests run first, so that heartbeats queued during a process pause
+/// extend their sessions before those sessions expire.
+const MAX_REQUESTS_BEFORE_TIMERS: usize = QUEUE_LENGTH;
 
-/// Decisions that wait for the high watermark. Beyond this no request is taken.
+/// The most decisions that may wait for the high watermark. At this limit the shard takes no requests.
 const MAX_UNCOMMITTED: usize = 10_000;
 
 /// From this many offsets in the log, the state may be too large to activate or free on a thread that other tasks need.
@@ -37,7 +38,7 @@ const LARGE_LOG_OFFSETS: i64 = 50_000;
 const LOAD_RETRY: Duration = Duration::from_millis(500);
 const SERVING_RETRY: Duration = Duration::from_millis(20);
 
-/// How a shard does its work.
+/// The settings of a shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShardOptions {
     /// `offsets.commit.timeout.ms`
@@ -46,12 +47,12 @@ pub(crate) struct ShardOptions {
     pub load_buffer_bytes: usize,
 }
 
-/// A request to a coordinator: how to make the event of it, and where the answer goes.
+/// A message to the shard's task. `Ask` expects a response, and `Tell` does not.
 pub(crate) enum Request<C: Coordinator> {
     Ask {
         event: Box<dyn FnOnce(Token) -> C::Event + Send>,
         answer: oneshot::Sender<Outcome<C::Response>>,
-        /// Whether to answer although another broker may coordinate by now.
+        /// Whether to respond even if another broker may have become the coordinator.
         even_if_replaced: bool,
         transaction: Option<Transaction>,
         is_large: bool,
@@ -66,7 +67,7 @@ impl<C: Coordinator> Request<C> {
     }
 }
 
-/// The way to a running shard. Dropping it ends the shard.
+/// Owns a running shard. Dropping it stops the shard.
 pub(crate) struct Shard<C: Coordinator> {
     pub leader_epoch: LeaderEpoch,
     requests: mpsc::Sender<Request<C>>,
@@ -74,8 +75,8 @@ pub(crate) struct Shard<C: Coordinator> {
     _stop: watch::Sender<()>,
 }
 
-/// Asks a shard without holding on to it.
-pub(crate) struct Asker<C: Coordinator> {
+/// Sends requests to a shard without keeping it alive.
+pub(crate) struct ShardHandle<C: Coordinator> {
     requests: mpsc::Sender<Request<C>>,
     is_loaded: Arc<AtomicBool>,
 }
@@ -95,31 +96,31 @@ impl<C: Coordinator> Shard<C> {
         Self { leader_epoch, requests, is_loaded, _stop: stop }
     }
 
-    /// Whether the shard has seen its leadership end before the image said so.
+    /// Whether the shard's task has ended, as it does when it sees a newer leader epoch before the image shows it.
     pub fn has_ended(&self) -> bool {
         self.requests.is_closed()
     }
 
-    pub fn asker(&self) -> Asker<C> {
-        Asker { requests: self.requests.clone(), is_loaded: Arc::clone(&self.is_loaded) }
+    pub fn handle(&self) -> ShardHandle<C> {
+        ShardHandle { requests: self.requests.clone(), is_loaded: Arc::clone(&self.is_loaded) }
     }
 }
 
-impl<C: Coordinator> Clone for Asker<C> {
+impl<C: Coordinator> Clone for ShardHandle<C> {
     fn clone(&self) -> Self {
         Self { requests: self.requests.clone(), is_loaded: Arc::clone(&self.is_loaded) }
     }
 }
 
-impl<C: Coordinator> Asker<C> {
-    /// Puts the event to the coordinator and waits for the answer. Refused while another broker may coordinate by now
-    /// (trap 15): what is committed there is not known here.
+impl<C: Coordinator> ShardHandle<C> {
+    /// Sends an event to the coordinator and waits for the response. Fails with NOT_COORDINATOR while the broker has no
+    /// lease, because another broker may have become the coordinator and committed newer state.
     pub async fn ask(self, event: impl FnOnce(Token) -> C::Event + Send + 'static) -> Outcome<C::Response> {
         self.put(Box::new(event), false, None).await
     }
 
-    /// As [`Asker::ask`], but also answered while another broker may coordinate by now: for what misleads nobody who is
-    /// told the same by both, and would be missed if there is no other.
+    /// As [`ShardHandle::ask`], but also served without a lease. For requests where a stale response is harmless, and
+    /// which should keep working if no other broker has taken over.
     pub async fn ask_even_if_replaced(
         self,
         event: impl FnOnce(Token) -> C::Event + Send + 'static,
@@ -127,7 +128,7 @@ impl<C: Coordinator> Asker<C> {
         self.put(Box::new(event), true, None).await
     }
 
-    /// As [`Asker::ask`], but the decision's records are written in a producer's transaction.
+    /// As [`ShardHandle::ask`], but the decision's records are written in a producer's transaction.
     pub async fn ask_in_transaction(
         self,
         transaction: Transaction,
@@ -166,13 +167,13 @@ impl<C: Coordinator> Asker<C> {
         if self.requests.send(request).await.is_err() {
             return Err(ErrorCode::NotCoordinator);
         }
-        // The shard drops what it cannot answer any more.
+        // A shard that ends drops its pending requests.
         answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
-    /// Tells the coordinator some news, after it has loaded.
+    /// Sends an event that has no response. The coordinator handles it after loading.
     pub async fn tell(self, event: C::Event) {
-        // A shard that has ended needs no news.
+        // A shard that has ended does not need the event.
         let _ = self.requests.send(Request::Tell(event)).await;
     }
 }
@@ -221,7 +222,7 @@ async fn run<C: Coordinator, L: CoordinatorLog>(
 
 /// A decision that waits for the high watermark.
 struct Uncommitted<C: Coordinator> {
-    /// What it has written under.
+    /// The key under which the decision wrote records, if it wrote any.
     key: Option<String>,
     waiter: Option<Waiter<C>>,
 }
@@ -242,36 +243,37 @@ struct Running<C: Coordinator, L: CoordinatorLog> {
     /// By the last offset that must be committed, then in the order of the decisions.
     uncommitted: BTreeMap<(Offset, u64), Uncommitted<C>>,
     next_sequence: u64,
-    /// When each uncommitted decision has waited long enough, earliest first. May name some that are done.
+    /// The deadlines of uncommitted decisions, earliest first. May include decisions that have completed.
     timeouts: VecDeque<(Instant, (Offset, u64))>,
     /// The last uncommitted offset that was written under a key.
     last_written: BTreeMap<String, Offset>,
-    /// The offset of the last marker, which counts as written under every key.
+    /// The offset of the last transaction marker, which counts as a write to every key.
     last_marker: Option<Offset>,
-    /// Requests decided since the timers last had their turn.
+    /// The number of requests handled since the timers last ran.
     taken: usize,
-    /// The last slice ended before all expired waits were answered.
+    /// The last slice ended before all expired waits were failed.
     has_expired_waits: bool,
 }
 
 impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
-    /// Reads the whole log. Breaks if leadership ends first.
+    /// Replays the whole log. Returns `Break` if leadership ends first.
     ///
-    /// The high watermark must have reached the log end (trap 5): what is below is committed and cannot be taken back,
-    /// and as only this shard appends under its epoch, there is nothing else to load.
+    /// A new leader's high watermark may lag behind what the previous leader committed, so this first waits until it
+    /// reaches the log end. Every record is then committed and cannot be truncated. Only this shard appends in its
+    /// epoch, so no record can be missed.
     async fn load(&mut self, changed: &Arc<Notify>) -> ControlFlow<()> {
         loop {
             let mut pause = LOAD_RETRY;
             match self.leadership() {
-                // The image names us; the partition has yet to hear of it.
+                // The image names this broker as leader, but the partition has not taken the role yet.
                 None => {}
                 Some(ControlFlow::Break(())) => return ControlFlow::Break(()),
-                // That the broker may serve again wakes nobody, and is usually a matter of milliseconds.
+                // Regaining the lease sends no notification and usually takes milliseconds, so poll.
                 Some(ControlFlow::Continue(())) if !self.log.is_serving() => pause = SERVING_RETRY,
                 Some(ControlFlow::Continue(())) if self.log.high_watermark() >= self.log.log_end_offset() => break,
                 Some(ControlFlow::Continue(())) => {}
             }
-            // The pause catches what a wake-up may miss: that leadership begins at all.
+            // The timeout covers a missed notification, in particular the start of leadership.
             let _ = tokio::time::timeout(pause, changed.notified()).await;
         }
         let began = Instant::now();
@@ -293,9 +295,9 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                         return ControlFlow::Break(());
                     }
                     let partition = self.log.name();
-                    tracing::error!(partition, %next_offset, "cannot load a coordinator's state yet: {error}");
+                    tracing::error!(partition, %next_offset, "cannot load a coordinator's state; retrying: {error}");
                     tokio::time::sleep(LOAD_RETRY).await;
-                    // What cannot be read may have been deleted.
+                    // The unreadable records may have been deleted.
                     next_offset = next_offset.max(self.log.log_start_offset());
                 }
             }
@@ -307,7 +309,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         if end > self.log.log_start_offset() {
             tracing::info!(partition, %leader_epoch, %end, took = ?began.elapsed(), "loaded a coordinator");
         } else {
-            tracing::debug!(partition, %leader_epoch, "a coordinator begins with nothing");
+            tracing::debug!(partition, %leader_epoch, "loaded a coordinator from an empty log");
         }
         ControlFlow::Continue(())
     }
@@ -328,12 +330,12 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 pace.yield_now().await;
                 continue;
             }
-            let has_room = self.has_room();
+            let has_capacity = self.has_capacity();
             let deadline = self.next_deadline();
             tokio::select! {
                 biased;
                 () = changed.notified() => {}
-                request = requests.recv(), if has_room => match request {
+                request = requests.recv(), if has_capacity => match request {
                     Some(request) => received = Some(request),
                     None => return,
                 },
@@ -348,21 +350,23 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             return false;
         }
         let is_drained = self.take_requests(received, requests);
-        // Whatever is committed already is answered before more is taken.
+        // Respond to committed decisions before taking more requests.
         let is_answered = self.taken == 0 || self.complete_committed();
-        if !is_drained && self.taken < REQUESTS_PER_TURN {
+        if !is_drained && self.taken < MAX_REQUESTS_BEFORE_TIMERS {
             return false;
         }
         self.taken = 0;
         self.expire_timers() && is_drained && is_answered
     }
 
-    /// Returns whether no more can be taken for now. A request that the slice does not admit stays in `received`.
-    /// So does a large one, until the next turn has left the async worker for it.
+    /// Handles queued requests for one slice. Returns whether the queue is empty or [`MAX_UNCOMMITTED`] is reached.
+    ///
+    /// A request that does not fit the slice stays in `received`. So does a large request, so that the next iteration
+    /// can run it off the async worker.
     fn take_requests(&mut self, received: &mut Option<Request<C>>, requests: &mut mpsc::Receiver<Request<C>>) -> bool {
         let mut slice = Slice::begin();
         let is_large_expected = received.as_ref().is_some_and(Request::is_large);
-        while let Some(request) = received.take().or_else(|| self.has_room().then(|| requests.try_recv().ok())?) {
+        while let Some(request) = received.take().or_else(|| self.has_capacity().then(|| requests.try_recv().ok())?) {
             if !slice.admit() || (request.is_large() && !is_large_expected) {
                 *received = Some(request);
                 return false;
@@ -383,11 +387,11 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         false
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.uncommitted.len() < MAX_UNCOMMITTED
     }
 
-    /// `None` while the partition does not lead yet, `Break` once leadership under our epoch has ended.
+    /// `Continue` while the partition leads in this shard's epoch, `Break` if it leads in a later one, and else `None`.
     fn leadership(&self) -> Option<ControlFlow<()>> {
         match self.log.leader_epoch() {
             Some(epoch) if epoch == self.leader_epoch => Some(ControlFlow::Continue(())),
@@ -401,7 +405,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             Request::Tell(event) => (event, None),
             Request::WriteMarker(marker, answer) => return self.write_marker(marker, answer),
             Request::Ask { answer, even_if_replaced: false, .. } if !self.log.is_serving() => {
-                // Whoever asked may be gone.
+                // The requester may have disconnected.
                 let _ = answer.send(Err(ErrorCode::NotCoordinator));
                 return;
             }
@@ -428,7 +432,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         }
     }
 
-    /// Does what a decision says, and what follows from that.
+    /// Executes a decision, and the decisions that its completion produces.
     fn execute(&mut self, decision: Decision<C>) {
         self.execute_in(None, decision);
     }
@@ -456,7 +460,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 Ok(None) => Ok(()),
                 Err(error) => {
                     let (partition, count) = (self.log.name(), records.len());
-                    tracing::warn!(partition, %error, count, "a coordinator's records were not written");
+                    tracing::warn!(partition, %error, count, "cannot append a coordinator's records");
                     Err(error)
                 }
             };
@@ -471,7 +475,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             last_offset = self.log.append(&batch, self.leader_epoch)?;
             for record in records {
                 replay(&mut self.coordinator, transaction.map(|transaction| transaction.producer_id), record)
-                    .expect("a coordinator understands the records that it has just made");
+                    .expect("a coordinator can replay its own records");
             }
         }
         Ok(last_offset)
@@ -493,10 +497,11 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         self.timeouts.push_back((Instant::now() + self.options.commit_timeout, id));
     }
 
-    /// Answers what the high watermark has passed. Returns whether that was all.
+    /// Completes the decisions that the high watermark has passed. Returns `false` if the slice ran out first.
     fn complete_committed(&mut self) -> bool {
         let high_watermark = self.log.high_watermark();
-        // Asked afterwards: a later leader's high watermark says nothing about our records.
+        // Check leadership after reading the high watermark: that of a later epoch does not prove our records
+        // committed.
         if self.leadership() != Some(ControlFlow::Continue(())) {
             return true;
         }
@@ -521,16 +526,17 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             self.timeouts.pop_front();
         }
         if self.uncommitted.is_empty() {
-            // What is left was waited for in vain.
+            // The remaining entries belong to decisions that timed out.
             self.last_written.retain(|_, last_offset| *last_offset >= high_watermark);
         }
         true
     }
 
-    /// Stops waiting for what has waited too long. Its records are in the log and may still commit: the client does
-    /// not know, and asks again. Nothing waits while another broker may be the coordinator. Returns whether none is left.
+    /// Fails the decisions that have waited too long with REQUEST_TIMED_OUT. Their records are in the log and may still
+    /// commit, so the client retries. Without a lease, all waits fail at once. Returns `false` if the slice ran out
+    /// first.
     fn expire_waits(&mut self) -> bool {
-        // A completion may wait again. Ending those waits before the earlier ones are through would never finish.
+        // A completion may start a new wait. Expiring new waits before the earlier ones are done would loop forever.
         if !std::mem::take(&mut self.has_expired_waits) && !self.log.is_serving() {
             let now = Instant::now();
             self.timeouts.iter_mut().for_each(|(deadline, _)| *deadline = now);
@@ -568,7 +574,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     fn send(&mut self, replies: Vec<Reply<C::Response>>) {
         for Reply { token, outcome } in replies {
             if let Some(answer) = self.waiting.remove(&token) {
-                // A client that has gone needs no answer.
+                // The client may have disconnected.
                 let _ = answer.send(outcome);
             }
         }
@@ -577,14 +583,14 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     fn unload(mut self) {
         let replies = self.coordinator.unload();
         self.send(replies);
-        // Whoever waits for a commit learns from the dropped sender that this is no longer the coordinator.
-        tracing::debug!(partition = self.log.name(), leader_epoch = %self.leader_epoch, "a coordinator has ended");
+        // Dropping the senders fails the requests that still wait for a commit with NOT_COORDINATOR.
+        tracing::debug!(partition = self.log.name(), leader_epoch = %self.leader_epoch, "unloaded a coordinator");
     }
 
     fn now(&self) -> Now {
         let monotonic = self.started.elapsed().as_millis();
         Now {
-            monotonic_ms: u64::try_from(monotonic).expect("no process runs for half a thousand million years"),
+            monotonic_ms: u64::try_from(monotonic).expect("the uptime in milliseconds fits in a u64"),
             wall_clock: clock::now(),
         }
     }

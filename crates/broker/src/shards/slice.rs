@@ -1,4 +1,4 @@
-//! How long a shard may keep its thread. The thread also serves heartbeats, appends and other shards.
+//! Limits how long a shard runs without yielding. Its thread also serves heartbeats, appends and other shards.
 
 use tokio::time::{Duration, Instant};
 use vltava_host::task;
@@ -6,7 +6,7 @@ use vltava_host::task;
 /// The work after which a shard yields. A step is never interrupted, so coordinators keep their steps short.
 const SLICE_TIME: Duration = Duration::from_millis(1);
 
-/// The limit that holds where the clock does not advance during work, as in the simulator.
+/// A second limit, for when the clock does not advance during work, as in the simulator.
 pub(super) const SLICE_STEPS: usize = 256;
 
 /// Work that takes this long contains a step that is too large for a slice, such as a huge group's assignment.
@@ -22,7 +22,7 @@ tokio::task_local! {
     static LARGE_REQUEST: ();
 }
 
-/// Runs a part of a large request's handler. Shards expect whatever it asks of them to be slow.
+/// Runs part of a large request's handler. Shards treat the requests that `work` sends them as slow.
 pub(crate) fn for_large_request<T>(work: impl FnOnce() -> T) -> T {
     LARGE_REQUEST.sync_scope((), work)
 }

@@ -1,4 +1,4 @@
-//! Stories of one shard over a log whose high watermark and leadership the test moves.
+//! Tests of one shard, over a log whose high watermark and leadership the test controls.
 
 mod fairness;
 
@@ -41,8 +41,8 @@ struct State {
     leader_epoch: Option<LeaderEpoch>,
     append_error: Option<ErrorCode>,
     read_error: Option<ErrorCode>,
-    /// The session with the controller has run out: another broker may lead.
-    is_cut_off: bool,
+    /// The session with the controller has expired, so another broker may lead.
+    is_isolated: bool,
     waiters: Vec<Arc<Notify>>,
 }
 
@@ -78,7 +78,7 @@ impl CoordinatorLog for MemoryLog {
     }
 
     fn is_serving(&self) -> bool {
-        !self.state.lock().is_cut_off
+        !self.state.lock().is_isolated
     }
 
     fn log_start_offset(&self) -> Offset {
@@ -146,13 +146,13 @@ async fn ask(
     shard: &Shard<GroupCoordinator>,
     event: impl FnOnce(Token) -> GroupEvent + Send + 'static,
 ) -> Outcome<GroupResponse> {
-    shard.asker().ask(event).await
+    shard.handle().ask(event).await
 }
 
 async fn commit(shard: &Shard<GroupCoordinator>, offset: i64) -> String {
-    let asker = shard.asker();
-    let outcome = asker.ask(move |token| commit_event(token, offset)).await;
-    told(outcome)
+    let handle = shard.handle();
+    let outcome = handle.ask(move |token| commit_event(token, offset)).await;
+    describe_outcome(outcome)
 }
 
 fn commit_event(token: Token, offset: i64) -> GroupEvent {
@@ -164,10 +164,10 @@ fn commit_event(token: Token, offset: i64) -> GroupEvent {
 
 async fn fetch(shard: &Shard<GroupCoordinator>) -> String {
     let request = make!(OffsetFetchRequestGroup { group_id: "g".into(), topics: None });
-    told(ask(shard, move |token| GroupEvent::OffsetFetch { token, request }).await)
+    describe_outcome(ask(shard, move |token| GroupEvent::OffsetFetch { token, request }).await)
 }
 
-fn told(outcome: Outcome<GroupResponse>) -> String {
+fn describe_outcome(outcome: Outcome<GroupResponse>) -> String {
     match outcome {
         Err(error) => error.to_string(),
         Ok(GroupResponse::OffsetCommit(response)) => name(response.topics[0].partitions[0].error_code),
@@ -212,16 +212,16 @@ async fn join(shard: &Shard<GroupCoordinator>) -> StrBytes {
 
 async fn sync(shard: &Shard<GroupCoordinator>, member_id: StrBytes) -> String {
     let request = make!(SyncGroupRequest { group_id: "members".into(), generation_id: 1, member_id: member_id });
-    told(ask(shard, move |token| GroupEvent::SyncGroup { token, request }).await)
+    describe_outcome(ask(shard, move |token| GroupEvent::SyncGroup { token, request }).await)
 }
 
 async fn heartbeat(shard: &Shard<GroupCoordinator>, member_id: StrBytes) -> String {
     let request = make!(HeartbeatRequest { group_id: "members".into(), generation_id: 1, member_id: member_id });
-    told(shard.asker().ask_even_if_replaced(move |token| GroupEvent::Heartbeat { token, request }).await)
+    describe_outcome(shard.handle().ask_even_if_replaced(move |token| GroupEvent::Heartbeat { token, request }).await)
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_24_a_commit_is_answered_when_the_high_watermark_has_passed_it() {
+async fn a_commit_is_acknowledged_after_the_high_watermark_passes_it() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     log.change(|state| state.is_replicated_at_once = false);
@@ -235,14 +235,14 @@ async fn trap_24_a_commit_is_answered_when_the_high_watermark_has_passed_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_24_a_coordinator_loads_everything_before_it_serves() {
+async fn a_coordinator_loads_everything_before_it_serves() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     for offset in 1..=20 {
         assert_eq!(commit(&shard, offset).await, "NONE");
     }
     drop(shard);
-    // The next leader's high watermark lies behind what was committed, as it may (trap 5).
+    // A new leader's high watermark may lag behind what the previous leader committed.
     log.change(|state| {
         state.is_replicated_at_once = false;
         state.high_watermark = 7;
@@ -256,7 +256,7 @@ async fn trap_24_a_coordinator_loads_everything_before_it_serves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_24_a_coordinator_that_lost_leadership_answers_nobody() {
+async fn a_coordinator_that_lost_leadership_acknowledges_nothing() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     let member_id = join(&shard).await;
@@ -265,7 +265,7 @@ async fn trap_24_a_coordinator_that_lost_leadership_answers_nobody() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         log.change(|state| {
             state.leader_epoch = None;
-            // Another leader's high watermark passes our offset; what is there is not ours.
+            // Another leader's high watermark passes our offset, but the record there is not ours.
             state.high_watermark = 100;
         });
     });
@@ -274,21 +274,21 @@ async fn trap_24_a_coordinator_that_lost_leadership_answers_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_15_a_coordinator_that_may_have_been_replaced_tells_no_committed_offsets() {
+async fn a_coordinator_that_may_have_been_replaced_returns_no_committed_offsets() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     let member_id = join(&shard).await;
     let mut answers = vec![sync(&shard, member_id.clone()).await, commit(&shard, 5).await];
-    log.change(|state| state.is_cut_off = true);
+    log.change(|state| state.is_isolated = true);
     // The new coordinator may have 6 by now.
     answers.push(fetch(&shard).await);
     answers.push(sync(&shard, member_id.clone()).await);
-    // If nobody has taken over, the member must still be one afterwards.
+    // If no other broker has taken over, the member must still be in the group afterwards.
     for _ in 0..3 {
         tokio::time::sleep(Duration::from_secs(9)).await;
         answers.push(heartbeat(&shard, member_id.clone()).await);
     }
-    log.change(|state| state.is_cut_off = false);
+    log.change(|state| state.is_isolated = false);
     answers.push(fetch(&shard).await);
     answers.push(sync(&shard, member_id).await);
     expect![[r#"
@@ -311,13 +311,13 @@ async fn trap_15_a_coordinator_that_may_have_been_replaced_tells_no_committed_of
 async fn a_shard_that_is_dropped_ends_while_it_loads() {
     let log = Arc::new(MemoryLog::default());
     let shard = start(&log);
-    let asker = shard.asker();
+    let handle = shard.handle();
     drop(shard);
     tokio::time::sleep(Duration::from_secs(2)).await;
     log.change(|state| state.leader_epoch = Some(EPOCH));
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let outcome = asker.ask(|token| commit_event(token, 1)).await;
-    assert_eq!(told(outcome), "COORDINATOR_LOAD_IN_PROGRESS");
+    let outcome = handle.ask(|token| commit_event(token, 1)).await;
+    assert_eq!(describe_outcome(outcome), "COORDINATOR_LOAD_IN_PROGRESS");
     assert_eq!(log.log_end_offset(), Offset(0));
 }
 
@@ -333,9 +333,9 @@ async fn a_load_waits_until_the_partition_leads_under_the_epoch() {
     assert_eq!(fetch(&shard).await, "[]");
 }
 
-/// DeleteRecords is the way out if something cannot be read.
+/// An operator can use DeleteRecords to get past an unreadable batch.
 #[tokio::test(start_paused = true)]
-async fn a_load_goes_on_where_the_log_begins_by_then() {
+async fn a_load_resumes_at_the_new_log_start_offset() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     for offset in 1..=3 {
@@ -362,27 +362,27 @@ async fn a_commit_that_is_not_replicated_in_time_may_be_tried_again() {
     let began = tokio::time::Instant::now();
     assert_eq!(commit(&shard, 5).await, "COORDINATOR_NOT_AVAILABLE");
     assert_eq!(began.elapsed(), Duration::from_secs(5));
-    // It was in the log all the time.
+    // The record stayed in the log despite the timeout.
     log.change(|state| state.is_replicated_at_once = true);
     assert_eq!(fetch(&shard).await, "[5]");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pending_commit_fails_as_soon_as_the_broker_is_cut_off() {
+async fn a_pending_commit_fails_as_soon_as_the_broker_is_isolated() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     log.change(|state| state.is_replicated_at_once = false);
     let began = tokio::time::Instant::now();
     let cut = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        log.change(|state| state.is_cut_off = true);
+        log.change(|state| state.is_isolated = true);
     };
     assert_eq!(tokio::join!(commit(&shard, 5), cut).0, "COORDINATOR_NOT_AVAILABLE");
     assert_eq!(began.elapsed(), Duration::from_secs(2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_in_vain_for_the_high_watermark_leaves_room_for_others() {
+async fn timed_out_decisions_free_their_slots() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     let member_id = join(&shard).await;
@@ -420,7 +420,7 @@ async fn a_commit_that_the_log_refuses_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_run_on_the_shards_own_clock_and_start_afresh_after_a_failover() {
+async fn sessions_run_on_the_shards_own_clock_and_restart_after_a_failover() {
     let log = MemoryLog::led();
     let shard = loaded(&log).await;
     let member_id = join(&shard).await;
@@ -457,8 +457,8 @@ async fn many_clients_at_once_are_all_answered() {
 
 async fn commit_in_transaction(shard: &Shard<GroupCoordinator>, offset: i64) {
     let transaction = Transaction { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0) };
-    let outcome = shard.asker().ask_in_transaction(transaction, move |token| commit_event(token, offset)).await;
-    assert_eq!(told(outcome), "NONE");
+    let outcome = shard.handle().ask_in_transaction(transaction, move |token| commit_event(token, offset)).await;
+    assert_eq!(describe_outcome(outcome), "NONE");
 }
 
 async fn write_marker(shard: &Shard<GroupCoordinator>, log: &Arc<MemoryLog>, kind: ControlKind) -> Outcome<()> {
@@ -468,7 +468,7 @@ async fn write_marker(shard: &Shard<GroupCoordinator>, log: &Arc<MemoryLog>, kin
     batch.append_control(TimestampMs(0), kind, &[0; 6]);
     let log = Arc::clone(log);
     let append = Box::new(move |epoch| log.append(&batch.build(), epoch));
-    shard.asker().write_marker(Marker { producer_id, committed: kind == ControlKind::Commit, append }).await
+    shard.handle().write_marker(Marker { producer_id, committed: kind == ControlKind::Commit, append }).await
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,9 +16,9 @@ use vltava_types::{BrokerId, EndTxnMarker, ErrorCode, LeaderEpoch, TopicPartitio
 
 use super::peers::{self, Backoff};
 use crate::Broker;
-use crate::shards::shard::Asker;
+use crate::shards::shard::ShardHandle;
 
-type Shard = Asker<TransactionCoordinator>;
+type Shard = ShardHandle<TransactionCoordinator>;
 
 /// Runs until the shard ends. A transactional id has at most one prepared transaction, which bounds the concurrency.
 pub(super) async fn run(broker: Weak<Broker>, shard: Shard) {

@@ -19,7 +19,7 @@ const MARKERS_TIMEOUT: Duration = markers::REPLICATION_TIMEOUT.saturating_add(Du
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Standing connections to the other brokers.
+/// Cached connections to the other brokers.
 #[derive(Default)]
 pub(super) struct Peers {
     clients: Mutex<BTreeMap<BrokerId, (Endpoint, TransactionsClient)>>,
@@ -57,7 +57,8 @@ pub(super) async fn write_markers(broker: &Broker, leader: BrokerId, request: &W
     unless_replaced(broker, &request.partitions, client.write_markers(request.clone(), MARKERS_TIMEOUT)).await
 }
 
-/// Gives a call up as soon as one of its partitions has a new leader epoch, so that a failover costs no timeout.
+/// Abandons a call as soon as one of its partitions has a new leader epoch, so that a failover does not wait for the
+/// timeout.
 async fn unless_replaced(
     broker: &Broker,
     partitions: &[(TopicPartition, LeaderEpoch)],

@@ -16,7 +16,7 @@ use crate::Broker;
 use crate::partition::Partition;
 use crate::topic_creation::TRANSACTION_STATE_TOPIC;
 
-/// How long an unavailable coordinator is retried before the client is told. A failover usually takes less.
+/// How long an unavailable coordinator is retried before the client gets the error. A failover usually takes less.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a verification failed without the coordinator's verdict.

@@ -113,7 +113,7 @@ impl Producer {
 }
 
 #[tokio::test]
-async fn trap_23_a_classic_producer_writes_only_to_partitions_of_its_open_transaction() {
+async fn a_classic_producer_writes_only_to_partitions_of_its_open_transaction() {
     let (_broker, mut producer) = start().await;
     assert_eq!(producer.add(3, &[0, 1]).await, ["OPERATION_NOT_ATTEMPTED", "UNKNOWN_TOPIC_OR_PARTITION"]);
     assert_eq!(producer.produce(10, 0).await, "INVALID_TXN_STATE at -1");

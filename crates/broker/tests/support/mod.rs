@@ -36,7 +36,7 @@ pub struct InstantController {
     decider: Mutex<Decider>,
     images: watch::Sender<Arc<ClusterImage>>,
     started: Instant,
-    /// Makes every look at the quorum panic, as a handler with a mistake in it would.
+    /// Makes `quorum_status` panic, to simulate a bug in a handler.
     pub panics: AtomicBool,
 }
 
@@ -113,8 +113,8 @@ impl TestBroker {
         Self::start_on(directory, InstantController::new(), properties).await
     }
 
-    /// Shuts the broker down and starts another run on what it has left on disk. On a copy, since connections that have
-    /// not ended keep the directory locked.
+    /// Shuts the broker down and starts a new one on a copy of its directory. Connections that are still open keep the
+    /// original locked.
     pub async fn restart(self, properties: &[(&str, &str)]) -> Self {
         assert!(self.broker.replicas.shut_down().await, "an orderly shutdown");
         let directory = TempDir::new().expect("a temporary directory");

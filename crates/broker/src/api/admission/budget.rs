@@ -13,7 +13,7 @@ use super::Cause;
 use super::pool::{Lease, Pool, Share};
 use crate::api::{Answer, Piece};
 
-/// Every request may take this much without asking a pool, so that large requests never delay ordinary ones.
+/// Every request may use this much without a reservation, so that large requests never delay ordinary ones.
 pub(super) const PRIVATE_BYTES: usize = 1 << 20;
 
 /// A request above this size computes for milliseconds, so another thread takes over its worker's other tasks.
@@ -25,7 +25,7 @@ const MIN_POLL_WAIT: Duration = Duration::from_millis(250);
 /// What the allocator adds to a small allocation.
 const ALLOCATION_BYTES: usize = 24;
 
-/// A request that outgrew its reservation reserves this many times what it had used, so it begins again only a few times.
+/// A request that outgrew its reservation reserves this multiple of what it had used, so it restarts only a few times.
 const GROWTH: usize = 4;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(crate) struct RequestMemory {
     limit: usize,
     /// Smallest first. A request waits only behind requests of its own class.
     classes: [SizeClass; 3],
-    /// For error responses, so that a request can be told that its own pool is busy.
+    /// For error responses, so that a refusal does not need the pool that is busy.
     refusal_pool: Arc<Pool>,
     refusals: [AtomicU64; 3],
     /// When the last refusal was logged, and how many have been suppressed since.
@@ -79,7 +79,7 @@ impl RequestMemory {
     }
 
     /// If a refusal may be logged now, how many were suppressed before it.
-    pub(super) fn take_turn_to_log(&self, now: Instant) -> Option<u64> {
+    pub(super) fn try_log_refusal(&self, now: Instant) -> Option<u64> {
         let (last, suppressed) = &mut *self.logged.lock();
         if last.is_some_and(|last| now < last + LOG_INTERVAL) {
             *suppressed += 1;
@@ -115,8 +115,8 @@ impl<'a> Budget<'a> {
         Self { memory, account: Mutex::default() }
     }
 
-    /// Whether the handler may go on and take `bytes` more. A request that grows too large for an async worker may not,
-    /// and is served again off the workers.
+    /// Charges `bytes` and returns whether the handler may continue. The charge also fails if the request grows too
+    /// large for an async worker; it is then restarted off the workers.
     #[must_use]
     pub fn charge(&self, bytes: usize) -> bool {
         let mut account = self.account.lock();
@@ -126,7 +126,7 @@ impl<'a> Budget<'a> {
         self.take_or_fail(&mut account, bytes)
     }
 
-    /// As [`Self::charge`], for a handler that should not begin again. It continues off the async workers if it has to.
+    /// As [`Self::charge`], for a handler that should not restart. It continues off the async workers if necessary.
     pub(in crate::api) async fn charge_and_continue(&self, bytes: usize) -> bool {
         let must_move = {
             let mut account = self.account.lock();
@@ -141,7 +141,8 @@ impl<'a> Budget<'a> {
         true
     }
 
-    /// Charges for what a part of the response points to, `copies` times. The request's entry has paid for the part itself.
+    /// Charges `copies` times for the heap data of a response part. The entry's estimate already covers the part
+    /// itself.
     #[must_use]
     pub fn charge_for(&self, part: &impl RetainedSize, copies: usize) -> bool {
         let size = part.retained_size();
@@ -159,7 +160,7 @@ impl<'a> Budget<'a> {
         self.shortage().is_some()
     }
 
-    /// Gives back all but `bytes`.
+    /// Releases all but `bytes`.
     pub(in crate::api) fn shrink_to(&self, bytes: usize) {
         let mut account = self.account.lock();
         account.used = account.used.min(bytes);
@@ -183,7 +184,7 @@ impl<'a> Budget<'a> {
         self.take_or_fail(&mut account, bytes.min(left))
     }
 
-    /// Ends the request. What its answer needs of a pool stays taken until the answer is written.
+    /// Ends the request. The pool memory that its response needs stays reserved until the response is written.
     pub(crate) fn attach(self, answer: Answer) -> (Answer, Option<Lease>) {
         let Some(share) = self.account.into_inner().share else { return (answer, None) };
         let lease = share.lease();
@@ -225,7 +226,7 @@ impl<'a> Budget<'a> {
         self.account.lock().shortage
     }
 
-    /// Begins an attempt that uses `bytes` from its start. They must be private or reserved.
+    /// Starts an attempt with `bytes` already used. They must be private or reserved.
     pub(super) fn restart(&self, bytes: usize) {
         let mut account = self.account.lock();
         (account.used, account.shortage) = (bytes, None);
@@ -235,7 +236,8 @@ impl<'a> Budget<'a> {
         *self.account.lock() = Account::default();
     }
 
-    /// Gives back what is held, and waits in order of arrival until `bytes` are free. False at the deadline.
+    /// Releases the current reservation, and waits in arrival order until `bytes` are free. Returns `false` at the
+    /// deadline.
     pub(super) async fn reserve(&self, bytes: usize, deadline: Instant) -> bool {
         self.reserve_from(&self.memory.class_of(bytes).pool, bytes, deadline).await
     }
@@ -265,7 +267,7 @@ impl<'a> Budget<'a> {
         account.shortage.is_none()
     }
 
-    /// The next attempt reserves room to grow, but not so much that it would wait with a larger class.
+    /// The next attempt reserves headroom, but not so much that it moves to a larger size class.
     fn fail(&self, account: &mut Account, bytes: usize) {
         let needed = account.used.saturating_add(bytes);
         let most = self.memory.class_of(needed).max_request_bytes;
@@ -292,7 +294,7 @@ impl<'a> Budget<'a> {
     }
 }
 
-/// Bytes that keep their share of a pool as long as anybody holds a part of them.
+/// Bytes that hold their share of a pool until the last reference to any part of them is dropped.
 struct Held {
     bytes: Bytes,
     _share: Share,
@@ -309,7 +311,7 @@ const fn shared(bytes: usize) -> usize {
     bytes.saturating_sub(PRIVATE_BYTES)
 }
 
-/// Ties what an answer of `answer_bytes` needs of `share` to the answer's last part.
+/// Attaches the part of `share` that a response of `answer_bytes` needs to the response's last buffer.
 fn hold(answer_bytes: usize, last: Bytes, share: Share) -> Bytes {
     match share.shrink_to(shared(answer_bytes)) {
         Some(share) => Bytes::from_owner(Held { bytes: last, _share: share }),

@@ -14,7 +14,7 @@ use crate::api::{
     write_txn_markers,
 };
 
-/// Further entries get the code alone, so that the response stays about as large as the request.
+/// Further entries get only the error code, so that the response stays about as large as the request.
 const MAX_MESSAGES: usize = 1000;
 
 /// Collects `$result` for each element of `$array`.

@@ -131,7 +131,7 @@ impl Share {
     }
 }
 
-/// Tells a connection about the [`Share`] that one of its unwritten responses holds.
+/// A connection's handle to the [`Share`] that one of its unwritten responses holds.
 pub(crate) struct Lease {
     pool: Arc<Pool>,
     share: Weak<()>,
@@ -143,7 +143,7 @@ impl Lease {
         self.share.strong_count() > 0
     }
 
-    /// Whether the connection must close to free the memory, which is then counted.
+    /// Whether the connection must close to free the memory. Counts the disconnect if so.
     pub(crate) fn revoke_if_overdue(&self) -> bool {
         let is_overdue =
             self.is_held() && self.since.elapsed() >= READ_TIMEOUT && self.pool.starved.load(Ordering::Relaxed) > 0;

@@ -31,7 +31,7 @@ pub(super) fn authorize(context: &AccessContext<'_>, request: &ProduceRequest) -
 /// The verdicts on the partitions of a request with a transactional id.
 pub(super) struct Verification {
     version: i16,
-    /// That of the first transactional batch. A request has one producer.
+    /// The producer of the first transactional batch. A request may have only one producer.
     producer: Option<ProducerIdAndEpoch>,
     verdicts: BTreeMap<TopicPartition, Result<(), ErrorCode>>,
 }

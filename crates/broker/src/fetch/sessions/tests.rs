@@ -1,16 +1,19 @@
-//! Stories: one request or answer a line, what became of it after the arrow.
+//! Scripted tests. Each line is a request or a read result, with its outcome after the arrow.
 
 use expect_test::{Expect, expect};
 use vltava_security::Principal;
 use vltava_types::{Offset, TimestampMs};
 
-use super::{FetchSessions, PartitionKey, PartitionNews, Plan, Position, SessionRequest, TopicKey};
+use super::{FetchSessions, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey};
 
-/// Runs a script against sessions of at most `max_sessions`, and `max_partitions` in all.
+/// Runs a script against a cache of at most `max_sessions` sessions and `max_partitions` partitions.
 ///
-/// `fetch <session> <epoch> [partition@offset ..] [-partition ..]` begins a request (`ids` uses topic ids), `answer
-/// [partition:news ..]` finishes the last one that began; news are `r` (records), `h<offset>` (high watermark), `e`
-/// (error). `at <ms>` sets the time. Partitions are names of topics; their index is 0. Session ids count up from 1.
+/// - `fetch <session> <epoch> [partition@offset ..] [-partition ..]` starts a request. `ids` makes it use topic ids.
+/// - `answer [partition:update ..]` finishes the last request. An update is `r` (records), `h<offset>` (high watermark)
+///   or `e` (error).
+/// - `at <ms>` sets the time.
+///
+/// A partition is written as its topic's name, and has index 0. Session ids count up from 1.
 fn check(max_sessions: usize, max_partitions: usize, script: &str, expected: Expect) {
     let mut sessions = FetchSessions::new(max_sessions);
     sessions.max_partitions = max_partitions;
@@ -35,16 +38,17 @@ fn check(max_sessions: usize, max_partitions: usize, script: &str, expected: Exp
             },
             "answer" => {
                 let plan = plan.as_ref().expect("a request began");
-                let news: Vec<PartitionNews> = plan.partitions.iter().map(|(key, _)| news(key, rest)).collect();
+                let updates: Vec<PartitionUpdate> =
+                    plan.partitions.iter().map(|(key, _)| parse_update(key, rest)).collect();
                 let fresh_id = || {
                     next_id += 1;
                     next_id << 33
                 };
-                match sessions.finish(plan, &news, now, fresh_id) {
+                match sessions.finish(plan, &updates, now, fresh_id) {
                     Ok(outcome) => {
-                        let told = plan.partitions.iter().zip(&outcome.included).filter(|(_, told)| **told);
-                        let told: Vec<&str> = told.map(|((key, _), _)| name(key)).collect();
-                        format!("session {} tells {}", outcome.session_id, told.join(" "))
+                        let included = plan.partitions.iter().zip(&outcome.included).filter(|(_, included)| **included);
+                        let included: Vec<&str> = included.map(|((key, _), _)| name(key)).collect();
+                        format!("session {} returns {}", outcome.session_id, included.join(" "))
                     }
                     Err(error) => error.to_string(),
                 }
@@ -85,23 +89,23 @@ fn request(text: &str) -> SessionRequest {
     request
 }
 
-fn news(key: &PartitionKey, text: &str) -> PartitionNews {
-    let mut news = PartitionNews {
+fn parse_update(key: &PartitionKey, text: &str) -> PartitionUpdate {
+    let mut update = PartitionUpdate {
         has_records: false,
         high_watermark: Offset(0),
         log_start_offset: Offset(0),
-        must_be_told: false,
+        must_report: false,
         is_error: false,
     };
     for (_, what) in text.split(' ').filter_map(|word| word.split_once(':')).filter(|(n, _)| *n == name(key)) {
         match what.split_at(1) {
-            ("r", _) => news.has_records = true,
-            ("e", _) => (news.is_error, news.high_watermark) = (true, Offset(-1)),
-            ("h", offset) => news.high_watermark = Offset(offset.parse().expect("an offset")),
-            _ => panic!("no such news: {what}"),
+            ("r", _) => update.has_records = true,
+            ("e", _) => (update.is_error, update.high_watermark) = (true, Offset(-1)),
+            ("h", offset) => update.high_watermark = Offset(offset.parse().expect("an offset")),
+            _ => panic!("no such update: {what}"),
         }
     }
-    news
+    update
 }
 
 fn name(key: &PartitionKey) -> &str {
@@ -117,7 +121,7 @@ fn describe(plan: &Plan) -> String {
 }
 
 #[test]
-fn a_session_remembers_partitions_and_tells_only_what_is_new() {
+fn a_session_caches_partitions_and_returns_only_changes() {
     check(
         10,
         100,
@@ -135,21 +139,21 @@ fn a_session_remembers_partitions_and_tells_only_what_is_new() {
         ",
         expect![[r#"
             fetch 0 0 a@5 b@7 -> Full { uses_topic_ids: false }: a@5 b@7
-            answer -> session 1 tells a b
+            answer -> session 1 returns a b
             fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: a@5 b@7
-            answer -> session 1 tells
+            answer -> session 1 returns
             fetch 1 2 -> Incremental { session_id: 1, epoch: 3 }: a@5 b@7
-            answer a:r a:h6 b:h1 -> session 1 tells a b
+            answer a:r a:h6 b:h1 -> session 1 returns a b
             fetch 1 3 a@6 -> Incremental { session_id: 1, epoch: 4 }: b@7 a@6
-            answer a:h6 b:h1 -> session 1 tells
+            answer a:h6 b:h1 -> session 1 returns
             fetch 1 4 c@0 -a -> Incremental { session_id: 1, epoch: 5 }: b@7 c@0
-            answer b:h1 -> session 1 tells c
+            answer b:h1 -> session 1 returns c
         "#]],
     );
 }
 
 #[test]
-fn a_partition_with_records_goes_to_the_end_so_that_others_get_their_turn() {
+fn a_partition_with_records_moves_to_the_end_of_the_read_order() {
     check(
         10,
         100,
@@ -162,16 +166,16 @@ fn a_partition_with_records_goes_to_the_end_so_that_others_get_their_turn() {
         ",
         expect![[r#"
             fetch 0 0 a@0 b@0 c@0 -> Full { uses_topic_ids: false }: a@0 b@0 c@0
-            answer a:r -> session 1 tells a b c
+            answer a:r -> session 1 returns a b c
             fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: b@0 c@0 a@0
-            answer b:r -> session 1 tells b
+            answer b:r -> session 1 returns b
             fetch 1 2 -> Incremental { session_id: 1, epoch: 3 }: c@0 a@0 b@0
         "#]],
     );
 }
 
 #[test]
-fn an_error_is_told_each_time_and_so_is_its_end() {
+fn an_error_is_returned_each_time_and_so_is_the_recovery() {
     check(
         10,
         100,
@@ -189,21 +193,21 @@ fn an_error_is_told_each_time_and_so_is_its_end() {
         ",
         expect![[r#"
             fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-            answer a:h3 -> session 1 tells a
+            answer a:h3 -> session 1 returns a
             fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: a@0
-            answer a:e -> session 1 tells a
+            answer a:e -> session 1 returns a
             fetch 1 2 -> Incremental { session_id: 1, epoch: 3 }: a@0
-            answer a:e -> session 1 tells a
+            answer a:e -> session 1 returns a
             fetch 1 3 -> Incremental { session_id: 1, epoch: 4 }: a@0
-            answer a:h3 -> session 1 tells a
+            answer a:h3 -> session 1 returns a
             fetch 1 4 -> Incremental { session_id: 1, epoch: 5 }: a@0
-            answer a:h3 -> session 1 tells
+            answer a:h3 -> session 1 returns
         "#]],
     );
 }
 
 #[test]
-fn wrong_epochs_ids_and_ways_of_naming_topics_are_errors() {
+fn wrong_epoch_id_or_topic_format_is_an_error() {
     check(
         10,
         100,
@@ -219,7 +223,7 @@ fn wrong_epochs_ids_and_ways_of_naming_topics_are_errors() {
         expect![[r#"
             fetch 7 1 -> FETCH_SESSION_ID_NOT_FOUND
             fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-            answer -> session 1 tells a
+            answer -> session 1 returns a
             fetch 1 2 -> INVALID_FETCH_SESSION_EPOCH
             fetch 1 1 ids -> FETCH_SESSION_TOPIC_ID_ERROR
             fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: a@0
@@ -229,7 +233,7 @@ fn wrong_epochs_ids_and_ways_of_naming_topics_are_errors() {
 }
 
 #[test]
-fn a_full_request_ends_the_session_it_names() {
+fn a_full_request_closes_the_session_it_names() {
     check(
         10,
         100,
@@ -245,19 +249,19 @@ fn a_full_request_ends_the_session_it_names() {
         ",
         expect![[r#"
             fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-            answer -> session 1 tells a
+            answer -> session 1 returns a
             fetch 1 0 b@0 -> Full { uses_topic_ids: false }: b@0
-            answer -> session 2 tells b
+            answer -> session 2 returns b
             fetch 1 1 -> FETCH_SESSION_ID_NOT_FOUND
             fetch 2 -1 b@3 -> Sessionless: b@3
-            answer -> session 0 tells b
+            answer -> session 0 returns b
             fetch 2 1 -> FETCH_SESSION_ID_NOT_FOUND
         "#]],
     );
 }
 
 #[test]
-fn a_session_without_partitions_is_over() {
+fn a_session_without_partitions_is_closed() {
     check(
         10,
         100,
@@ -272,18 +276,18 @@ fn a_session_without_partitions_is_over() {
         ",
         expect![[r#"
             fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-            answer -> session 1 tells a
+            answer -> session 1 returns a
             fetch 1 1 -a -> Sessionless:
-            answer -> session 0 tells
+            answer -> session 0 returns
             fetch 1 2 -> FETCH_SESSION_ID_NOT_FOUND
             fetch 0 0 -> Full { uses_topic_ids: false }:
-            answer -> session 0 tells
+            answer -> session 0 returns
         "#]],
     );
 }
 
 #[test]
-fn a_full_cache_makes_room_for_larger_sessions_and_drops_stale_ones() {
+fn a_full_cache_evicts_smaller_and_stale_sessions() {
     check(
         2,
         100,
@@ -310,21 +314,21 @@ fn a_full_cache_makes_room_for_larger_sessions_and_drops_stale_ones() {
         ",
         expect![[r#"
             fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-            answer -> session 1 tells a
+            answer -> session 1 returns a
             fetch 0 0 a@0 b@0 -> Full { uses_topic_ids: false }: a@0 b@0
-            answer -> session 2 tells a b
+            answer -> session 2 returns a b
             fetch 0 0 a@0 b@0 c@0 -> Full { uses_topic_ids: false }: a@0 b@0 c@0
-            answer -> session 0 tells a b c
+            answer -> session 0 returns a b c
             fetch 2 1 -> Incremental { session_id: 2, epoch: 2 }: a@0 b@0
-            answer -> session 2 tells
+            answer -> session 2 returns
             fetch 0 0 d@0 -> Full { uses_topic_ids: false }: d@0
-            answer -> session 3 tells d
+            answer -> session 3 returns d
             fetch 1 1 -> FETCH_SESSION_ID_NOT_FOUND
             fetch 3 1 -> Incremental { session_id: 3, epoch: 2 }: d@0
             fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-            answer -> session 0 tells a
+            answer -> session 0 returns a
             fetch 0 0 a@0 b@0 c@0 -> Full { uses_topic_ids: false }: a@0 b@0 c@0
-            answer -> session 4 tells a b c
+            answer -> session 4 returns a b c
             fetch 2 2 -> FETCH_SESSION_ID_NOT_FOUND
         "#]],
     );
@@ -345,9 +349,9 @@ fn partitions_are_bounded_over_all_sessions() {
         ",
         expect![[r#"
             fetch 0 0 a@0 b@0 c@0 d@0 -> Full { uses_topic_ids: false }: a@0 b@0 c@0 d@0
-            answer -> session 0 tells a b c d
+            answer -> session 0 returns a b c d
             fetch 0 0 a@0 b@0 -> Full { uses_topic_ids: false }: a@0 b@0
-            answer -> session 1 tells a b
+            answer -> session 1 returns a b
             fetch 1 1 c@0 d@0 -> FETCH_SESSION_ID_NOT_FOUND
             fetch 1 2 -> FETCH_SESSION_ID_NOT_FOUND
         "#]],
@@ -369,11 +373,11 @@ fn a_session_can_be_neither_used_nor_closed_by_another_principal() {
         script,
         expect![[r#"
         fetch 0 0 a@0 -> Full { uses_topic_ids: false }: a@0
-        answer -> session 1 tells a
+        answer -> session 1 returns a
         fetch 1 1 mallory -> FETCH_SESSION_ID_NOT_FOUND
         fetch 1 -1 mallory -> Sessionless:
         fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: a@0
-        answer a:r -> session 1 tells a
+        answer a:r -> session 1 returns a
     "#]],
     );
 }

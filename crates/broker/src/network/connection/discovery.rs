@@ -1,9 +1,9 @@
-//! Makes clients look for leaders and coordinators elsewhere while this broker is cut off from the quorum.
+//! Makes clients discover leaders and coordinators through other brokers while this broker is isolated from the quorum.
 //!
-//! kafkajs, kafka-go and librdkafka before 2.10 keep asking one broker for as long as it answers, whatever it says. But
-//! every client leaves a broker that is down. So a cut-off broker closes a connection that asks for metadata or for a
-//! coordinator, and for a while it serves no new connection. After that a new connection gets one response of each
-//! kind, because its client may know no other broker yet.
+//! kafkajs, kafka-go and librdkafka before 2.10 keep querying one broker as long as it responds, whatever the response
+//! says. Every client does abandon a broker that is down. An isolated broker therefore closes a connection that sends
+//! Metadata or FindCoordinator, and at first rejects all new connections. Later a new connection gets one response of
+//! each kind, because its client may not know any other broker yet.
 
 use std::mem;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use vltava_protocol::versions::ApiKey;
 use crate::Broker;
 use crate::api::routing::presumed_fenced;
 
-/// How long after the end of its session a cut-off broker serves no new connection.
+/// How long after its session expires an isolated broker rejects new connections.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
 
-/// What one connection may still ask of a cut-off broker.
+/// The discovery requests that one connection may still send to an isolated broker.
 pub(super) struct Discovery {
     is_refused: bool,
     may_ask_metadata: bool,
@@ -25,11 +25,11 @@ pub(super) struct Discovery {
 
 impl Discovery {
     pub(super) fn new(broker: &Broker) -> Self {
-        let cut_off_for = cut_off_for(broker);
+        let isolated_for = isolated_for(broker);
         Self {
-            is_refused: cut_off_for.is_some_and(|elapsed| elapsed < REFUSAL_PERIOD),
-            may_ask_metadata: cut_off_for.is_some(),
-            may_ask_coordinator: cut_off_for.is_some(),
+            is_refused: isolated_for.is_some_and(|elapsed| elapsed < REFUSAL_PERIOD),
+            may_ask_metadata: isolated_for.is_some(),
+            may_ask_coordinator: isolated_for.is_some(),
         }
     }
 
@@ -43,10 +43,10 @@ impl Discovery {
         };
         // After a stale response a client backs off; franz-go does so for five seconds.
         broker.replicas.wait_for_first_probes().await;
-        mem::take(may_ask) || cut_off_for(broker).is_none()
+        mem::take(may_ask) || isolated_for(broker).is_none()
     }
 }
 
-fn cut_off_for(broker: &Broker) -> Option<Duration> {
-    broker.replicas.cut_off_for().filter(|_| presumed_fenced(broker, &broker.image()).is_some())
+fn isolated_for(broker: &Broker) -> Option<Duration> {
+    broker.replicas.isolated_for().filter(|_| presumed_fenced(broker, &broker.image()).is_some())
 }

@@ -1,4 +1,4 @@
-//! Who a connection's client is: its SASL login (KIP-43, KIP-152), and re-authentication (KIP-368).
+//! Authenticates a connection: SASL login (KIP-43, KIP-152) and re-authentication (KIP-368).
 //!
 //! Until the login succeeds, only ApiVersions and the SASL requests are decoded. A frame is limited to
 //! `sasl.server.max.receive.size`, all frames above 16 KiB share one budget, and the whole login has a deadline.
@@ -23,7 +23,7 @@ use crate::metrics::LoginOutcome;
 use crate::network::connection::Ended;
 use crate::network::connection::login::conversation::{Conversation, Failure};
 use crate::network::connection::reader::FrameReader;
-use crate::network::connection::writer::AnswerQueue;
+use crate::network::connection::writer::ResponseQueue;
 
 /// Kafka's limit on how often a connection may log in again.
 const MIN_REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ pub(super) struct Channel<'a, R> {
     pub broker: &'a Arc<Broker>,
     pub info: &'a ConnectionInfo,
     pub frames: &'a mut FrameReader<R>,
-    pub answers: &'a AnswerQueue,
+    pub responses: &'a ResponseQueue,
 }
 
 /// A successful login.
@@ -93,7 +93,7 @@ struct Renewal<'a> {
     body: &'a Bytes,
 }
 
-/// One login within its limits, with its audit event and its metric.
+/// Runs one login within its size and time limits, and records it in the audit log and the metrics.
 async fn attempt<R: AsyncRead + Unpin>(
     channel: &mut Channel<'_, R>,
     config: &ServerConfig,
@@ -129,7 +129,7 @@ async fn attempt<R: AsyncRead + Unpin>(
             tokio::time::sleep(config.failure_delay()).await;
             drop(conversation);
             // A client that reads nothing must not hold the connection open.
-            let response = channel.answers.send(response.map_or(Answer::Nothing, Answer::Frame));
+            let response = channel.responses.send(response.map_or(Answer::Nothing, Answer::Frame));
             let _ = tokio::time::timeout(super::CLOSING_TIMEOUT, response).await;
             Err(Ended::NotLoggedIn)
         }

@@ -1,4 +1,4 @@
-//! Cuts a stream of bytes into frames.
+//! Splits a byte stream into length-prefixed frames.
 
 use std::io;
 use std::sync::Arc;
@@ -9,41 +9,42 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Read ahead at most this much of requests that follow.
+/// The most bytes of later requests to read ahead.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
-/// Room is made for this many times what came already, but for at most [`MAX_GROWTH_BYTES`] more.
+/// The buffer grows by this multiple of the bytes received so far, and by at most [`MAX_GROWTH_BYTES`] at a time.
 const GROWTH: usize = 8;
 const MAX_GROWTH_BYTES: usize = 1024 * 1024;
 
-/// A buffer that has grown by more than its usual size is kept for so long while nothing comes: a busy producer needs it again at
-/// once, and thousands that are silent would keep gigabytes.
+/// How long an idle connection keeps an enlarged buffer. A busy producer reuses it at once, but thousands of idle
+/// connections would hold gigabytes.
 const GROWN_BUFFER_KEPT: Duration = Duration::from_millis(100);
 
 const LENGTH_BYTES: usize = 4;
 
-/// Longer frames take their turn within the broker's [`LargeFrames`].
+/// A longer frame must reserve memory from the broker's [`LargeFrames`].
 const LARGE_FRAME_BYTES: usize = 1024 * 1024;
 
-/// A large frame must come at least this fast, after a start that is free.
+/// The minimum transfer rate of a large frame, after a grace period.
 const LARGE_FRAME_MIN_BYTES_PER_SECOND: u64 = 256 * 1024;
 const LARGE_FRAME_START: Duration = Duration::from_secs(30);
 
-/// Memory for large frames, shared by all connections, so that many of them together cannot exhaust the broker either.
+/// A memory limit for large frames that all connections share, so that together they cannot exhaust the broker's
+/// memory.
 #[derive(Clone)]
 pub(crate) struct LargeFrames {
-    /// In KiB.
-    room: Arc<Semaphore>,
-    /// Longer frames need a share.
+    /// One permit per KiB.
+    permits: Arc<Semaphore>,
+    /// Longer frames need permits.
     threshold_bytes: usize,
     total_bytes: usize,
 }
 
 impl LargeFrames {
-    /// The most that large frames may take together; a single one always fits.
+    /// The limit for all large frames together. It is raised if one frame of the maximum size would not fit.
     const BYTES: usize = 256 * 1024 * 1024;
 
-    /// The same for clients that have not logged in. They cannot take memory from those that have.
+    /// A separate limit for unauthenticated clients, so that they cannot starve authenticated ones.
     const LOGIN_BYTES: usize = 32 * 1024 * 1024;
 
     pub(crate) fn new(max_frame_bytes: usize) -> Self {
@@ -56,23 +57,24 @@ impl LargeFrames {
     }
 
     fn with(threshold_bytes: usize, total_bytes: usize) -> Self {
-        Self { room: Arc::new(Semaphore::new(total_bytes.div_ceil(1024))), threshold_bytes, total_bytes }
+        Self { permits: Arc::new(Semaphore::new(total_bytes.div_ceil(1024))), threshold_bytes, total_bytes }
     }
 
-    /// Waits for room. A connection holds at most one share, and gives it back in bounded time.
+    /// Reserves memory for a frame, and returns the deadline for receiving it. A connection holds at most one
+    /// reservation, for a bounded time.
     async fn admit(&self, length: usize) -> (OwnedSemaphorePermit, Instant) {
         let share = u32::try_from(length.min(self.total_bytes).div_ceil(1024)).expect("a frame's length is an i32");
-        let room = Arc::clone(&self.room).acquire_many_owned(share).await.expect("the semaphore is never closed");
+        let permits = Arc::clone(&self.permits).acquire_many_owned(share).await.expect("the semaphore is never closed");
         let seconds = length as u64 / LARGE_FRAME_MIN_BYTES_PER_SECOND;
-        (room, Instant::now() + LARGE_FRAME_START + Duration::from_secs(seconds))
+        (permits, Instant::now() + LARGE_FRAME_START + Duration::from_secs(seconds))
     }
 }
 
-/// A frame without its length, and its share of [`LargeFrames`], if it is one.
+/// A frame without its length prefix. A large frame also holds its reservation in [`LargeFrames`].
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) bytes: Bytes,
-    pub(super) room: Option<OwnedSemaphorePermit>,
+    pub(super) permits: Option<OwnedSemaphorePermit>,
 }
 
 /// Reads frames: `int32 length`, then that many bytes.
@@ -83,8 +85,8 @@ pub(super) struct FrameReader<R> {
     has_grown: bool,
     max_frame_bytes: usize,
     large_frames: LargeFrames,
-    /// Room for the large frame that is being read, and when it must be complete.
-    granted: Option<(OwnedSemaphorePermit, Instant)>,
+    /// The reservation and the deadline of the large frame that is being read.
+    reservation: Option<(OwnedSemaphorePermit, Instant)>,
 }
 
 /// Why no frame could be read.
@@ -94,25 +96,25 @@ pub(super) enum ReadError {
     NegativeLength(i32),
     #[error("frame of {length} bytes exceeds socket.request.max.bytes ({max})")]
     TooLarge { length: usize, max: usize },
-    #[error("the client left in the middle of a frame")]
+    #[error("the client disconnected in the middle of a frame")]
     Truncated,
-    #[error("a frame of {length} bytes came too slowly")]
+    #[error("a frame of {length} bytes arrived too slowly")]
     TooSlow { length: usize },
     #[error("cannot read: {0}")]
     Io(#[from] io::Error),
 }
 
 impl ReadError {
-    /// Clients vanish all the time; an operator need not hear of each.
+    /// Whether this is a routine disconnect, which is not worth a warning.
     pub(super) fn is_ordinary(&self) -> bool {
         matches!(self, Self::Io(_))
     }
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// `first_bytes` came before those of `stream`.
+    /// `first_bytes` were already read from `stream`.
     pub(super) fn new(stream: R, first_bytes: BytesMut, max_frame_bytes: usize, large_frames: LargeFrames) -> Self {
-        Self { stream, buffer: first_bytes, has_grown: false, max_frame_bytes, large_frames, granted: None }
+        Self { stream, buffer: first_bytes, has_grown: false, max_frame_bytes, large_frames, reservation: None }
     }
 
     /// Changes the limits for the frames that follow.
@@ -120,8 +122,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         (self.max_frame_bytes, self.large_frames) = (max_frame_bytes, large_frames);
     }
 
-    /// The next frame, or `None` if the client closed the connection after a whole one. May be dropped and called
-    /// again: no byte is lost.
+    /// The next frame, or `None` if the client closed the connection between frames. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
             let length = self.frame_length()?;
@@ -130,26 +131,26 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     self.has_grown |= length > READ_AHEAD_BYTES;
                     self.buffer.advance(LENGTH_BYTES);
                     let bytes = self.buffer.split_to(length).freeze();
-                    return Ok(Some(Frame { bytes, room: self.granted.take().map(|(room, _)| room) }));
+                    return Ok(Some(Frame { bytes, permits: self.reservation.take().map(|(permits, _)| permits) }));
                 }
                 Some(length) => LENGTH_BYTES + length - self.buffer.len(),
                 None => READ_AHEAD_BYTES,
             };
             if let Some(length) = length.filter(|length| *length > self.large_frames.threshold_bytes)
-                && self.granted.is_none()
+                && self.reservation.is_none()
             {
-                self.granted = Some(self.large_frames.admit(length).await);
+                self.reservation = Some(self.large_frames.admit(length).await);
             }
-            // Grows as bytes come, so a frame that only claims to be long costs little. Each step copies what came.
+            // Grow with the bytes received, so that a false length costs little. Each step copies the buffer.
             let affordable = (self.buffer.len() * GROWTH).clamp(READ_AHEAD_BYTES, MAX_GROWTH_BYTES);
             self.buffer.reserve(wanted.clamp(READ_AHEAD_BYTES, affordable));
             let read = self.stream.read_buf(&mut self.buffer);
-            let read = match &self.granted {
+            let read = match &self.reservation {
                 None if self.has_grown && length.is_none() => match tokio::time::timeout(GROWN_BUFFER_KEPT, read).await
                 {
                     Ok(read) => read?,
                     Err(_) => {
-                        // What came of the next length goes along.
+                        // Keep any bytes of the next length prefix.
                         self.buffer = BytesMut::from(&self.buffer[..]);
                         self.has_grown = false;
                         continue;
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_are_cut_wherever_reads_happen_to_end() {
+    async fn frames_are_independent_of_read_boundaries() {
         check(
             &[0, 0, 0],
             &[2, 7, 8, 0, 0, 0, 0, 0, 0, 0, 1, 9],
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_claimed_length_is_bounded_before_anything_is_read_for_it() {
+    async fn invalid_length_is_rejected_before_the_body_is_read() {
         check(
             &[],
             &[0, 0, 0, 101, 1],
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_that_ends_too_early_is_told_from_a_polite_end() {
+    async fn truncated_frame_is_an_error() {
         check(
             &[],
             &[0, 0, 0, 3, 1, 2],
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_buffer_grows_with_what_came_and_not_with_what_was_claimed() {
+    async fn buffer_grows_with_received_bytes_not_declared_length() {
         let mut bytes = vec![0x7f, 0xff, 0xff, 0xff];
         bytes.resize(1000, 1);
         let max = i32::MAX as usize;
@@ -261,23 +262,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_client_keeps_no_memory_of_its_largest_frame() {
+    async fn idle_connection_releases_its_enlarged_buffer() {
         const LENGTH: usize = 1 << 20;
         let (mut client, stream) = tokio::io::duplex(64 * 1024);
         let mut reader = FrameReader::new(stream, BytesMut::new(), LENGTH, LargeFrames::new(LENGTH));
         let frame = [&(LENGTH as i32).to_be_bytes()[..], &vec![7; LENGTH], &[0, 0]].concat();
         let (written, frame) = tokio::join!(client.write_all(&frame), reader.next());
         written.expect("the reader reads");
-        let frame = frame.expect("whole").expect("there is one").bytes;
+        let frame = frame.expect("no error").expect("a frame").bytes;
         assert!(!frame.is_unique(), "the buffer may be used again");
         assert!(tokio::time::timeout(Duration::from_secs(1), reader.next()).await.is_err(), "nothing more comes");
         assert!(frame.is_unique());
         client.write_all(&[0, 1, 9]).await.expect("the reader reads");
-        assert_eq!(reader.next().await.expect("whole").expect("there is one").bytes, &[9][..]);
+        assert_eq!(reader.next().await.expect("no error").expect("a frame").bytes, &[9][..]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_frames_take_turns_and_must_not_dawdle() {
+    async fn large_frames_wait_for_memory_and_time_out_when_slow() {
         let large_frames = LargeFrames::new(100);
         let length = 200 * 1024 * 1024_i32;
         let start = length.to_be_bytes();
@@ -288,11 +289,11 @@ mod tests {
         let mut second = FrameReader::new(second, BytesMut::from(&start[..]), max, large_frames);
         let minute = Duration::from_secs(60);
         assert!(tokio::time::timeout(minute, first.next()).await.is_err(), "still waits for bytes");
-        assert!(tokio::time::timeout(minute, second.next()).await.is_err(), "still waits for room");
-        assert!(second.granted.is_none());
+        assert!(tokio::time::timeout(minute, second.next()).await.is_err(), "still waits for memory");
+        assert!(second.reservation.is_none());
         assert!(first.next().await.expect_err("nothing came").to_string().contains("too slowly"));
         drop(first);
         assert!(tokio::time::timeout(minute, second.next()).await.is_err(), "now waits for bytes");
-        assert!(second.granted.is_some());
+        assert!(second.reservation.is_some());
     }
 }

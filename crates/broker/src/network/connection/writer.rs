@@ -1,4 +1,4 @@
-//! Writes answers in the order of their requests, as many as are ready in one system call.
+//! Writes responses in request order, batching those that are ready into one system call.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -16,13 +16,13 @@ use vltava_host::net::FileSink;
 use crate::api::admission::{Lease, READ_TIMEOUT};
 use crate::api::{Answer, Piece, Refusal};
 
-/// Frames handed to one system call.
+/// The most buffers in one vectored write.
 const MAX_SLICES: usize = 64;
 
-/// How often a blocked write checks whether other requests need the memory of its answers.
+/// How often a blocked write checks whether other requests need the memory of its responses.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why the broker stopped writing to a client that is still there.
+/// Why the broker stopped writing to a client that is still connected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
     #[error(transparent)]
@@ -35,15 +35,15 @@ pub(super) enum WriteError {
     SlowReader,
 }
 
-/// Where the reading side of a connection puts answers, in the order of the requests.
-pub(super) struct AnswerQueue {
-    answers: mpsc::Sender<Queued>,
+/// The reader's end of a connection's response queue. Responses are queued in request order.
+pub(super) struct ResponseQueue {
+    responses: mpsc::Sender<Queued>,
     backlog: Arc<Backlog>,
 }
 
-/// What the writing side takes them from.
-pub(super) struct QueuedAnswers {
-    answers: mpsc::Receiver<Queued>,
+/// The writer's end of the response queue.
+pub(super) struct QueuedResponses {
+    responses: mpsc::Receiver<Queued>,
     backlog: Arc<Backlog>,
 }
 
@@ -53,19 +53,20 @@ enum Queued {
     Later(BoxFuture<'static, Result<Bytes, Refusal>>),
 }
 
-/// What is still to be written.
+/// The responses that are not yet written.
 #[derive(Default)]
 struct Backlog {
-    /// Of frames that are ready, be they in memory or in files. Answers to come are small: only Produce is answered later.
+    /// The size of the ready frames, in memory or in files. Deferred responses are not counted: only Produce defers its
+    /// response, which is small.
     bytes: AtomicUsize,
-    answers: AtomicUsize,
-    /// The shared memory that the answers hold.
+    responses: AtomicUsize,
+    /// The shared memory that the responses hold.
     leases: Mutex<Vec<Lease>>,
     shrank: Notify,
 }
 
 impl Backlog {
-    /// Completes when an answer has held memory for too long that another request needs.
+    /// Completes when a response has held memory too long while another request needs it.
     async fn overdue(&self) {
         loop {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
@@ -76,15 +77,18 @@ impl Backlog {
     }
 }
 
-/// A queue of at most `max_answers`.
-pub(super) fn answer_queue(max_answers: usize) -> (AnswerQueue, QueuedAnswers) {
-    let (sender, receiver) = mpsc::channel(max_answers.max(1));
+/// Creates a queue for at most `max_responses` responses.
+pub(super) fn response_queue(max_responses: usize) -> (ResponseQueue, QueuedResponses) {
+    let (sender, receiver) = mpsc::channel(max_responses.max(1));
     let backlog = Arc::new(Backlog::default());
-    (AnswerQueue { answers: sender, backlog: Arc::clone(&backlog) }, QueuedAnswers { answers: receiver, backlog })
+    (
+        ResponseQueue { responses: sender, backlog: Arc::clone(&backlog) },
+        QueuedResponses { responses: receiver, backlog },
+    )
 }
 
-impl AnswerQueue {
-    /// Waits for room. An answer that nobody will write any more is dropped.
+impl ResponseQueue {
+    /// Waits for space in the queue. Drops the response if the writer has ended.
     pub(super) async fn send(&self, answer: Answer) {
         let queued = match answer {
             Answer::Nothing => return,
@@ -99,52 +103,52 @@ impl AnswerQueue {
             }
             Answer::Later(later) => Queued::Later(later),
         };
-        self.backlog.answers.fetch_add(1, Ordering::Relaxed);
-        // The writing side ends first only when the connection does; the reading side learns of it by `closed`.
-        let _ = self.answers.send(queued).await;
+        self.backlog.responses.fetch_add(1, Ordering::Relaxed);
+        // The writer ends first only if the connection is closing. The reader detects that through `closed`.
+        let _ = self.responses.send(queued).await;
     }
 
-    /// Notes the shared memory that the next answer holds.
+    /// Records the shared memory that the next response holds.
     pub(super) fn add_lease(&self, lease: Lease) {
         let mut leases = self.backlog.leases.lock();
         leases.retain(Lease::is_held);
         leases.push(lease);
     }
 
-    /// Waits until the client has read all but `bytes` of its answers.
+    /// Waits until at most `bytes` of responses are unwritten.
     pub(super) async fn wait_until_below(&self, bytes: usize) {
         while self.backlog.bytes.load(Ordering::Relaxed) > bytes {
             self.backlog.shrank.notified().await;
         }
     }
 
-    /// Completes when nobody writes any more.
+    /// Completes when the writer has ended.
     pub(super) async fn closed(&self) {
-        self.answers.closed().await;
+        self.responses.closed().await;
     }
 
-    /// Whether a request still waits for its answer.
-    pub(super) fn has_unanswered(&self) -> bool {
-        self.backlog.answers.load(Ordering::Relaxed) > 0
+    /// Whether any response is still unwritten.
+    pub(super) fn has_unwritten(&self) -> bool {
+        self.backlog.responses.load(Ordering::Relaxed) > 0
     }
 }
 
-/// Writes until the queue is closed and empty, the client is gone, or reads nothing for `idle`.
-pub(super) async fn write_answers<W: FileSink>(
-    mut queued: QueuedAnswers,
+/// Writes until the queue is closed and empty, or the client disconnects or reads nothing for `idle`.
+pub(super) async fn write_responses<W: FileSink>(
+    mut queued: QueuedResponses,
     mut stream: W,
     idle: Option<Duration>,
 ) -> Result<(), WriteError> {
     let mut ready = Ready::default();
     loop {
-        // Gather what is ready; wait for the first only.
+        // Collect the ready responses. Block only if there is nothing to write.
         let next = if ready.pieces.is_empty() {
-            match queued.answers.recv().await {
+            match queued.responses.recv().await {
                 Some(next) => next,
                 None => return Ok(()),
             }
         } else {
-            match queued.answers.try_recv() {
+            match queued.responses.try_recv() {
                 Ok(next) if ready.pieces.len() < MAX_SLICES => next,
                 Ok(next) => {
                     if !write_all(&mut stream, &mut ready, &queued.backlog, idle).await? {
@@ -184,28 +188,28 @@ pub(super) async fn write_answers<W: FileSink>(
     }
 }
 
-/// What is written next.
+/// The pieces to write next.
 #[derive(Default)]
 struct Ready {
-    /// None is empty.
+    /// Invariant: no piece is empty.
     pieces: VecDeque<ReadyPiece>,
 }
 
 struct ReadyPiece {
     piece: Piece,
-    ends_answer: bool,
+    ends_response: bool,
 }
 
 impl Ready {
-    /// The pieces of an answer, which is not empty.
+    /// Appends the pieces of one response, which must not be empty.
     fn push(&mut self, pieces: impl IntoIterator<Item = Piece>) {
         let pieces = pieces.into_iter().filter(|piece| !piece.is_empty());
-        self.pieces.extend(pieces.map(|piece| ReadyPiece { piece, ends_answer: false }));
-        self.pieces.back_mut().expect("a frame has a length at least").ends_answer = true;
+        self.pieces.extend(pieces.map(|piece| ReadyPiece { piece, ends_response: false }));
+        self.pieces.back_mut().expect("a frame has at least a length prefix").ends_response = true;
     }
 }
 
-/// Whether the client took it all.
+/// Returns whether everything was written.
 async fn write_all<W: FileSink>(
     stream: &mut W,
     ready: &mut Ready,
@@ -240,19 +244,19 @@ async fn write_and_flush<W: FileSink>(
             if !first.piece.is_empty() {
                 break;
             }
-            backlog.answers.fetch_sub(usize::from(first.ends_answer), Ordering::Relaxed);
+            backlog.responses.fetch_sub(usize::from(first.ends_response), Ordering::Relaxed);
             ready.pieces.pop_front();
         }
         backlog.shrank.notify_one();
     }
-    // TLS keeps what the socket did not take at once.
+    // TLS buffers what the socket did not accept at once.
     match idle {
         Some(idle) => matches!(tokio::time::timeout(idle, stream.flush()).await, Ok(Ok(()))),
         None => stream.flush().await.is_ok(),
     }
 }
 
-/// 0, and the connection ends, if a file is shorter than was promised.
+/// Returns 0, which closes the connection, if a file is shorter than its region.
 async fn write_some<W: FileSink>(stream: &mut W, ready: &Ready) -> io::Result<usize> {
     if let Some(ReadyPiece { piece: Piece::File(region), .. }) = ready.pieces.front() {
         let truncated = || io::Error::other("the log was truncated while it was read");
@@ -260,7 +264,7 @@ async fn write_some<W: FileSink>(stream: &mut W, ready: &Ready) -> io::Result<us
             return Err(truncated());
         }
         let sent = stream.send_file(region.file(), region.position(), region.len()).await?;
-        // Asked again, because what was sent just now may be what was written after the truncation.
+        // Check again: the bytes just sent may have been written after a truncation.
         return if region.is_intact() { Ok(sent) } else { Err(truncated()) };
     }
     let mut slices = [IoSlice::new(&[]); MAX_SLICES];

@@ -1,4 +1,4 @@
-//! How many connections there may be, in all and from one address.
+//! Limits the number of client connections, in total and per IP address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_metadata::configs::{Configs, per_ip_overrides};
 
-/// Whoever is refused comes again at once, so that not each refusal is told of.
-const TOLD_EVERY: Duration = Duration::from_secs(10);
+/// Rejected clients reconnect at once, so at most one rejection is logged per interval.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most connections of a process that may have so many files open. Logs hold up to half of these
-/// (`vltava_storage::lazy_file`), and an eighth is for all else: other nodes, logs that are being created, and connections
-/// that have not said yet whose they are.
+/// The connection limit that follows from the open-file limit. Logs use up to half of the descriptors
+/// (`vltava_storage::lazy_file`). An eighth is reserved for other nodes, logs being created, and connections that are
+/// not yet identified as a client's or a node's.
 const fn affordable_connections(max_open_files: usize) -> usize {
     max_open_files / 8 * 3
 }
@@ -33,7 +33,8 @@ impl Bounds {
             |name| configs.broker_number(name).and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let overrides = configs.broker_value("max.connections.per.ip.overrides").value.unwrap_or_default();
         let own = per_ip_overrides(&overrides).flatten().find(|(address, _)| *address == ip.to_canonical());
-        // Release 0.1.0 stored a limit of zero without applying it. Applied now, it would lock every client out for good.
+        // Release 0.1.0 stored a limit of zero without applying it. Applying it now would lock out every client
+        // permanently.
         let nonzero = |limit| if limit == 0 { usize::MAX } else { limit };
         let max_per_ip = match own {
             Some((_, limit)) => limit,
@@ -54,11 +55,11 @@ pub(super) struct ConnectionLimits {
 struct Open {
     all: usize,
     by_ip: BTreeMap<IpAddr, usize>,
-    /// When a refusal was told of last.
-    told: Option<Instant>,
+    /// When a rejection was last logged.
+    last_logged: Option<Instant>,
 }
 
-/// The right to one connection; given back when dropped.
+/// Counts as one open connection until it is dropped.
 pub(super) struct Slot {
     limits: Arc<ConnectionLimits>,
     ip: IpAddr,
@@ -67,14 +68,14 @@ pub(super) struct Slot {
 /// Which bound a connection would exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TooMany {
-    #[error("there are {0} already, by max.connections or by how many files the process may open")]
+    #[error("the limit of {0} connections is reached (max.connections or the open-file limit)")]
     All(usize),
-    #[error("there are max.connections.per.ip ({0}) from its address already")]
+    #[error("the address has reached max.connections.per.ip ({0})")]
     PerIp(usize),
 }
 
 impl ConnectionLimits {
-    /// Room for one more connection from `ip`.
+    /// Takes a slot for a connection from `ip`.
     pub(super) fn admit(self: &Arc<Self>, ip: IpAddr, bounds: Bounds) -> Result<Slot, TooMany> {
         let mut open = self.open.lock();
         if open.all >= bounds.max {
@@ -88,12 +89,12 @@ impl ConnectionLimits {
         Ok(Slot { limits: Arc::clone(self), ip })
     }
 
-    /// Whether to tell of a refusal.
-    pub(super) fn is_worth_telling(&self, now: Instant) -> bool {
+    /// Rate-limits the logging of rejections.
+    pub(super) fn should_log_rejection(&self, now: Instant) -> bool {
         let mut open = self.open.lock();
-        let is_due = open.told.is_none_or(|told| told + TOLD_EVERY <= now);
+        let is_due = open.last_logged.is_none_or(|last_logged| last_logged + LOG_INTERVAL <= now);
         if is_due {
-            open.told = Some(now);
+            open.last_logged = Some(now);
         }
         is_due
     }
@@ -122,24 +123,24 @@ mod tests {
     use super::{Bounds, ConnectionLimits, TooMany};
 
     #[test]
-    fn both_bounds_hold_and_closing_makes_room() {
+    fn both_limits_apply_and_closing_frees_a_slot() {
         let limits = Arc::new(ConnectionLimits::default());
         let bounds = Bounds { max: 3, max_per_ip: 2 };
         let (here, there) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        let first = limits.admit(here, bounds).expect("room");
-        let _second = limits.admit(here, bounds).expect("room");
+        let first = limits.admit(here, bounds).expect("a free slot");
+        let _second = limits.admit(here, bounds).expect("a free slot");
         assert_eq!(limits.admit(here, bounds).err(), Some(TooMany::PerIp(2)));
-        let _third = limits.admit(there, bounds).expect("room");
+        let _third = limits.admit(there, bounds).expect("a free slot");
         assert_eq!(limits.admit(there, bounds).err(), Some(TooMany::All(3)));
         drop(first);
-        limits.admit(here, bounds).expect("room again");
+        limits.admit(here, bounds).expect("the freed slot");
     }
 
     #[test]
-    fn a_stream_of_refusals_is_told_of_now_and_then() {
+    fn rejections_are_logged_at_most_once_per_interval() {
         let limits = ConnectionLimits::default();
         let start = Instant::now();
-        let told = (0..25).filter(|second| limits.is_worth_telling(start + Duration::from_secs(*second)));
-        assert_eq!(told.collect::<Vec<_>>(), [0, 10, 20]);
+        let last_logged = (0..25).filter(|second| limits.should_log_rejection(start + Duration::from_secs(*second)));
+        assert_eq!(last_logged.collect::<Vec<_>>(), [0, 10, 20]);
     }
 }

@@ -1,4 +1,4 @@
-//! Every kind of work that a shard does leaves its thread to other tasks. The tests use a single thread.
+//! Every kind of work that a shard does yields its thread to other tasks. The tests use a single thread.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -82,7 +82,7 @@ fn start_counting(log: &Arc<MemoryLog>, timers: usize) -> (Shard<Counting>, Arc<
     (Shard::start(Counting { steps: Arc::clone(&steps), timers }, Arc::clone(log), EPOCH, options), steps)
 }
 
-/// Plays another task on the shard's thread until the shard has made `total` steps.
+/// Acts as another task on the shard's thread until the shard has made `total` steps.
 async fn check_yields_until(steps: &Steps, total: usize) {
     while steps.total.load(Ordering::Relaxed) < total {
         steps.since_yield.store(0, Ordering::Relaxed);
@@ -131,7 +131,7 @@ async fn completing_a_backlog_yields() {
 #[tokio::test(start_paused = true)]
 async fn failing_a_backlog_yields() {
     let (log, _shard, steps) = with_uncommitted_decisions().await;
-    log.change(|state| state.is_cut_off = true);
+    log.change(|state| state.is_isolated = true);
     check_yields_until(&steps, 2 * JOB_STEPS).await;
 }
 
@@ -139,7 +139,7 @@ async fn failing_a_backlog_yields() {
 async fn requests_and_timers_do_not_starve_each_other() {
     let (shard, steps) = start_counting(&MemoryLog::led(), JOB_STEPS);
     check_yields_until(&steps, 1).await;
-    let asked = join_all((0..JOB_STEPS).map(|_| tokio::spawn(shard.asker().ask(|token| token))));
+    let asked = join_all((0..JOB_STEPS).map(|_| tokio::spawn(shard.handle().ask(|token| token))));
     // Each timer is replayed and completed.
     let (answers, ()) = tokio::join!(asked, check_yields_until(&steps, 3 * JOB_STEPS));
     let due: Vec<usize> = answers.into_iter().map(|answer| answer.expect("no panic").expect("an answer")).collect();
@@ -156,14 +156,14 @@ async fn after_a_slow_step_other_tasks_run_during_the_next() {
         never.recv_timeout(SLOW_WORK).expect_err("nothing is sent");
         token
     };
-    shard.asker().ask(slow).await.expect("an answer");
+    shard.handle().ask(slow).await.expect("an answer");
     let needs_another_task = |token| {
         let (sender, receiver) = std::sync::mpsc::channel();
         tokio::spawn(async move { sender.send(()) });
         receiver.recv_timeout(Duration::from_secs(60)).expect("another task runs during this step");
         token
     };
-    shard.asker().ask(needs_another_task).await.expect("an answer");
+    shard.handle().ask(needs_another_task).await.expect("an answer");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -176,8 +176,8 @@ async fn other_tasks_run_during_the_first_large_request() {
         receiver.recv_timeout(Duration::from_secs(60)).expect("another task runs during this step");
         token
     };
-    let mut large = std::pin::pin!(shard.asker().ask(needs_another_task));
+    let mut large = std::pin::pin!(shard.handle().ask(needs_another_task));
     let large = std::future::poll_fn(|waker| crate::shards::for_large_request(|| large.as_mut().poll(waker)));
-    let (small, large) = tokio::join!(shard.asker().ask(|token| token), large);
+    let (small, large) = tokio::join!(shard.handle().ask(|token| token), large);
     assert!(small.is_ok() && large.is_ok());
 }

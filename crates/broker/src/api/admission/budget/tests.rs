@@ -63,7 +63,7 @@ async fn a_refusal_does_not_need_the_busy_pool() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_outgrows_an_async_worker_begins_again_off_it() {
+async fn a_request_that_outgrows_an_async_worker_restarts_off_it() {
     let memory = RequestMemory::new(LIMIT);
     for first in [0, BLOCKING_BYTES] {
         let budget = reserved(&memory, first).await.expect("the pool is free");
@@ -77,7 +77,7 @@ async fn a_request_that_outgrows_an_async_worker_begins_again_off_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_cannot_begin_again_yields_to_leave_the_worker() {
+async fn a_request_that_cannot_restart_yields_to_leave_the_worker() {
     let memory = RequestMemory::new(LIMIT);
     let budget = Budget::new(&memory);
     let mut charged = std::pin::pin!(budget.charge_and_continue(BLOCKING_BYTES + 1));
@@ -111,7 +111,7 @@ async fn an_unwritten_response_keeps_its_own_size_until_a_request_starves() {
         sleep(READ_TIMEOUT).await;
         assert!(lease.revoke_if_overdue());
     });
-    assert!(!lease.revoke_if_overdue(), "nobody waits any more");
+    assert!(!lease.revoke_if_overdue(), "no request is waiting any more");
     drop(answer);
     assert!(!lease.is_held());
     assert_eq!(used(&memory), [0; 4]);
@@ -120,6 +120,6 @@ async fn an_unwritten_response_keeps_its_own_size_until_a_request_starves() {
 #[test]
 fn refusals_are_logged_once_a_second() {
     let (memory, start) = (RequestMemory::new(LIMIT), Instant::now());
-    let turns = [0, 1, 999, 1000, 1001].map(|ms| memory.take_turn_to_log(start + Duration::from_millis(ms)));
+    let turns = [0, 1, 999, 1000, 1001].map(|ms| memory.try_log_refusal(start + Duration::from_millis(ms)));
     assert_eq!(turns, [Some(0), None, None, Some(2), None]);
 }

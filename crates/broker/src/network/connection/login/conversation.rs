@@ -19,7 +19,7 @@ use vltava_security::sasl::{AuthenticationError, Mechanism, ScramUsers, ServerCo
 use vltava_types::ErrorCode;
 
 use crate::api::admission::Budget;
-use crate::api::{Answer, Caller, Grants, Patience, RequestContext, api_versions};
+use crate::api::{Answer, Caller, CatchUpTimeout, Grants, RequestContext, api_versions};
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::ReadError;
 use crate::network::connection::{MAX_UNWRITTEN_BYTES, begin};
@@ -48,7 +48,7 @@ pub(super) struct Failure {
     pub is_disconnect: bool,
 }
 
-/// How the mechanism's messages travel.
+/// How the mechanism's messages are framed.
 enum Envelope {
     /// After SaslHandshake v0: a length and the bytes. There is no way to report an error.
     Raw,
@@ -65,7 +65,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
         Self { channel, config, previous, mechanism: None, memory: Vec::new() }
     }
 
-    /// The enabled mechanism that the client chose, if it came that far.
+    /// The enabled mechanism that the client chose, if it has chosen one.
     pub(super) const fn mechanism(&self) -> Option<Mechanism> {
         self.mechanism
     }
@@ -107,7 +107,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
         }
     }
 
-    /// Answers ApiVersions on the way. A client may repeat it only after an error.
+    /// Responds to an ApiVersions request before the handshake. A client may repeat that request only after an error.
     async fn read_handshake(&mut self) -> Result<(Header, Bytes), Failure> {
         let mut knows_versions = false;
         loop {
@@ -122,7 +122,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                         version: header.version,
                         client_id: header.client_id.as_deref(),
                         connection: info,
-                        patience: &Patience::default(),
+                        patience: &CatchUpTimeout::default(),
                     };
                     let (grants, budget) = (Grants::default(), Budget::new(&context.broker.request_memory));
                     let caller = Caller { principal: &anonymous, grants: &grants, meter: &no_quotas, budget: &budget };
@@ -131,7 +131,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                         answer.map_err(Failure::new)?.ok_or_else(|| Failure::new("the request is too large"))?;
                     // The error code follows the length and the correlation id in every version.
                     knows_versions = matches!(&answer, Answer::Frame(frame) if frame[8..10] == [0, 0]);
-                    self.channel.answers.send(answer).await;
+                    self.channel.responses.send(answer).await;
                 }
                 Incoming::ApiVersionsTooNew { correlation_id } if !knows_versions => {
                     self.send(api_versions::too_new(correlation_id)).await;
@@ -199,10 +199,10 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
     }
 
     async fn read_frame(&mut self) -> Result<Bytes, Failure> {
-        self.channel.answers.wait_until_below(MAX_UNWRITTEN_BYTES).await;
+        self.channel.responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         match self.channel.frames.next().await {
             Ok(Some(frame)) => {
-                self.memory.extend(frame.room);
+                self.memory.extend(frame.permits);
                 Ok(frame.bytes)
             }
             Ok(None) | Err(ReadError::Io(_) | ReadError::Truncated) => {
@@ -217,7 +217,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
     }
 
     async fn send(&mut self, frame: Bytes) {
-        self.channel.answers.send(Answer::Frame(frame)).await;
+        self.channel.responses.send(Answer::Frame(frame)).await;
     }
 }
 

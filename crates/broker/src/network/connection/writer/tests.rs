@@ -9,12 +9,12 @@ use vltava_protocol::batch::BatchBuilder;
 use vltava_storage::{FileRegion, Log, LogConfig, LogOptions, ReadLimits, WarmRead};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
-use super::{answer_queue, write_answers};
+use super::{response_queue, write_responses};
 use crate::api::{Answer, Piece};
 
 const RECORD_BYTES: usize = 300_000;
 
-/// A log with one large record in each of `count` batches, and all of it.
+/// A log of `count` batches with one large record each, the file region of the whole log, and its bytes.
 fn log(directory: &Path, count: i64) -> (Log, FileRegion, Vec<u8>) {
     let topic_id = TopicId::from_random([1; 16]);
     let mut log = Log::create(&directory.join("t-0"), topic_id, Arc::new(LogConfig::default()), LogOptions::default())
@@ -30,11 +30,11 @@ fn log(directory: &Path, count: i64) -> (Log, FileRegion, Vec<u8>) {
     let limits = ReadLimits { max_bytes: usize::MAX >> 1, end_offset: Offset(count), at_least_one_batch: true };
     match log.reader().read_warm(Offset(0), limits, 1, usize::MAX) {
         Ok(WarmRead::Region(region)) => (log, region, bytes),
-        other => panic!("what was written just now is a region, and not {other:?}"),
+        other => panic!("expected a file region, got {other:?}"),
     }
 }
 
-fn answers(region: FileRegion) -> Vec<Answer> {
+fn responses(region: FileRegion) -> Vec<Answer> {
     let bytes = |text: &'static str| Piece::Bytes(Bytes::from_static(text.as_bytes()));
     vec![
         Answer::Frame(Bytes::from_static(b"first ")),
@@ -46,14 +46,14 @@ fn answers(region: FileRegion) -> Vec<Answer> {
 
 /// Writes answers, and returns what the other side reads.
 async fn exchange(
-    answers: Vec<Answer>,
+    responses: Vec<Answer>,
     to: impl FileSink + 'static,
     mut from: impl tokio::io::AsyncRead + Unpin,
 ) -> Vec<u8> {
-    let (queue, queued) = answer_queue(10);
-    let writer = task::spawn(write_answers(queued, to, None));
+    let (queue, queued) = response_queue(10);
+    let writer = task::spawn(write_responses(queued, to, None));
     let sent = task::spawn(async move {
-        for answer in answers {
+        for answer in responses {
             queue.send(answer).await;
         }
         queue
@@ -61,12 +61,12 @@ async fn exchange(
     let mut read = Vec::new();
     let queue = sent.await.expect("nothing panicked");
     let unread = queue.backlog.bytes.load(std::sync::atomic::Ordering::Relaxed);
-    assert!(unread > 0, "files count among what the client has to read");
+    assert!(unread > 0, "file regions count towards the backlog");
     let finished = task::spawn(async move {
         queue.wait_until_below(0).await;
-        let has_unanswered = queue.has_unanswered();
+        let has_unwritten = queue.has_unwritten();
         drop(queue);
-        has_unanswered
+        has_unwritten
     });
     let writer = async {
         writer.await.expect("nothing panicked").expect("nothing was refused");
@@ -74,7 +74,7 @@ async fn exchange(
     let reading = async { from.read_to_end(&mut read).await.map(drop) };
     let (_, outcome) = tokio::join!(writer, reading);
     outcome.expect("the connection ends in order");
-    // It waits in vain where the connection has ended before all was written.
+    // This wait never completes if the connection ended before everything was written.
     if finished.is_finished() {
         assert!(!finished.await.expect("nothing panicked"));
     }
@@ -94,34 +94,35 @@ fn expected(records: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn files_go_out_in_their_place_by_the_system_or_by_copy() {
+async fn file_regions_are_sent_in_order_by_sendfile_or_copy() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (_log, region, records) = log(directory.path(), 20);
     let (to, from) = pair().await;
-    assert!(exchange(answers(region.clone()), to, from).await == expected(&records));
+    assert!(exchange(responses(region.clone()), to, from).await == expected(&records));
     let (to, from) = tokio::io::duplex(5000);
-    assert!(exchange(answers(region), to, from).await == expected(&records));
+    assert!(exchange(responses(region), to, from).await == expected(&records));
 }
 
 #[tokio::test]
-async fn a_log_that_is_truncated_meanwhile_ends_the_connection() {
+async fn truncating_a_log_during_a_send_closes_the_connection() {
     for truncate_to in [0, 10, 19] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (mut log, region, records) = log(directory.path(), 20);
         let (to, mut from) = pair().await;
-        let (queue, queued) = answer_queue(10);
-        let writer = task::spawn(write_answers(queued, to, None));
-        for answer in answers(region) {
+        let (queue, queued) = response_queue(10);
+        let writer = task::spawn(write_responses(queued, to, None));
+        for answer in responses(region) {
             queue.send(answer).await;
         }
-        // Far more is left than the system keeps for a connection.
+        // Far more remains than the kernel buffers for a connection.
         let mut read = vec![0; 50_000];
-        from.read_exact(&mut read).await.expect("it was begun");
+        from.read_exact(&mut read).await.expect("the response has started");
         log.truncate_to(Offset(truncate_to)).expect("truncated");
         let whole = expected(&records);
         assert!(whole.starts_with(&read));
         let _ = from.read_to_end(&mut read).await;
-        // What the system has taken already it sends as the file is by then. The client throws an unfinished answer away.
+        // The kernel sends already queued pages with their current contents. The client discards the incomplete
+        // response.
         assert!(read.len() < whole.len(), "truncated to {truncate_to}");
         writer.await.expect("nothing panicked").expect("nothing was refused");
         queue.closed().await;

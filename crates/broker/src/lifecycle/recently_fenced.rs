@@ -1,8 +1,8 @@
-//! Brokers that were fenced a moment ago, which Metadata goes on to list for that moment.
+//! Tracks recently fenced brokers, which Metadata responses keep listing for a few seconds.
 //!
-//! librdkafka 2.10 and later drops a broker that is missing from a Metadata answer. If the same answer gives the broker's
-//! partitions to others, dropping it undoes the move, and the partitions stand still until a timer comes by a second
-//! later. So the partitions move in one answer, and the broker goes missing in a later one.
+//! librdkafka 2.10 and later drops a broker that is missing from a Metadata response. If the same response moves the
+//! broker's partitions to other leaders, dropping the broker undoes the move, and the partitions stall until a timer
+//! fires a second later. So one response moves the partitions, and only a later one omits the broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,53 +15,53 @@ use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 
-/// Clients ask as soon as a connection breaks. By then they have all asked.
+/// Clients refresh their metadata as soon as a connection breaks, so all of them have done so within this time.
 const LISTED_FOR: Duration = Duration::from_secs(3);
 
 /// Follows images until it is dropped.
-pub struct FencedLately {
-    known: Arc<Known>,
+pub struct RecentlyFenced {
+    times: Arc<FenceTimes>,
     task: JoinHandle<()>,
 }
 
-/// Brokers that were live, and since when they are not. Those fenced for longer are forgotten.
+/// For each live broker `None`, and for each recently fenced broker the time when it was fenced.
 #[derive(Default)]
-struct Known {
+struct FenceTimes {
     since: Mutex<BTreeMap<BrokerId, Option<Instant>>>,
 }
 
-impl FencedLately {
+impl RecentlyFenced {
     /// Must be called on a runtime.
     pub fn start(mut images: watch::Receiver<Arc<ClusterImage>>) -> Self {
-        let known = Arc::<Known>::default();
-        known.update(&images.borrow_and_update().clone(), Instant::now());
-        let updated = Arc::clone(&known);
+        let times = Arc::<FenceTimes>::default();
+        times.update(&images.borrow_and_update().clone(), Instant::now());
+        let updated = Arc::clone(&times);
         let task = task::spawn(async move {
             while images.changed().await.is_ok() {
                 let image = images.borrow_and_update().clone();
                 updated.update(&image, Instant::now());
             }
         });
-        Self { known, task }
+        Self { times, task }
     }
 
-    /// Whether a broker that the newest image has fenced was live a moment ago.
+    /// Whether a broker that is fenced in the newest image was live until recently.
     pub fn contains(&self, broker_id: BrokerId) -> bool {
-        self.known.contains(broker_id, Instant::now())
+        self.times.contains(broker_id, Instant::now())
     }
 }
 
-impl Drop for FencedLately {
+impl Drop for RecentlyFenced {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Known {
+impl FenceTimes {
     fn update(&self, image: &ClusterImage, now: Instant) {
         let mut since = self.since.lock();
         since.retain(|broker_id, since| {
-            // A broker that is unregistered is meant to be forgotten.
+            // An unregistered broker is dropped at once.
             let Some(broker) = image.broker(*broker_id) else { return false };
             if broker.fenced {
                 let since = since.get_or_insert(now);
@@ -72,7 +72,7 @@ impl Known {
         since.extend(image.live_brokers().map(|broker| (broker.broker_id, None)));
     }
 
-    /// One that was never seen fenced here is fenced by an image that is only just arriving.
+    /// A broker that is still recorded as live was fenced by an image that [`Self::update`] has not seen yet.
     fn contains(&self, broker_id: BrokerId, now: Instant) -> bool {
         let since = self.since.lock();
         since.get(&broker_id).is_some_and(|since| since.is_none_or(|since| now < since + LISTED_FOR))
@@ -106,20 +106,20 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_listed_for_a_moment_after_it_was_fenced() {
-        let known = Known::default();
+    fn fenced_broker_stays_listed_briefly() {
+        let times = FenceTimes::default();
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        known.update(&image(Some(true)), at(0));
-        assert!(!known.contains(BrokerId(1), at(0)), "it was never live");
-        known.update(&image(Some(false)), at(0));
-        assert!(known.contains(BrokerId(1), at(9000)), "an image that fences it may be on its way");
-        known.update(&image(Some(true)), at(10_000));
-        known.update(&image(Some(true)), at(11_000));
-        assert!(known.contains(BrokerId(1), at(12_999)));
-        assert!(!known.contains(BrokerId(1), at(13_000)));
-        known.update(&image(Some(false)), at(14_000));
-        known.update(&image(None), at(14_001));
-        assert!(!known.contains(BrokerId(1), at(14_001)), "unregistered");
+        times.update(&image(Some(true)), at(0));
+        assert!(!times.contains(BrokerId(1), at(0)), "it was never live");
+        times.update(&image(Some(false)), at(0));
+        assert!(times.contains(BrokerId(1), at(9000)), "the image that fences it may not have been seen yet");
+        times.update(&image(Some(true)), at(10_000));
+        times.update(&image(Some(true)), at(11_000));
+        assert!(times.contains(BrokerId(1), at(12_999)));
+        assert!(!times.contains(BrokerId(1), at(13_000)));
+        times.update(&image(Some(false)), at(14_000));
+        times.update(&image(None), at(14_001));
+        assert!(!times.contains(BrokerId(1), at(14_001)), "unregistered");
     }
 }
