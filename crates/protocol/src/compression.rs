@@ -94,7 +94,8 @@ impl Compression {
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
                 encoder.write_all(input).and_then(|()| encoder.finish().map_err(io::Error::other))
             }
-            // As a whole: told nothing of the length, zstd clears most of a megabyte of tables for the smallest batch.
+            // Compress in one call: without a known length, zstd clears almost a megabyte of tables even for a tiny
+            // batch.
             Self::Zstd => zstd::bulk::compress(input, level.unwrap_or(3)),
         };
         written.expect("writing to memory does not fail")
@@ -129,7 +130,7 @@ impl Compression {
         checked.map_err(|reason| DecompressError::Malformed { codec: self, error: io::Error::other(reason) })
     }
 
-    /// Decompresses bit by bit, in memory that does not grow with the output.
+    /// Returns a streaming decompressor, whose memory does not grow with the output.
     pub fn reader(self, input: &[u8]) -> io::Result<BufReader<Box<dyn Read + '_>>> {
         let reader: Box<dyn Read + '_> = match self {
             Self::None => Box::new(input),
@@ -232,7 +233,7 @@ mod xerial {
                 std::mem::take(&mut self.input)
             };
             let claimed = snap::raw::decompress_len(compressed)?;
-            // Three bytes of a copy give at most 64, so a larger claim is a lie; do not allocate for it.
+            // A three-byte copy produces at most 64 bytes, so a larger size is invalid. Do not allocate for it.
             if claimed > compressed.len().saturating_mul(22).saturating_add(64) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "snappy block claims an impossible size"));
             }

@@ -1,8 +1,8 @@
-//! Fetch responses whose records lie elsewhere, so that they need not be copied into the frame.
+//! Encodes a Fetch response around its records, so that they need not be copied into the frame.
 //!
-//! The generated codec writes a response as one buffer with all records in it. Here it writes everything around them:
-//! the response without topics, each topic without partitions, and each partition without records. These parts are cut
-//! where the left-out part belongs, which is at the end but for tagged fields, and put together again.
+//! The generated codec writes a response as one buffer that includes all records. Here it encodes only the enclosing
+//! structures: the response without topics, each topic without partitions, and each partition without records. Each is
+//! split at its omitted field, which is followed only by tagged fields, and the parts are joined in order.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_wire::{ResponseHeader, fetch_response::FetchableTopicResponse};
@@ -11,16 +11,16 @@ use kafka_wire_core::{ApiVersion, EncodeError, KafkaEncode};
 use crate::messages::FetchResponse;
 use crate::versions::ApiKey;
 
-/// A frame as what has to be written one after the other.
+/// One part of a frame. The parts are written in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     Bytes(Bytes),
-    /// The records of the partition with this number, counting those without records of their own in the response.
+    /// External records, by their index in `record_lengths`.
     Records(usize),
 }
 
-/// Encodes a whole frame. Partitions whose `records` are null get records from elsewhere, with these lengths, in their
-/// order in the response.
+/// Encodes a frame. Each partition whose `records` is `None` gets external records. `record_lengths` gives their
+/// lengths in response order.
 pub fn encode_fetch_response(
     version: i16,
     correlation_id: i32,
@@ -42,7 +42,7 @@ pub fn encode_fetch_response(
     outer.error_code = response.error_code;
     outer.session_id = response.session_id;
     outer.node_endpoints = response.node_endpoints.clone();
-    // Of the flexible versions, all have the same fields before the topics; of the others, none has one after them.
+    // All flexible versions have the same fields before the topics. The other versions have no field after them.
     let before_topics = if is_flexible { Some(FLEXIBLE_BYTES_BEFORE_TOPICS) } else { None };
     let rest = frame.begin_array(&outer, version, before_topics, response.responses.len())?;
     for topic in &response.responses {
@@ -58,9 +58,9 @@ const FLEXIBLE_BYTES_BEFORE_TOPICS: usize = 4 + 2 + 4;
 struct Frame<'a> {
     parts: Vec<Part>,
     open: BytesMut,
-    /// In `parts`, and in records.
+    /// The total size of `parts`, including external records.
     bytes: usize,
-    /// Of the records that are still to come.
+    /// The lengths of the external records that are not yet placed.
     record_lengths: &'a [usize],
     is_flexible: bool,
 }
@@ -75,7 +75,7 @@ impl Frame<'_> {
             let start = self.open.len();
             partition.encode_into(&mut self.open, version)?;
             if partition.records.is_none() {
-                assert!(partition.unknown_tagged_fields.is_empty(), "nothing but what is known is answered");
+                assert!(partition.unknown_tagged_fields.is_empty(), "a response has no unknown tagged fields");
                 self.records(start)?;
             }
         }
@@ -83,8 +83,8 @@ impl Frame<'_> {
         Ok(())
     }
 
-    /// Encodes a message whose array is empty, and begins the array at `position`, by default the last place but for the
-    /// number of tagged fields. Returns what comes after it.
+    /// Encodes a message with an empty array, and replaces that array with the length prefix for `count` elements. The
+    /// array is at `position`, or by default just before the tagged fields. Returns the bytes that follow it.
     fn begin_array<M: KafkaEncode>(
         &mut self,
         outer: &M,
@@ -103,7 +103,7 @@ impl Frame<'_> {
         Ok(rest.freeze())
     }
 
-    /// The partition that was written from `start` on has null records: others take their place.
+    /// Replaces the null records of the partition that was encoded at `start` with external records.
     fn records(&mut self, start: usize) -> Result<(), EncodeError> {
         let number = self.parts.iter().filter(|part| matches!(part, Part::Records(_))).count();
         let (&length, left) = self.record_lengths.split_first().expect("a length for each partition without records");
@@ -111,7 +111,7 @@ impl Frame<'_> {
         let (width, null) = if self.is_flexible { (1, &[0][..]) } else { (4, &[0xff; 4][..]) };
         let after = usize::from(self.is_flexible);
         let mut rest = self.open.split_off(self.open.len() - width - after);
-        assert!(self.open.len() > start, "records are not all that a partition has");
+        assert!(self.open.len() > start, "a partition has fields before its records");
         assert_eq!(rest.split_to(width), null, "null records");
         assert!(rest.iter().all(|byte| *byte == 0), "a partition with records has no tagged fields");
         self.length("bytes", length)?;
@@ -169,7 +169,7 @@ mod tests {
     use crate::messages::{FetchResponse, Uuid};
     use crate::versions::ApiKey;
 
-    /// Topics, each a list of partitions, each with records of a length, and whether they lie elsewhere.
+    /// Each topic is a list of partitions, given as the length of their records and whether those are external.
     fn check(version: i16, topics: &[Vec<(usize, bool)>], has_endpoints: bool) {
         let response = |with_records: bool| {
             let topic = |partitions: &Vec<(usize, bool)>| {
@@ -213,7 +213,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_make_the_frame_that_the_codec_makes(
+        fn parts_equal_the_frame_of_the_generated_codec(
             version in 4..=18_i16,
             topics in prop::collection::vec(prop::collection::vec((0..300_usize, any::<bool>()), 0..4), 0..4),
             has_endpoints in any::<bool>(),
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn more_topics_partitions_and_bytes_than_one_digit_holds() {
+    fn lengths_that_need_multibyte_varints() {
         for version in [4, 11, 12, 16, 18] {
             check(version, &vec![vec![(20_000, true); 150]; 2], true);
             check(version, &vec![vec![(3, true)]; 200], true);

@@ -1,5 +1,5 @@
-//! Frames: `int32 length`, header, body. The connection reads the length and the bytes; here they become requests, and
-//! responses become bytes.
+//! Decodes request frames and encodes response frames. A frame is an `int32` length, a header and a body. The caller
+//! reads and writes the socket.
 
 mod footprint;
 mod layout;
@@ -13,19 +13,19 @@ use crate::refusal::refuse;
 use crate::versions::ApiKey;
 pub use footprint::Footprint;
 
-/// Frames of other requests than those that carry bulk data are refused above this size.
+/// The size limit for requests that do not carry bulk data.
 pub const MAX_CONTROL_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
 /// A request with more [entries](Footprint::entries) is never decoded: an entry of a few bytes takes hundreds in memory.
 pub const MAX_ENTRIES: usize = 500_000;
 
-/// Of one structure.
+/// The limit for one structure.
 const MAX_TAGGED_FIELDS: usize = 64;
 
 /// Kafka's limit for every string, also where a compact length could express more.
 const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
-/// What a request says of itself before its body.
+/// A request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     pub api: ApiKey,
@@ -34,14 +34,15 @@ pub struct Header {
     pub client_id: Option<StrBytes>,
 }
 
-/// What to do with a frame, as far as its header tells.
+/// How to handle a frame, judging by its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
     /// To be served; the body is still encoded.
     Request { header: Header, body: Bytes },
-    /// ApiVersions above what we speak: answered with a version 0 body that names our maximum (KIP-511).
+    /// An ApiVersions request with an unsupported version. It gets a version 0 response with the supported range
+    /// (KIP-511).
     ApiVersionsTooNew { correlation_id: i32 },
-    /// Kafka knows this API and we do not serve it: answered with `response`, which says so.
+    /// A Kafka API that this broker does not implement. `response` is the error response to send.
     NotBuilt { api_key: i16, version: i16, response: Bytes },
 }
 
@@ -143,7 +144,7 @@ impl MeasuredBody {
         }
         let decode = |body: Bytes| {
             let limits = limits(body.len());
-            // Bytes after the body are left alone, as Kafka does: librdkafka's Metadata requests carry some.
+            // Ignore bytes after the body, as Kafka does. librdkafka's Metadata requests have some.
             R::decode(&mut Decoder::new(body, limits)?, ApiVersion::new(version))
         };
         lossy::decode(self.bytes.clone(), api.is_flexible(version), decode).map_err(malformed)
@@ -179,7 +180,7 @@ const fn carries_bulk_data(api: ApiKey) -> bool {
     matches!(api, ApiKey::Produce | ApiKey::JoinGroup | ApiKey::SyncGroup)
 }
 
-/// Nothing in a frame can be longer than the frame, and nothing is allocated ahead of the bytes that pay for it.
+/// No field can be longer than its frame, and the decoder allocates only for bytes that are present.
 fn limits(size: usize) -> DecodeLimits {
     let mut limits = DecodeLimits::default();
     limits.max_frame_bytes = size;

@@ -1,10 +1,11 @@
-//! Kafka's wire format: which requests are spoken, how frames are read and written, and what a record batch is.
+//! Kafka's wire format: the supported APIs, request and response frames, and record batches.
 //!
-//! The messages themselves are generated (docs/adr holds the choice of the codec crate); this crate adds what a broker
-//! needs around them. It owns no socket and no state. Everything it reads may be hostile: each length is checked against
-//! what remains before anything is allocated, and errors are values.
+//! The messages themselves are generated (docs/adr explains the choice of the codec crate). This crate adds what a
+//! broker needs around them, and owns no socket and no state. All input is untrusted: each length is checked against
+//! the remaining bytes before any allocation, and bad input returns an error.
 
 pub mod batch;
+mod compat;
 pub mod compression;
 pub mod fetch_frame;
 pub mod frame;

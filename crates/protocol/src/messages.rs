@@ -33,7 +33,7 @@ macro_rules! make {
     (@value $field:ident) => { $field };
 }
 
-/// An identity of ours that travels as sixteen bytes.
+/// Converts one of our id types to and from a wire UUID.
 pub trait WireId: Sized {
     fn to_wire(self) -> Uuid;
     fn from_wire(uuid: Uuid) -> Self;

@@ -1,8 +1,7 @@
-//! Answers to requests that Kafka knows and this broker does not serve yet.
+//! Error responses for Kafka APIs that this broker does not implement.
 //!
-//! They are not advertised, so a client that negotiates never sends them. One that sends them all the same is told
-//! Kafka's error code where the response has a place for one; otherwise its connection is closed, as Kafka does with
-//! APIs that are switched off.
+//! These APIs are not advertised, so a client that negotiates versions never sends them. Any other client gets Kafka's
+//! error code if the response has a field for one. Otherwise its connection is closed, as Kafka does for disabled APIs.
 
 use bytes::{Bytes, BytesMut};
 use kafka_wire_core::{ApiVersion, EncodeError, Encoder, KafkaEncode};
@@ -10,7 +9,7 @@ use vltava_types::ErrorCode;
 
 use crate::messages::*;
 
-/// Key, response, and what Kafka answers where the feature is off.
+/// Declares each API's key, its response type, and the error that Kafka returns when the feature is disabled.
 macro_rules! refusals {
     ($($key:literal $response:ident $error:ident;)*) => {
         /// The frame that refuses a request of this key and version, if there is one.
@@ -58,7 +57,7 @@ mod tests {
     use crate::versions::ApiKey;
 
     #[test]
-    fn what_is_served_is_not_refused_and_what_is_refused_can_be_encoded() {
+    fn only_unimplemented_apis_are_refused_and_their_responses_encode() {
         let mut refused = 0;
         for key in -1..100 {
             for version in 0..10 {
@@ -67,11 +66,11 @@ mod tests {
                 refused += usize::from(frame.is_some());
             }
         }
-        assert_eq!(refused, 9, "each of them has a version that can be told");
+        assert_eq!(refused, 9, "every listed version has an encodable response");
     }
 
     #[test]
-    fn a_consumer_of_the_newer_protocol_is_told() {
+    fn streams_group_heartbeat_gets_unsupported_version() {
         let frame = refuse(88, 0, 5).expect("an answer");
         // Length, correlation id, tagged fields, throttle time, error code.
         assert_eq!(frame[4..15], [0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 35]);

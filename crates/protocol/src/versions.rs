@@ -1,14 +1,14 @@
-//! The table of APIs that this broker speaks, at the version ranges of Kafka 4.3.
+//! The APIs that this broker supports, with the version ranges of Kafka 4.3.
 //!
-//! Only what is built stands here: an API that is missing is not advertised, and its requests are refused. Keys 4 to 7
-//! are gone from Kafka 4. Client telemetry (71, 72) is left out so that clients stay quiet.
+//! An API that is not listed is not advertised, and its requests are refused. Kafka 4 removed keys 4 to 7. Client
+//! telemetry (71, 72) is omitted so that clients send none.
 
 use std::ops::RangeInclusive;
 
 /// Declares each API once: key, accepted versions, first flexible version.
 macro_rules! apis {
     ($($name:ident = $key:literal, $min:literal..=$max:literal, flexible from $flexible:expr;)*) => {
-        /// An API that this broker speaks.
+        /// An API that this broker supports.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -19,7 +19,7 @@ macro_rules! apis {
             /// Every API of this broker, in order of key.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The API of this number, if this broker speaks it.
+            /// The API with this key, if this broker supports it.
             #[must_use]
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
@@ -135,8 +135,8 @@ impl ApiKey {
         *versions.start() <= version && version <= *versions.end()
     }
 
-    /// The versions named in ApiVersions. Produce is named from 0 although 0 to 2 are refused: librdkafka up to 2.11.0
-    /// silently drops gzip where it cannot see version 0 (KAFKA-18659).
+    /// The versions that ApiVersions advertises. Produce is advertised from 0 although 0 to 2 are refused: librdkafka
+    /// up to 2.11.0 silently disables gzip unless it sees version 0 (KAFKA-18659).
     #[must_use]
     pub const fn advertised_versions(self) -> RangeInclusive<i16> {
         match self {
@@ -157,8 +157,8 @@ impl ApiKey {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
-    /// The version of the response header. ApiVersions always answers with version 0, because the client does not know
-    /// yet what the broker speaks (KIP-511).
+    /// The version of the response header. ApiVersions always uses version 0, because the client does not yet know
+    /// which versions the broker supports (KIP-511).
     #[must_use]
     pub const fn response_header_version(self, version: i16) -> i16 {
         match self {

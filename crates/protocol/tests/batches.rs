@@ -1,4 +1,4 @@
-//! Stories about record batches: those of real clients, those that a leader must refuse, and those made to harm.
+//! Tests of record batches: those of real clients, invalid ones and malicious ones.
 
 use std::io::Write as _;
 
@@ -7,9 +7,9 @@ use expect_test::{Expect, expect};
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
 use vltava_protocol::batch::{
-    BatchBuilder, BatchError, BatchHeader, CompressionPolicy, ControlKind, HEADER_SIZE, MAX_DECOMPRESSED_BYTES,
-    MAX_UNFOLDED_BYTES, Origin, Record, TimestampType, ValidationRules, batches, empty_batch, records, stamp, validate,
-    validate_if_cheap, validate_produce_format, without_empty_batches,
+    BatchBuilder, BatchError, BatchHeader, CompressionPolicy, ControlKind, HEADER_SIZE,
+    MAX_BUFFERED_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES, Origin, Record, TimestampType, ValidationRules, batches,
+    empty_batch, records, stamp, validate, validate_if_cheap, validate_produce_format, without_empty_batches,
 };
 use vltava_protocol::compression::Compression;
 use vltava_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
@@ -56,7 +56,7 @@ fn batches_of_real_clients_read_the_same_in_every_codec() {
     for (name, batch) in captured() {
         let header = BatchHeader::parse(&batch).expect("a header");
         assert_eq!(header.compression().expect("a codec").name(), name.rsplit(' ').next().expect("a codec"), "{name}");
-        let mut told = String::new();
+        let mut output = String::new();
         for record in read(&batch) {
             let headers: Vec<_> = record
                 .headers
@@ -64,7 +64,7 @@ fn batches_of_real_clients_read_the_same_in_every_codec() {
                 .map(|header| format!("{}={}", text(Some(&header.key)), text(header.value.as_ref())))
                 .collect();
             let value = text(record.value.as_ref());
-            told += &format!(
+            output += &format!(
                 "{} {} {} ..{} {headers:?}\n",
                 record.offset,
                 record.timestamp,
@@ -77,12 +77,12 @@ fn batches_of_real_clients_read_the_same_in_every_codec() {
             1 1700000000001 key-1 ..value 1 ["h=1", "h=null"]
             2 1700000000002 key-2 ..value 2 []
         "#]]
-        .assert_eq(&told);
+        .assert_eq(&output);
     }
 }
 
 #[test]
-fn batches_of_real_clients_are_appended_as_they_came() {
+fn batches_of_real_clients_are_appended_unchanged() {
     for (name, batch) in captured() {
         let format = validate_produce_format(9, &batch).expect(name);
         let mut validated = validate(&format, &rules()).expect(name);
@@ -98,7 +98,7 @@ fn batches_of_real_clients_are_appended_as_they_came() {
 }
 
 #[test]
-fn an_idempotent_producer_s_batch_says_so() {
+fn an_idempotent_producers_batch_has_its_producer_fields() {
     let (_, batch) = captured().into_iter().find(|(name, _)| *name == "librdkafka none").expect("captured");
     let header = BatchHeader::parse(&batch).expect("a header");
     assert_eq!((header.producer_id, header.producer_epoch), (ProducerId(4000), ProducerEpoch(0)));
@@ -107,7 +107,7 @@ fn an_idempotent_producer_s_batch_says_so() {
 }
 
 #[test]
-fn log_append_time_replaces_timestamps_and_the_crc_follows() {
+fn log_append_time_replaces_timestamps_and_updates_the_crc() {
     for (name, batch) in captured() {
         let rules = ValidationRules { timestamp_type: TimestampType::LogAppendTime, ..rules() };
         let appended = validate(&batch, &rules).expect(name).to_bytes().freeze();
@@ -121,7 +121,7 @@ fn log_append_time_replaces_timestamps_and_the_crc_follows() {
 }
 
 #[test]
-fn a_topic_s_own_codec_compresses_anew_and_keeps_the_records() {
+fn a_topics_codec_recompresses_and_keeps_the_records() {
     for (name, batch) in captured() {
         for codec in CODECS {
             let rules = ValidationRules { compression: CompressionPolicy::Codec { codec, level: None }, ..rules() };
@@ -135,13 +135,13 @@ fn a_topic_s_own_codec_compresses_anew_and_keeps_the_records() {
 }
 
 #[test]
-fn every_flipped_bit_is_found() {
+fn every_flipped_bit_is_detected() {
     for (name, batch) in captured() {
         // What the CRC does not cover is checked by value.
         for position in (0..8).chain(17..batch.len()) {
-            let mut damaged = BytesMut::from(&batch[..]);
-            damaged[position] ^= 0x10;
-            assert!(validate(&damaged.freeze(), &rules()).is_err(), "{name} at {position}");
+            let mut corrupt = BytesMut::from(&batch[..]);
+            corrupt[position] ^= 0x10;
+            assert!(validate(&corrupt.freeze(), &rules()).is_err(), "{name} at {position}");
         }
     }
 }
@@ -154,7 +154,7 @@ fn batch_of(builder: BatchBuilder, keys: &[Option<&str>]) -> Bytes {
     builder.build()
 }
 
-/// Overwrites bytes of the header and sets the CRC that belongs to them.
+/// Overwrites bytes of the header and updates the CRC.
 fn patched(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     let mut patched = BytesMut::from(&batch[..]);
     patched[at..at + bytes.len()].copy_from_slice(bytes);
@@ -163,14 +163,14 @@ fn patched(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
 }
 
 fn check(batch: &Bytes, rules: &ValidationRules, expected: Expect) {
-    let told = match validate_produce_format(9, batch).and_then(|batch| validate(&batch, rules)) {
+    let output = match validate_produce_format(9, batch).and_then(|batch| validate(&batch, rules)) {
         Ok(_) => "ok".to_owned(),
         Err(error) => {
             let records: Vec<_> = error.record_errors().iter().map(|record| record.batch_index).collect();
             format!("{}: {error} {records:?}", error.error_code())
         }
     };
-    expected.assert_eq(&told);
+    expected.assert_eq(&output);
 }
 
 #[test]
@@ -217,9 +217,7 @@ fn a_leader_refuses_what_kafka_refuses() {
     check(
         &patched(&patched(&plain, 57, &3i32.to_be_bytes()), 23, &2i32.to_be_bytes()),
         &rules(),
-        expect![
-            "INVALID_RECORD: Invalid record in the batch: 3 records are announced, and the batch has more bytes than they need []"
-        ],
+        expect!["INVALID_RECORD: Invalid record in the batch: the batch has trailing bytes after its 3 records []"],
     );
     check(
         &patched(&plain, 57, &0i32.to_be_bytes()),
@@ -277,10 +275,10 @@ fn a_leader_refuses_what_kafka_refuses() {
         &rules(),
         expect!["CORRUPT_MESSAGE: Record is corrupt: batch length 3 is too small for a batch []"],
     );
-    let mut damaged = BytesMut::from(&plain[..]);
-    damaged[70] ^= 1;
-    let told = validate(&damaged.freeze(), &rules()).expect_err("a wrong crc").error_code();
-    assert_eq!(told, vltava_types::ErrorCode::CorruptMessage);
+    let mut corrupt = BytesMut::from(&plain[..]);
+    corrupt[70] ^= 1;
+    let output = validate(&corrupt.freeze(), &rules()).expect_err("a wrong crc").error_code();
+    assert_eq!(output, vltava_types::ErrorCode::CorruptMessage);
 }
 
 #[test]
@@ -302,9 +300,9 @@ fn zstd_needs_produce_7_and_control_records_a_coordinator() {
 }
 
 #[test]
-fn a_compacted_topic_takes_no_batch_that_compaction_could_not_read() {
+fn a_compacted_topic_rejects_a_batch_too_large_to_compact() {
     let mut builder = BatchBuilder::new().compression(Compression::Zstd);
-    let value = vec![0; MAX_UNFOLDED_BYTES / 4];
+    let value = vec![0; MAX_BUFFERED_DECOMPRESSED_BYTES / 4];
     (0..4).for_each(|_| builder.append(NOW, Some(b"key"), Some(&value), &[]));
     let batch = builder.build();
     check(&batch, &rules(), expect!["ok"]);
@@ -420,12 +418,12 @@ fn a_bomb_is_read_in_bounded_memory() {
     builder.append(NOW, None, Some(&zeros), &[]);
     let bomb = builder.build();
     assert!(bomb.len() < 64 * 1024);
-    validate(&bomb, &rules()).expect("large, but sound");
-    assert!(records(&bomb, 1 << 20).is_err(), "a reader says how much it will hold");
+    validate(&bomb, &rules()).expect("large but valid");
+    assert!(records(&bomb, 1 << 20).is_err(), "a reader enforces its own limit");
 }
 
 #[test]
-fn a_walk_ends_where_the_buffer_cuts_a_batch() {
+fn iteration_ends_at_an_incomplete_batch() {
     let one = batch_of(BatchBuilder::new(), &[Some("a")]);
     let two = batch_of(BatchBuilder::new().base_offset(Offset(1)), &[Some("b"), Some("c")]);
     let both = [&one[..], &two[..]].concat();
@@ -464,7 +462,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn what_is_built_reads_back(
+    fn built_batches_round_trip(
         made in proptest::collection::vec(any_record(), 1..20),
         codec in 0usize..5,
         base_offset in 0i64..i64::MAX / 2,
@@ -476,7 +474,7 @@ proptest! {
         }
         let batch = builder.build();
         let view = batches(&batch).next().expect("a batch").expect("whole");
-        view.verify_crc().expect("a sound crc");
+        view.verify_crc().expect("a valid crc");
         prop_assert_eq!(&view.header.to_bytes()[..], &batch[..HEADER_SIZE]);
         let read = read(&batch);
         prop_assert_eq!(read.len(), made.len());
@@ -492,7 +490,7 @@ proptest! {
         let coordinator = ValidationRules {
             origin: Origin::Coordinator, timestamp_after_max_ms: i64::MAX, ..rules()
         };
-        let validated = validate(&batch, &coordinator).expect("a sound batch");
+        let validated = validate(&batch, &coordinator).expect("a valid batch");
         let newest = made.iter().map(|record| record.0).max().expect("a record");
         prop_assert_eq!(validated.header.max_timestamp.0, newest);
         let at = validated.max_timestamp_offset_delta as usize;
@@ -514,7 +512,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bodies_with_a_sound_crc_never_panic(
+    fn random_bodies_with_a_valid_crc_never_panic(
         body in proptest::collection::vec(any::<u8>(), 0..300),
         attributes in 0i16..64,
         count in -2i32..40,
@@ -538,14 +536,14 @@ proptest! {
         which in 0usize..10, position in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>(),
     ) {
         let (_, batch) = captured().swap_remove(which);
-        let mut damaged = BytesMut::from(&batch[..]);
-        let position = position.index(damaged.len());
-        damaged[position] = byte;
-        stamp::set_crc(&mut damaged);
-        let damaged = damaged.freeze();
-        let _ = validate(&damaged, &rules());
-        let _ = records(&damaged, 1 << 20).map(|records| records.count());
-        let cut = damaged.slice(..cut.index(damaged.len()));
+        let mut corrupt = BytesMut::from(&batch[..]);
+        let position = position.index(corrupt.len());
+        corrupt[position] = byte;
+        stamp::set_crc(&mut corrupt);
+        let corrupt = corrupt.freeze();
+        let _ = validate(&corrupt, &rules());
+        let _ = records(&corrupt, 1 << 20).map(|records| records.count());
+        let cut = corrupt.slice(..cut.index(corrupt.len()));
         let _ = validate(&cut, &rules());
         let _ = records(&cut, 1 << 20).map(|records| records.count());
     }

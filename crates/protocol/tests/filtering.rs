@@ -60,7 +60,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_kept_is_as_it_was(
+    fn retained_records_are_unchanged(
         contents in prop::collection::vec(written(), 1..20),
         codec in prop::sample::select(&CODECS),
         append_time in any::<bool>(),
@@ -93,7 +93,7 @@ proptest! {
             if expected.len() == before.len() && !with_horizon {
                 prop_assert_eq!(&filtered, &batch);
             }
-            // A second pass keeps the horizon, and nothing changes if nothing goes.
+            // A second pass keeps the horizon, and changes nothing if it removes nothing.
             let again = retain_records(&filtered, 1 << 20, |_| true).expect("readable").into_batch(None);
             prop_assert_eq!(&again, &filtered);
         }

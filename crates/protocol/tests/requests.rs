@@ -1,4 +1,4 @@
-//! Stories about frames: what is answered, what closes the connection, and what hostile bytes can do (nothing).
+//! Tests of request frames: which are served, which close the connection, and that malicious bytes are harmless.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use expect_test::expect;
@@ -94,7 +94,7 @@ fn the_table_agrees_with_the_schemas() {
 
 #[test]
 fn advertised_ranges_are_those_of_kafka_4_3() {
-    let told: String = ApiKey::ALL
+    let shown: String = ApiKey::ALL
         .iter()
         .map(|api| {
             let versions = api.advertised_versions();
@@ -164,7 +164,7 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         80 AddRaftVoter 0-1
         81 RemoveRaftVoter 0-0
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&shown);
 }
 
 #[test]
@@ -181,12 +181,12 @@ fn a_request_round_trips_at_every_version() {
                     continue;
                 };
                 let frame = buffer.freeze().slice(4..);
-                let Incoming::Request { header, body } = read_header(frame).expect("a sound header") else {
+                let Incoming::Request { header, body } = read_header(frame).expect("a valid header") else {
                     panic!("a supported version");
                 };
                 assert_eq!((header.api, header.version, header.correlation_id), (api, version, 5));
                 assert_eq!(header.client_id.as_deref(), Some("me"));
-                decode_body::<R>(&header, body).expect("a sound body");
+                decode_body::<R>(&header, body).expect("a valid body");
             }
         });
     }
@@ -194,24 +194,24 @@ fn a_request_round_trips_at_every_version() {
 
 #[test]
 fn headers_that_cannot_be_served() {
-    let told = |frame| match read_header(frame) {
+    let shown = |frame| match read_header(frame) {
         Ok(Incoming::ApiVersionsTooNew { correlation_id }) => format!("too new {correlation_id}"),
         Ok(Incoming::NotBuilt { api_key, .. }) => format!("not built {api_key}"),
         Ok(Incoming::Request { header, .. }) => format!("{:?} {}", header.api, header.version),
         Err(error) => error.to_string(),
     };
-    assert_eq!(told(frame(18, 9, true, &[])), "too new 77");
-    assert_eq!(told(frame(18, -1, false, &[])), "too new 77");
-    assert_eq!(told(frame(3, 99, true, &[])), "version 99 of Metadata is not supported");
-    assert_eq!(told(frame(0, 2, false, &[])), "version 2 of Produce is not supported");
-    assert_eq!(told(frame(88, 0, true, &[])), "not built 88");
-    assert_eq!(told(frame(88, 9, true, &[])), "unknown or unsupported api key 88 (version 9)");
-    assert_eq!(told(frame(4, 0, false, &[])), "unknown or unsupported api key 4 (version 0)");
-    assert_eq!(told(frame(-7, 0, false, &[])), "unknown or unsupported api key -7 (version 0)");
-    assert_eq!(told(frame(3, 1, false, &[])), "Metadata 1");
-    assert!(told(Bytes::from_static(&[0, 3])).starts_with("malformed request header"));
+    assert_eq!(shown(frame(18, 9, true, &[])), "too new 77");
+    assert_eq!(shown(frame(18, -1, false, &[])), "too new 77");
+    assert_eq!(shown(frame(3, 99, true, &[])), "version 99 of Metadata is not supported");
+    assert_eq!(shown(frame(0, 2, false, &[])), "version 2 of Produce is not supported");
+    assert_eq!(shown(frame(88, 0, true, &[])), "not built 88");
+    assert_eq!(shown(frame(88, 9, true, &[])), "unknown or unsupported api key 88 (version 9)");
+    assert_eq!(shown(frame(4, 0, false, &[])), "unknown or unsupported api key 4 (version 0)");
+    assert_eq!(shown(frame(-7, 0, false, &[])), "unknown or unsupported api key -7 (version 0)");
+    assert_eq!(shown(frame(3, 1, false, &[])), "Metadata 1");
+    assert!(shown(Bytes::from_static(&[0, 3])).starts_with("malformed request header"));
     let large = frame(3, 1, false, &vec![0; 17 << 20]);
-    assert!(told(large).starts_with("Metadata request of"));
+    assert!(shown(large).starts_with("Metadata request of"));
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn hostile_array_lengths_are_refused_in_every_request() {
     for &api in ApiKey::ALL {
         for version in api.accepted_versions() {
             let flexible = api.is_flexible(version);
-            // Wherever an array may start, its length claims the most there is.
+            // Put the maximum length at every position where an array may start.
             for lead in 0..24 {
                 for claim in [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[0x7f, 0xff]] {
                     let mut body = vec![0; lead];

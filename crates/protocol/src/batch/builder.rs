@@ -132,7 +132,7 @@ impl BatchBuilder {
         self.put_record(offset_delta, timestamp, key, value, headers.iter().copied());
     }
 
-    /// Adds a record with headers as [`super::records`] gives them.
+    /// Adds a record with headers in the form that [`super::records`] returns.
     pub fn append_record(
         &mut self,
         timestamp: TimestampMs,
@@ -147,7 +147,7 @@ impl BatchBuilder {
 
     /// Adds a control record, such as a transaction marker.
     pub fn append_control(&mut self, timestamp: TimestampMs, kind: ControlKind, value: &[u8]) {
-        assert!(self.is_control, "control records stand in control batches only");
+        assert!(self.is_control, "a control record needs a control batch");
         self.append(timestamp, Some(&kind.to_key()), Some(value), &[]);
     }
 
@@ -167,7 +167,7 @@ impl BatchBuilder {
         HEADER_SIZE + self.body.len()
     }
 
-    /// What a record would add, at most.
+    /// An upper bound on the encoded size of a record.
     #[must_use]
     pub fn record_size_bound(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[(&[u8], Option<&[u8]>)]) -> usize {
         let length = |bytes: Option<&[u8]>| 5 + bytes.map_or(0, <[u8]>::len);

@@ -1,7 +1,7 @@
-//! A batch without some of its records, as log compaction writes it.
+//! Removes records from a batch, for log compaction.
 //!
-//! What stays keeps its offset, its timestamp and its bytes; the batch keeps its range of offsets, its producer and its
-//! sequences, so that followers, consumers and producer states see gaps and nothing else (KIP-98, KIP-534).
+//! Retained records keep their offsets, timestamps and bytes. The batch keeps its offset range, producer and sequences.
+//! Followers, consumers and producer state therefore see only gaps in the offsets (KIP-98, KIP-534).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use vltava_types::TimestampMs;
@@ -12,26 +12,26 @@ use super::records::{Record, RecordError, get_varint, get_varlong, known_compres
 use super::stamp;
 use crate::compression::Compression;
 
-/// What is left of a batch; see [`retain_records`].
+/// The records of a batch that [`retain_records`] kept.
 #[derive(Debug)]
 pub struct RetainedRecords {
     batch: Bytes,
     header: BatchHeader,
     kept: Vec<KeptRecord>,
-    /// Whether all records are.
-    is_whole: bool,
+    /// Whether every record was kept.
+    keeps_all: bool,
     has_tombstones: bool,
 }
 
-/// A record as it stands in the (uncompressed) batch, its length included.
+/// A record's uncompressed bytes, including its length prefix.
 #[derive(Debug)]
 struct KeptRecord {
     bytes: Bytes,
     timestamp: TimestampMs,
 }
 
-/// Asks of each record of one whole batch whether to keep it. The batch is decompressed into at most `max_uncompressed`
-/// bytes; its CRC is the caller's business.
+/// Applies a filter to each record of one complete batch. The batch is decompressed into at most `max_uncompressed`
+/// bytes. The caller must check the CRC.
 pub fn retain_records(
     batch: &Bytes,
     max_uncompressed: usize,
@@ -45,13 +45,13 @@ pub fn retain_records(
         usize::try_from(header.record_count).map_err(|_| RecordError::NegativeCount { count: header.record_count })?;
     let compression = known_compression(&header)?;
     let body = batch.slice(HEADER_SIZE..header.size());
-    // The batch that is left when all records are gone has no body, whatever its codec.
+    // A batch without records has no body, whatever its codec.
     let mut rest = if count == 0 { body } else { compression.decompress(&body, max_uncompressed)? };
     let mut retained = RetainedRecords {
         batch: batch.slice(..header.size()),
         header,
         kept: Vec::new(),
-        is_whole: true,
+        keeps_all: true,
         has_tombstones: false,
     };
     for index in 0..count {
@@ -62,7 +62,7 @@ pub fn retain_records(
             let bytes = before.slice(..before.len() - rest.len());
             retained.kept.push(KeptRecord { bytes, timestamp: record.timestamp });
         } else {
-            retained.is_whole = false;
+            retained.keeps_all = false;
         }
     }
     if rest.has_remaining() {
@@ -72,7 +72,7 @@ pub fn retain_records(
 }
 
 impl RetainedRecords {
-    /// Whether no record is left (or there never was one).
+    /// Whether no record was kept, or the batch had none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.kept.is_empty()
@@ -89,22 +89,24 @@ impl RetainedRecords {
         self.kept.len()
     }
 
-    /// The batch of what is kept: the very bytes that were given if that is everything. `delete_horizon` is when its
-    /// tombstones, or its marker, may go; it takes the place of the base timestamp, so that the records' timestamps are
-    /// then written as differences to it. `None` leaves a horizon that the batch has.
+    /// Builds the batch of the retained records. Returns the original bytes if nothing changes.
     ///
-    /// Asserts that something is kept: see [`empty_batch`] for nothing.
+    /// `delete_horizon` is the time after which the batch's tombstones or marker may be removed. It replaces the base
+    /// timestamp, so the records' timestamp deltas are rewritten relative to it. `None` keeps any existing horizon.
+    ///
+    /// # Panics
+    /// If no record was kept. Use [`empty_batch`] for that case.
     #[must_use]
     pub fn into_batch(self, delete_horizon: Option<TimestampMs>) -> Bytes {
-        assert!(!self.is_empty(), "a batch without records is written by its header alone");
-        if self.is_whole && delete_horizon.is_none() {
+        assert!(!self.is_empty(), "use empty_batch for a batch without records");
+        if self.keeps_all && delete_horizon.is_none() {
             return self.batch;
         }
         let mut header = self.header;
         let mut body = BytesMut::new();
         for record in &self.kept {
             match delete_horizon {
-                // Where the broker gave the timestamps, they stand in the header alone.
+                // With LogAppendTime only the header's timestamp counts, so the deltas need no rewrite.
                 Some(horizon) if header.timestamp_type() == TimestampType::CreateTime => {
                     put_with_timestamp_delta(&mut body, &record.bytes, record.timestamp.0.wrapping_sub(horizon.0));
                 }
@@ -117,7 +119,7 @@ impl RetainedRecords {
             codec => Bytes::from(codec.compress(None, &body)),
         };
         header.length = i32::try_from(HEADER_SIZE - LOG_OVERHEAD + body.len()).expect("a batch stays far below 2 GiB");
-        header.record_count = i32::try_from(self.kept.len()).expect("no more than there were");
+        header.record_count = i32::try_from(self.kept.len()).expect("at most the original record count");
         if header.timestamp_type() == TimestampType::CreateTime {
             let newest = self.kept.iter().map(|record| record.timestamp).max();
             header.max_timestamp = newest.expect("there is a record");
@@ -154,8 +156,8 @@ pub fn empty_batch(header: &BatchHeader) -> Bytes {
     batch.freeze()
 }
 
-/// Removes the batches without records from a run of whole batches. The last batch always stays: it tells a consumer
-/// where to continue. Copies only if there is something to remove.
+/// Removes the empty batches from a run of complete batches. The last batch always stays, because it gives a consumer
+/// its next offset. Copies only if there is something to remove.
 #[must_use]
 pub fn without_empty_batches(run: Bytes) -> Bytes {
     let kept = || {

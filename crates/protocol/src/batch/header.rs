@@ -7,7 +7,7 @@ use crate::compression::Compression;
 
 /// Bytes from the start of a batch to its first record.
 pub const HEADER_SIZE: usize = 61;
-/// The base offset and the length, which the length does not count.
+/// The size of the base offset and length fields, which the length excludes.
 pub const LOG_OVERHEAD: usize = 12;
 /// The record format.
 pub const MAGIC: i8 = 2;
@@ -50,7 +50,7 @@ pub struct BatchHeader {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(pub i16);
 
-/// Who gave a batch its timestamps.
+/// Whether the producer or the broker set a batch's timestamps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
     #[default]
@@ -61,25 +61,25 @@ pub enum TimestampType {
 /// Bytes that are not a batch of format 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The last batch continues beyond the end of the buffer (or file).
-    #[error("the batch needs {needed} bytes and {available} are there")]
+    /// The last batch extends beyond the end of the buffer or file.
+    #[error("the batch needs {needed} bytes, but only {available} are available")]
     Incomplete { needed: usize, available: usize },
     #[error("batch length {length} is too small for a batch")]
     TooSmall { length: i32 },
     #[error("record format {magic} is not supported")]
     UnsupportedMagic { magic: i8 },
-    #[error("crc is {computed:#010x}, and the batch says {stored:#010x}")]
+    #[error("computed crc {computed:#010x} does not match stored crc {stored:#010x}")]
     CorruptCrc { stored: u32, computed: u32 },
     #[error("last offset delta {last_offset_delta} is negative")]
     InvalidOffsets { last_offset_delta: i32 },
 }
 
 impl BatchHeader {
-    /// Reads the header at the start of `bytes`. Checks length and magic, but neither the CRC nor that the rest of the
-    /// batch is there.
+    /// Reads the header at the start of `bytes`. Checks the length and the magic, but not the CRC or that the batch is
+    /// complete.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         if bytes.len() < HEADER_SIZE {
-            // A message of format 0 or 1 may be shorter than our header: its magic decides first.
+            // Check the magic first, because a message of format 0 or 1 may be shorter than this header.
             if let Some(&magic) = bytes.get(MAGIC_AT)
                 && magic as i8 != MAGIC
             {
@@ -166,8 +166,8 @@ impl BatchHeader {
         self.attributes.is_control()
     }
 
-    /// When the first record was written, or the batch was appended. In a compacted batch that keeps its delete horizon in
-    /// place of that, when the last one was. `None` without a time.
+    /// The timestamp of the first record, or the append time. Falls back to the largest timestamp if a delete horizon
+    /// has replaced the base timestamp. `None` if the batch has no timestamp.
     #[must_use]
     pub fn first_timestamp(&self) -> Option<TimestampMs> {
         let has_base = self.timestamp_type() == TimestampType::CreateTime && self.delete_horizon().is_none();
@@ -175,7 +175,8 @@ impl BatchHeader {
         (timestamp >= TimestampMs(0)).then_some(timestamp)
     }
 
-    /// When a compacted batch's tombstones may go (KIP-534). The base timestamp holds it then.
+    /// The time after which a compacted batch's tombstones may be removed (KIP-534). It is stored in the base timestamp
+    /// field.
     #[must_use]
     pub const fn delete_horizon(&self) -> Option<TimestampMs> {
         if self.attributes.0 & DELETE_HORIZON != 0 { Some(self.base_timestamp) } else { None }
@@ -264,7 +265,7 @@ impl Attributes {
     }
 }
 
-/// One whole batch within a buffer.
+/// One complete batch within a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchView<'a> {
     pub header: BatchHeader,
@@ -275,7 +276,7 @@ pub struct BatchView<'a> {
 }
 
 impl BatchView<'_> {
-    /// Whether the batch is as its writer left it.
+    /// Checks the stored CRC against the batch's contents.
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let computed = compute_crc(self.bytes);
         if computed == self.header.crc || vltava_types::mutation::is_off("trap-26") {
@@ -307,7 +308,7 @@ pub struct Batches<'a> {
 }
 
 impl Batches<'_> {
-    /// Where the next batch starts: after an error, the end of the last whole batch.
+    /// The start of the next batch. After an error, this is the end of the last complete batch.
     #[must_use]
     pub const fn position(&self) -> usize {
         self.position

@@ -1,9 +1,10 @@
 //! Record batches of format 2, the only one that Kafka 4 writes: a header of 61 bytes, then records.
 //!
-//! A batch is kept as the producer sent it, from the request to the segment to the consumer. [`BatchHeader`] reads its
-//! header, [`batches`] walks a run of them, [`stamp`] patches what the leader decides, [`validate`] says whether a
-//! leader may append it, [`records`](records()) looks inside, [`BatchBuilder`] writes new ones for coordinators, and
-//! [`retain_records`] takes records out for compaction.
+//! A batch keeps the producer's bytes from the request to the segment to the consumer.
+//! - [`BatchHeader`] parses a header, and [`batches`] iterates over a run of batches.
+//! - [`validate`] checks whether a leader may append a batch, and [`stamp`] sets the fields that the leader assigns.
+//! - [`records`](records()) decodes the records, and [`retain_records`] filters them for compaction.
+//! - [`BatchBuilder`] writes new batches.
 
 mod builder;
 mod filter;
@@ -19,6 +20,9 @@ pub use header::{
 };
 pub use records::{ControlKind, Record, RecordError, RecordHeader, Records, records};
 pub use validate::{
-    CompressionPolicy, InvalidBatch, MAX_DECOMPRESSED_BYTES, MAX_UNFOLDED_BYTES, Origin, Rejection, ValidatedBatch,
-    ValidationRules, validate, validate_if_cheap, validate_produce_format,
+    CompressionPolicy, InvalidBatch, MAX_BUFFERED_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES, Origin, Rejection,
+    ValidatedBatch, ValidationRules, validate, validate_if_cheap, validate_produce_format,
 };
+
+#[allow(deprecated, reason = "keeps the alias at its released path")]
+pub use crate::compat::MAX_UNFOLDED_BYTES;

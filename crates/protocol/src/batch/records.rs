@@ -8,11 +8,12 @@ use vltava_types::{Offset, TimestampMs};
 use super::header::{BatchError, BatchHeader, HEADER_SIZE, TimestampType};
 use crate::compression::{Compression, DecompressError};
 
-/// A record with everything the batch says about it. Byte fields share the batch's (or the decompressed) memory.
+/// A decoded record with its absolute offset and timestamp. Byte fields share the memory of the batch or of its
+/// decompressed body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub offset: Offset,
-    /// When the producer made it, or when the leader appended it if the batch says so.
+    /// The producer's create time, or the leader's append time in a LogAppendTime batch.
     pub timestamp: TimestampMs,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
@@ -20,7 +21,7 @@ pub struct Record {
     pub headers: Vec<RecordHeader>,
 }
 
-/// A record's header. Kafka's keys are UTF-8, but nobody checks that.
+/// A record header. Kafka specifies UTF-8 keys, but this is not validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
     pub key: Bytes,
@@ -32,7 +33,7 @@ pub struct RecordHeader {
 pub enum ControlKind {
     Abort,
     Commit,
-    /// Others, of the Raft log, and those to come.
+    /// Any other type: those of Kafka's Raft log, and future ones.
     Other(i16),
 }
 
@@ -51,7 +52,7 @@ pub enum RecordError {
     TooLarge { limit: u64 },
     #[error("record {index} is malformed: {what}")]
     Malformed { index: usize, what: &'static str },
-    #[error("{count} records are announced, and the batch has more bytes than they need")]
+    #[error("the batch has trailing bytes after its {count} records")]
     TrailingBytes { count: i32 },
     #[error("record count {count} is negative")]
     NegativeCount { count: i32 },
@@ -81,8 +82,8 @@ impl ControlKind {
     }
 }
 
-/// Iterates over the records of one whole batch, which is decompressed into at most `max_uncompressed` bytes first. The
-/// CRC is the caller's business. Ends after the first error.
+/// Iterates over the records of one complete batch, which is first decompressed into at most `max_uncompressed` bytes.
+/// The caller must check the CRC. Ends after the first error.
 pub fn records(batch: &Bytes, max_uncompressed: usize) -> Result<Records, RecordError> {
     let header = BatchHeader::parse(batch)?;
     if batch.len() < header.size() {
@@ -215,7 +216,7 @@ const fn zigzag_64(raw: u64) -> i64 {
     (raw >> 1).cast_signed() ^ -((raw & 1).cast_signed())
 }
 
-/// What validation needs to know of a record.
+/// The fields of a record that validation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RecordShape {
     pub(super) offset_delta: i32,
@@ -223,17 +224,16 @@ pub(super) struct RecordShape {
     pub(super) has_key: bool,
 }
 
-/// Reads only the shapes of records, in memory that does not grow with the records: a batch may be far larger
-/// uncompressed than anyone should hold.
-pub(super) struct Skimmer<R> {
+/// Reads only the [`RecordShape`] of each record, in constant memory. A decompressed batch may be too large to hold.
+pub(super) struct ShapeReader<R> {
     reader: R,
-    /// Bytes taken so far, and the most that may be.
+    /// The bytes consumed so far, and their limit.
     taken: u64,
     limit: u64,
     index: usize,
 }
 
-impl<R: BufRead> Skimmer<R> {
+impl<R: BufRead> ShapeReader<R> {
     pub(super) const fn new(reader: R, limit: u64) -> Self {
         Self { reader, taken: 0, limit, index: 0 }
     }
@@ -284,7 +284,7 @@ impl<R: BufRead> Skimmer<R> {
         Ok(RecordShape { offset_delta, timestamp_delta, has_key })
     }
 
-    /// Skips bytes with their length before them; false for null.
+    /// Skips a length-prefixed byte field. Returns `false` if it is null.
     fn skip_nullable(&mut self, end: u64) -> io::Result<bool> {
         let length = self.varint()?;
         let Ok(length) = u64::try_from(length) else {

@@ -1,7 +1,7 @@
-//! What a leader writes into a batch that it appends, in place, and what a producer writes before it sends one again
-//! under another number. A follower writes nothing: it keeps the leader's bytes.
+//! Updates batch headers in place. A leader does so when it appends a batch, and a producer when it resends one with a
+//! new id, epoch or sequence. A follower keeps the leader's bytes unchanged.
 //!
-//! Every function expects a whole batch whose header has been parsed before.
+//! Every function expects a complete batch with a valid header.
 
 use vltava_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
@@ -20,7 +20,7 @@ pub fn set_partition_leader_epoch(batch: &mut [u8], leader_epoch: LeaderEpoch) {
     batch[LEADER_EPOCH_AT..LEADER_EPOCH_AT + 4].copy_from_slice(&leader_epoch.0.to_be_bytes());
 }
 
-/// Sets the batch's largest timestamp and who gave it, and the CRC, which covers both.
+/// Sets the largest timestamp and the timestamp type, and updates the CRC.
 pub fn set_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max_timestamp: TimestampMs) {
     let bits = i16::from_be_bytes([batch[ATTRIBUTES_AT], batch[ATTRIBUTES_AT + 1]]);
     let attributes = Attributes(bits).with_timestamp_type(timestamp_type);
@@ -29,7 +29,7 @@ pub fn set_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max_ti
     set_crc(batch);
 }
 
-/// Sets whose batch it is and its place among the producer's batches, and the CRC, which covers them.
+/// Sets the producer id, epoch and base sequence, and updates the CRC.
 pub fn set_producer(batch: &mut [u8], id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) {
     let fields = &mut batch[PRODUCER_AT..PRODUCER_AT + 14];
     fields[..8].copy_from_slice(&id.0.to_be_bytes());
@@ -38,13 +38,13 @@ pub fn set_producer(batch: &mut [u8], id: ProducerId, epoch: ProducerEpoch, base
     set_crc(batch);
 }
 
-/// Computes the CRC anew.
+/// Recomputes the CRC.
 pub fn set_crc(batch: &mut [u8]) {
     let crc = compute_crc(batch);
     batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Replaces the header, then sets the CRC of the whole.
+/// Replaces the header and updates the CRC.
 pub(super) fn set_header(batch: &mut [u8], header: &BatchHeader) {
     batch[..HEADER_SIZE].copy_from_slice(&header.to_bytes());
     set_crc(batch);

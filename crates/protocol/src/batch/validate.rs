@@ -1,12 +1,12 @@
-//! Whether a leader may append a produced batch: the checks of Kafka's `LogValidator`, as pure functions.
+//! Checks whether a leader may append a produced batch: Kafka's `LogValidator` as pure functions.
 //!
-//! Every record is looked at, but none is kept: a compressed batch is read in memory that does not grow with it.
+//! Every record is checked but none is kept, so validating a compressed batch takes constant memory.
 
 use bytes::{Bytes, BytesMut};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::header::{ATTRIBUTES_AT, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType, batches};
-use super::records::{RecordError, Skimmer, known_compression};
+use super::records::{RecordError, ShapeReader, known_compression};
 use crate::compression::{Compression, Framing};
 
 /// The largest decompressed size of a produced batch, unless `max.message.bytes` is larger.
@@ -15,12 +15,13 @@ pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 const CHEAP_DECOMPRESSION_BYTES: usize = 1 << 20;
 /// The most that [`validate_if_cheap`] compresses with the topic's codec, which is far slower at high levels.
 const CHEAP_COMPRESSION_BYTES: usize = 64 << 10;
-/// A batch that must be compressed anew is held in memory, and so is one that compaction reads: those may unfold to less.
-pub const MAX_UNFOLDED_BYTES: usize = 128 << 20;
-/// How many bad records of one batch are listed.
+/// The stricter limit on the decompressed size of a batch that is recompressed or compacted. Both hold the whole
+/// batch in memory.
+pub const MAX_BUFFERED_DECOMPRESSED_BYTES: usize = 128 << 20;
+/// The most invalid records that are reported for one batch.
 const MAX_LISTED_RECORDS: usize = 100;
 
-/// What a partition asks of the batches appended to it.
+/// A partition's requirements for appended batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidationRules {
     pub origin: Origin,
@@ -49,7 +50,7 @@ impl ValidationRules {
     }
 }
 
-/// Who appends.
+/// The source of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A Produce request.
@@ -84,6 +85,7 @@ pub enum InvalidBatch {
         "The record batch size in the append is {size} bytes which exceeds the maximum configured value of {maximum}."
     )]
     TooLarge { size: usize, maximum: usize },
+    /// The decompressed records exceed `maximum` bytes.
     #[error("The records of a batch must not exceed {maximum} bytes without compression.")]
     UnfoldsTooFar { maximum: u64 },
     #[error("The baseOffset of the record batch in the append should be 0, but it is {base_offset}")]
@@ -104,7 +106,7 @@ pub enum InvalidBatch {
     InvalidRecords { records: Vec<Rejection> },
 }
 
-/// A record that a batch was refused for, as in Produce's `record_errors`.
+/// An invalid record, as reported in Produce's `record_errors`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     /// The record's index in the batch.
@@ -127,13 +129,13 @@ impl InvalidBatch {
             | Self::InvalidRecords { .. } => ErrorCode::InvalidRecord,
             Self::ZstdTooEarly { .. } => ErrorCode::UnsupportedCompressionType,
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
-            // Producers send it again in parts.
+            // On this error, producers split the batch and retry.
             Self::TooLarge { .. } | Self::UnfoldsTooFar { .. } => ErrorCode::MessageTooLarge,
             Self::InvalidTimestamps { .. } => ErrorCode::InvalidTimestamp,
         }
     }
 
-    /// The records at fault, where single ones are.
+    /// The invalid records, if the error concerns individual records.
     #[must_use]
     pub fn record_errors(&self) -> &[Rejection] {
         match self {
@@ -167,11 +169,12 @@ pub fn validate_produce_format(version: i16, records: &Bytes) -> Result<Bytes, I
     found.map(|size| records.slice(..size)).ok_or(InvalidBatch::NotOneBatch { version })
 }
 
-/// A batch that may be appended, with what the leader writes into it. The body is still the producer's bytes, unless the
-/// topic's compression differs.
+/// A batch that may be appended, with the header fields that the leader sets. The body is still the producer's bytes,
+/// unless the topic's compression differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidatedBatch {
-    /// Complete: CRC, timestamps and, after [`ValidatedBatch::stamp`], the offset and epoch are those to be written.
+    /// The header to write. [`ValidatedBatch::stamp`] sets its base offset and leader epoch; all other fields are
+    /// final.
     pub header: BatchHeader,
     /// The records, after the header.
     pub body: Bytes,
@@ -180,7 +183,7 @@ pub struct ValidatedBatch {
 }
 
 impl ValidatedBatch {
-    /// Sets what only the appending leader knows. The CRC covers neither.
+    /// Sets the base offset and the leader epoch. The CRC covers neither.
     pub const fn stamp(&mut self, base_offset: Offset, leader_epoch: LeaderEpoch) {
         self.header.base_offset = base_offset;
         self.header.partition_leader_epoch = leader_epoch;
@@ -203,12 +206,12 @@ impl ValidatedBatch {
     }
 }
 
-/// Checks one whole batch by `rules` and says what to append.
+/// Checks one complete batch against `rules`, and returns the batch to append.
 pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch, InvalidBatch> {
     let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
-    // A batch that compaction cannot read would keep it from the whole partition, for ever.
+    // A batch that is too large for the cleaner would block compaction of its partition permanently.
     let max_decompressed_bytes = if rules.is_compacted || rules.recompresses(&header) {
-        MAX_UNFOLDED_BYTES
+        MAX_BUFFERED_DECOMPRESSED_BYTES
     } else {
         MAX_DECOMPRESSED_BYTES.max(rules.max_message_bytes)
     };
@@ -272,7 +275,7 @@ fn validate_within(
         TimestampType::LogAppendTime => (TimestampType::LogAppendTime, rules.now),
     };
     if rules.timestamp_type == TimestampType::LogAppendTime {
-        // All records share the timestamp; the last of them stands for all, as in Kafka's index.
+        // All records have the same timestamp. Use the last offset, as Kafka's index does.
         validated.max_timestamp_offset_delta = header.last_offset_delta;
     }
     let mut changed = false;
@@ -287,7 +290,7 @@ fn validate_within(
     };
     if codec != compression || framing == Framing::NeedsRewrite {
         let records = compression
-            .decompress(&validated.body, MAX_UNFOLDED_BYTES)
+            .decompress(&validated.body, MAX_BUFFERED_DECOMPRESSED_BYTES)
             .map_err(|error| InvalidBatch::InvalidRecord(error.into()))?;
         validated.body = match codec {
             Compression::None => records,
@@ -340,12 +343,12 @@ fn check_records(
     reader: impl std::io::BufRead,
     max_bytes: usize,
 ) -> Result<Newest, InvalidBatch> {
-    let mut skimmer = Skimmer::new(reader, max_bytes as u64);
+    let mut shapes = ShapeReader::new(reader, max_bytes as u64);
     let mut newest = Newest { timestamp: TimestampMs::NONE, offset_delta: 0 };
     let mut without_key = Vec::new();
     let mut out_of_time = Vec::new();
     for index in 0..header.record_count {
-        let record = skimmer.next().map_err(|error| match error {
+        let record = shapes.next().map_err(|error| match error {
             RecordError::TooLarge { limit } => InvalidBatch::UnfoldsTooFar { maximum: limit },
             error => InvalidBatch::InvalidRecord(error),
         })?;
@@ -367,7 +370,7 @@ fn check_records(
             reject(&mut out_of_time, index, message);
         }
     }
-    skimmer.finish(header.record_count).map_err(InvalidBatch::InvalidRecord)?;
+    shapes.finish(header.record_count).map_err(InvalidBatch::InvalidRecord)?;
     if !out_of_time.is_empty() {
         return Err(InvalidBatch::InvalidTimestamps { records: out_of_time });
     }

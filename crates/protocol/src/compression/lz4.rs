@@ -17,14 +17,14 @@ pub(super) const CONTENT_CHECKSUM: u8 = 0x04;
 pub(super) const BLOCK_LENGTH_MASK: u32 = 0x7fff_ffff;
 const VERSION_1: u8 = 0x40;
 
-/// A block is first given this many times its compressed size, and as much more each time that it does not fit.
+/// A block's buffer starts at this multiple of its compressed size, and grows by this factor until the block fits.
 const GROWTH: usize = 4;
 
 pub(super) struct Reader<'a> {
     input: &'a [u8],
     flags: u8,
     max_block_bytes: usize,
-    /// What the header's content size still promises.
+    /// The bytes still expected according to the header's content size.
     promised_bytes: Option<u64>,
     hasher: XxHash32,
     buffer: Vec<u8>,
@@ -158,14 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn no_damaged_frame_is_accepted_that_the_library_refuses() {
+    fn no_corrupt_frame_is_accepted_that_the_library_refuses() {
         for options in 0..8 {
-            let sound = frame(&b"abcdefgh".repeat(40), BlockSize::Max64KB, options);
-            for bit in 0..sound.len() * 8 {
-                let mut damaged = sound.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                if let Some(data) = Reader::new(&damaged).and_then(read) {
-                    assert_eq!(read(FrameDecoder::new(&damaged[..])), Some(data), "options {options}, bit {bit}");
+            let valid = frame(&b"abcdefgh".repeat(40), BlockSize::Max64KB, options);
+            for bit in 0..valid.len() * 8 {
+                let mut corrupt = valid.clone();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                if let Some(data) = Reader::new(&corrupt).and_then(read) {
+                    assert_eq!(read(FrameDecoder::new(&corrupt[..])), Some(data), "options {options}, bit {bit}");
                 }
             }
         }

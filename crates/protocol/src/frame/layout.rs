@@ -1,6 +1,6 @@
-//! Where each request has its arrays and strings, after Kafka's message schemas.
+//! The positions of arrays and strings in each request, according to Kafka's message schemas.
 //!
-//! The generated decoders allocate as they read and cannot be given a total. These layouts let a request be measured
+//! The generated decoders allocate as they read and accept no overall limit. These layouts let a request be measured
 //! first. They omit tagged fields, which carry their own lengths; no known tagged field of a request holds an array.
 
 use crate::versions::ApiKey;
