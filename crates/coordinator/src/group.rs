@@ -1,13 +1,16 @@
 //! The group coordinator: both group protocols and committed offsets, over one partition of `__consumer_offsets`.
 //!
-//! Two kinds of state stand side by side. [`Replicated`] is what the log says: each group's last stored generation and
-//! all committed offsets; replay alone changes it. The live groups (`classic`) are volatile: who has joined, who waits
-//! for an answer, whose session runs until when. A live group is built from the stored generation when the log has been
-//! loaded, and a generation becomes stored when its leader's assignment does, before any member learns of it.
+//! It has two kinds of state:
+//! - [`Replicated`] holds each classic group's last stored generation and all committed offsets. Only replay changes
+//!   it.
+//! - The live classic groups are volatile: their joined members, pending requests and session timers. They are rebuilt
+//!   from the stored generations after loading.
 //!
-//! One file per concern: `rebalance` holds JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers,
-//! `offsets` the offsets, `offset_expiry` their retention, `admin` describing, listing and deleting, `consumer` the groups of
-//! KIP-848.
+//! A generation is stored together with its leader's assignment, before any member receives that assignment.
+//!
+//! `rebalance` handles JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers. `offsets` commits and fetches
+//! offsets, and `offset_expiry` expires them. `admin` describes, lists and deletes groups. `consumer` implements the
+//! groups of KIP-848.
 
 mod admin;
 mod classic;
@@ -54,7 +57,7 @@ pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
 pub use service::{GroupService, ServiceCompletion, ServiceEvent, ServiceResponse};
 use timers::{Timer, Timers};
 
-/// The settings of Kafka's that govern classic groups and their offsets.
+/// The broker settings for classic groups and their offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`
@@ -87,25 +90,25 @@ impl Default for GroupConfig {
     }
 }
 
-/// Who sent a request, and in which version of its API.
+/// The sender of a request, and its API version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     pub version: i16,
     pub client_id: String,
-    /// As Kafka shows it: a slash and the address.
+    /// In Kafka's format: a slash and the address.
     pub client_host: String,
 }
 
-/// Whether a topic of this name and identity still exists; the identity is zero where it was never recorded.
+/// Whether a topic with this name and id still exists. The id is zero if it was never recorded.
 pub type TopicExists = Arc<dyn Fn(&str, TopicId) -> bool + Send + Sync>;
 
-/// What happens to the groups of one partition.
+/// An input of the group coordinator.
 pub enum GroupEvent {
     JoinGroup {
         token: Token,
         caller: Caller,
         request: JoinGroupRequest,
-        /// Random; becomes the end of the member's id if it has none yet.
+        /// A random UUID that ends the member id, if the member has none yet.
         new_member: Uuid,
     },
     SyncGroup {
@@ -148,19 +151,19 @@ pub enum GroupEvent {
         token: Token,
         group_ids: Vec<String>,
     },
-    /// What is committed, for whoever watches how far groups are behind.
+    /// Lists the committed offsets, for the consumer lag metrics.
     CommittedOffsets {
         token: Token,
-        /// Groups come whole, in the order of their names, until so many offsets are told.
+        /// The most offsets to return. Groups are returned in name order, and never in part.
         limit: usize,
     },
-    /// Topics were deleted: their offsets go.
+    /// Topics were deleted, so their offsets must be deleted too.
     TopicsDeleted {
         exists: TopicExists,
     },
 }
 
-/// The answer to the event of the same name.
+/// The response to the event of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupResponse {
     JoinGroup(JoinGroupResponse),
@@ -180,22 +183,22 @@ pub enum GroupResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommittedOffsets {
     pub offsets: Vec<CommittedOffset>,
-    /// How many there are beyond the limit.
+    /// The number of offsets that were omitted because of the limit.
     pub untold: usize,
 }
 
-/// Where a group goes on in a partition.
+/// A group's committed offset in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommittedOffset {
     pub group_id: String,
     pub topic: String,
-    /// Zero where it was never recorded.
+    /// Zero if it was never recorded.
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub offset: Offset,
 }
 
-/// What the log says.
+/// The state that results from replaying the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replicated {
     /// The last stored generation of each group.
@@ -204,14 +207,14 @@ pub struct Replicated {
     pub offsets: BTreeMap<String, BTreeMap<String, BTreeMap<PartitionIndex, OffsetCommitValue>>>,
 }
 
-/// What follows once records are durable.
+/// The action to take once a decision's records are durable.
 #[derive(Debug)]
 pub enum GroupCompletion {
-    /// Send the answer.
+    /// Send the response.
     Answer(Token, GroupResponse),
     /// A step of a rebalance.
     Rebalance(RebalanceCompletion),
-    /// Look for more expired offsets: one round did not reach the last group.
+    /// Continue the retention check, because the last round did not reach the last group.
     GoOnExpiring,
 }
 
@@ -226,7 +229,7 @@ pub struct GroupCoordinator {
     /// Changed by replay alone.
     offset_index: OffsetIndex,
     offset_expiry: OffsetExpiry,
-    /// Every group with stored members or a rebalance under way. Groups known only by their offsets are not here.
+    /// Every group with stored members or a rebalance in progress. Excludes groups that have only offsets.
     live: BTreeMap<String, ClassicGroup>,
     consumers: ConsumerGroups,
     /// Groups whose offsets were deleted. As in Kafka, they exist at least until the next retention check.
@@ -250,13 +253,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// What the log says, for tests and tools.
+    /// The replicated state, for tests and tools.
     #[must_use]
     pub fn replicated(&self) -> &Replicated {
         &self.replicated
     }
 
-    /// Whether anything is known of the group: a live one, a stored one, or offsets.
+    /// Whether the group is live, is stored, or has offsets.
     fn exists(&self, group_id: &str) -> bool {
         self.live.contains_key(group_id)
             || self.replicated.groups.contains_key(group_id)
@@ -300,7 +303,7 @@ impl Coordinator for GroupCoordinator {
                 self.replicated.groups.insert(group_id, value);
             }
             Some(GroupRecord::GroupMetadata { group_id, value: None }) => {
-                // A tombstone is written for an empty or an upgraded group; nobody waits in either.
+                // A tombstone is written for an empty or an upgraded group. Neither has pending requests.
                 if self.consumers.contains(&group_id)
                     || self.live.get(&group_id).is_some_and(|group| group.state == GroupState::Empty)
                 {
@@ -334,7 +337,7 @@ impl Coordinator for GroupCoordinator {
         }
     }
 
-    /// Every stored member gets a fresh session: the old coordinator's clocks died with it.
+    /// Every stored member gets a new session, because session timers are not replicated.
     fn loaded(&mut self, now: Now) -> Decision {
         self.live = self
             .replicated

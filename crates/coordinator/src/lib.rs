@@ -1,8 +1,9 @@
-//! Log-backed coordinators: pure state machines whose replicated state is what replaying a log gives.
+//! Log-backed coordinators: pure state machines whose replicated state results from replaying a log.
 //!
-//! [`Coordinator`] is the one core: it decides (records, replies, and what to do once the records are durable), and it
-//! replays. A shell owns the log, the clock, sockets and channels; see the broker's `coordinator` module. [`group`]
-//! is the group coordinator with its state in `__consumer_offsets`; [`transaction`] is the transaction coordinator.
+//! A [`Coordinator`] turns events into decisions (records, replies, and an action for when the records are durable),
+//! and replays records. A shell owns the log, the clock, sockets and channels; see the broker's `shards` module.
+//! [`group`] is the group coordinator, with its state in `__consumer_offsets`. [`transaction`] is the transaction
+//! coordinator.
 //!
 //! This crate never awaits, reads a clock or draws a random number.
 

@@ -1,8 +1,8 @@
 //! The records of `__consumer_offsets`, byte for byte as Kafka writes them.
 //!
-//! A key begins with a 16-bit number that says what kind of record it is; a value begins with the 16-bit version of its
-//! schema. Every version that Kafka has ever written is read. Written are the versions that Kafka 4 writes, which keep
-//! a downgrade possible (KIP-915): offsets in version 4 (1 if they carry an explicit expiry), groups in version 3.
+//! A key starts with a 16-bit record type, and a value with a 16-bit schema version. This module reads every version
+//! that Kafka has written. It writes the versions that Kafka 4 writes, which keep a downgrade possible (KIP-915):
+//! offsets in version 4 (1 if they carry an explicit expiry), and groups in version 3.
 
 pub(crate) mod codec;
 pub(crate) mod consumer_group;
@@ -25,7 +25,7 @@ const OFFSET_COMMIT_VALUE_VERSION: i16 = 4;
 const OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY: i16 = 1;
 const GROUP_METADATA_VALUE_VERSION: i16 = 3;
 
-/// A decoded record. No value is a tombstone.
+/// A decoded record. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupRecord {
     OffsetCommit { group_id: String, topic: String, partition: PartitionIndex, value: Option<OffsetCommitValue> },
@@ -39,13 +39,13 @@ pub struct OffsetCommitValue {
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
     pub commit_timestamp: TimestampMs,
-    /// Set only by clients that ask for a retention of their own (OffsetCommit 2 to 4).
+    /// Set only by clients that request their own retention (OffsetCommit 2 to 4).
     pub expire_timestamp: Option<TimestampMs>,
     /// Zero in records of Kafka before 4.1.
     pub topic_id: TopicId,
 }
 
-/// A generation of a classic group as its leader's assignment made it, or an empty group.
+/// A classic group's generation with its assignment, or an empty group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadataValue {
     pub protocol_type: String,
@@ -64,14 +64,14 @@ pub struct MemberMetadata {
     pub group_instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// -1 in records of version 0: the session timeout is meant.
+    /// -1 in records of version 0, where the session timeout applies instead.
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
     pub subscription: Bytes,
     pub assignment: Bytes,
 }
 
-/// The bytes are not what Kafka writes.
+/// Why a record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("the record has no key")]
@@ -205,7 +205,7 @@ impl GroupMetadataValue {
         let leader = reader.text(flexible)?;
         let current_state_timestamp = if version >= 2 { TimestampMs(reader.i64()?) } else { TimestampMs::NONE };
         let count = reader.array_length(flexible)?;
-        // The count is not trusted: each member read proves that the next may exist.
+        // The count is untrusted, so do not preallocate for it.
         let mut members = Vec::new();
         for _ in 0..count {
             let member_id = reader.text(flexible)?.ok_or(RecordError::UnexpectedNull("memberId"))?;
@@ -244,7 +244,7 @@ impl GroupMetadataValue {
         put_nullable_string(&mut bytes, self.protocol.as_deref());
         put_nullable_string(&mut bytes, self.leader.as_deref());
         bytes.put_i64(self.current_state_timestamp.value());
-        bytes.put_i32(i32::try_from(self.members.len()).expect("a group has fewer than two thousand million members"));
+        bytes.put_i32(i32::try_from(self.members.len()).expect("the member count fits in an i32"));
         for member in &self.members {
             put_string(&mut bytes, &member.member_id);
             put_nullable_string(&mut bytes, member.group_instance_id.as_deref());

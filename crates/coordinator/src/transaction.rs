@@ -47,25 +47,25 @@ pub struct TransactionConfig {
     pub expiration_interval_ms: i32,
 }
 
-/// See the module.
+/// The coordinator of the transactional ids in one partition of `__transaction_state`.
 pub struct TransactionCoordinator {
     config: TransactionConfig,
     coordinator_epoch: LeaderEpoch,
-    /// The replicated state, and all that an idle transactional id costs.
+    /// The replicated state. An idle transactional id has no other state.
     transactions: BTreeMap<String, TransactionMetadata>,
     timers: Timers<Timer>,
     held: BTreeMap<String, Vec<(Token, TransactionRequest)>>,
     /// The markers that are being written. Invariant: their transactions are prepared, and that is replicated.
     markers: BTreeMap<String, EndTxnMarker>,
     next_serial: u64,
-    /// Those that the shell has yet to take, and its request for them.
+    /// The prepared transactions that the shell has not taken yet, and its pending request for them.
     untaken: Vec<PreparedTransaction>,
     taker: Option<Token>,
-    /// The last id that the expiration check under way has examined.
+    /// The last id that the current expiration check has examined.
     last_examined: Option<String>,
 }
 
-/// What follows the replication of a decision.
+/// The action to take once a decision is replicated.
 #[derive(Debug)]
 pub struct TransactionCompletion {
     replies: Vec<Reply<TransactionResponse>>,
@@ -129,7 +129,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn complete(&mut self, completion: Self::Completion, result: Result<(), ErrorCode>, _: Now) -> Decision<Self> {
         let TransactionCompletion { mut replies, prepared } = completion;
-        // If the log refused the record, the id is not prepared, or still is for its previous transaction.
+        // If the append failed, the id is not prepared, or is still prepared for its previous transaction.
         let prepared = prepared.filter(|id| {
             self.transactions.get(id).is_some_and(|metadata| metadata.state.is_prepared())
                 && !self.markers.contains_key(id)

@@ -1,4 +1,4 @@
-//! Clients that behave well, at random times, with a coordinator that fails at random times.
+//! Well-behaved clients that act at random times, with a coordinator that fails at random times.
 
 mod support;
 
@@ -19,10 +19,10 @@ enum Action {
     Heartbeat(usize),
     Commit(usize),
     Leave(usize),
-    /// The process starts anew and has forgotten its member id.
+    /// The client restarts and loses its member id.
     Restart(usize),
     Advance(u64),
-    /// These clients do what the protocol asks of them, up to the assignment.
+    /// The selected clients run the protocol until they have their assignments.
     Rebalance([bool; CLIENTS]),
     /// Records are no longer durable at once.
     Hold,
@@ -63,7 +63,7 @@ struct World {
     story: Story,
     clients: Vec<Client>,
     is_holding: bool,
-    /// Who was told to own a partition in a generation.
+    /// The client that was assigned each partition in each generation.
     owners: BTreeMap<(i32, String), usize>,
     /// The newest generation that this coordinator has announced.
     announced: i32,
@@ -71,7 +71,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        // A group that retention has deleted begins at generation 1 again; not here.
+        // Avoid retention: a group that it deletes would restart at generation 1.
         let config =
             GroupConfig { initial_rebalance_delay_ms: 1_000, offsets_retention_check_interval_ms: 1 << 40, ..config() };
         Self {
@@ -115,17 +115,17 @@ impl World {
                 return;
             }
         };
-        let told = self.story.run(&line);
-        self.listen(&told);
+        let output = self.story.run(&line);
+        self.deliver(&output);
         if matches!(action, Action::Failover) {
-            // Connections break; whoever waits asks again.
+            // Connections break, so waiting clients must retry.
             self.clients.iter_mut().for_each(|client| client.is_waiting = false);
         }
     }
 
     fn rebalance(&mut self, who: [bool; CLIENTS]) {
         let members: Vec<usize> = (0..CLIENTS).filter(|index| who[*index]).collect();
-        // The first JoinGroup may bring no more than an id.
+        // The first JoinGroup may return only a member id.
         for _ in 0..2 {
             members.iter().for_each(|index| self.perform(Action::Join(*index)));
         }
@@ -139,23 +139,23 @@ impl World {
         }
         let Some(line) = line((index, &self.clients[index])) else { return };
         self.clients[index].is_waiting = true;
-        let told = self.story.run(&format!("{index}: {line}"));
-        self.listen(&told);
+        let output = self.story.run(&format!("{index}: {line}"));
+        self.deliver(&output);
     }
 
-    fn listen(&mut self, told: &str) {
-        for line in told.lines() {
+    fn deliver(&mut self, output: &str) {
+        for line in output.lines() {
             let (name, reply) = line.split_once(" <- ").expect("replies only");
             let index: usize = name.parse().expect("clients are numbered");
-            // The answer to a process that has restarted reaches nobody.
+            // A client that has restarted does not receive the response.
             if !std::mem::take(&mut self.clients[index].is_waiting) {
                 continue;
             }
-            self.hear(index, reply);
+            self.receive(index, reply);
         }
     }
 
-    fn hear(&mut self, index: usize, reply: &str) {
+    fn receive(&mut self, index: usize, reply: &str) {
         let words: Vec<&str> = reply.split(' ').collect();
         let client = &mut self.clients[index];
         match words[..] {
@@ -203,7 +203,7 @@ fn sync((index, client): (usize, &Client)) -> Option<String> {
     let member_id = known_member(client)?;
     let assignments = client.members.iter().enumerate().map(|(place, member)| {
         let partitions = (0..PARTITIONS).filter(|partition| partition % client.members.len() == place);
-        // Distinct from one assignment to the next, so that mixing two of them shows.
+        // Each assignment differs from the last, so that a mix of two is detected.
         let partitions = partitions.map(|partition| format!("t-{partition}")).collect::<Vec<_>>().join("+");
         format!("{member}:{partitions}")
     });

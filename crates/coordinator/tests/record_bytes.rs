@@ -128,7 +128,7 @@ fn older_and_newer_offsets_are_read() {
         }
         other => format!("{other:?}"),
     };
-    let told = [
+    let output = [
         decode("0000 0001 67 0001 74 00000007", "0000 000000000000002a 0000 0000000000000001"),
         decode(OFFSET_KEY, "0000 000000000000002a 0000 0000000000000001"),
         decode(OFFSET_KEY, "0001 000000000000002a 0000 0000000000000001 0000000000000002"),
@@ -151,7 +151,7 @@ fn older_and_newer_offsets_are_read() {
         42 5 None true
         42 5 None false
         Err(UnknownVersion { schema: "OffsetCommitValue", version: 5 })"#]]
-    .assert_eq(&told.join("\n"));
+    .assert_eq(&output.join("\n"));
 }
 
 #[test]
@@ -429,7 +429,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_written_is_read_back(record in any_record()) {
+    fn records_round_trip(record in any_record()) {
         prop_assert_eq!(GroupRecord::decode(&record.encode()), Ok(Some(record)));
     }
 
@@ -439,7 +439,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_records_cause_no_panic(record in any_record(), at in any::<prop::sample::Index>(), bit in 0_u8..8) {
+    fn corrupt_records_cause_no_panic(record in any_record(), at in any::<prop::sample::Index>(), bit in 0_u8..8) {
         let encoded = record.encode();
         let mut value = encoded.value.unwrap_or_default().to_vec();
         if !value.is_empty() {

@@ -1,4 +1,4 @@
-//! Stories of groups, one behaviour each. See `support` for the language.
+//! Scripted scenarios of classic groups, one behaviour each. See `support` for the script language.
 
 mod support;
 
@@ -39,7 +39,7 @@ const ONE_MEMBER: &str = "
     a: sync a#01 assign=a#01:t-0
 ";
 
-/// What comes after an opening that other stories tell in full.
+/// Runs `opening`, which another test checks, and checks only the output of `script`.
 fn check_after(opening: &str, script: &str, expected: Expect) {
     let mut story = Story::new(config());
     story.run(opening);
@@ -108,7 +108,7 @@ fn the_initial_delay_grows_as_members_arrive_and_ends_at_the_rebalance_timeout()
     );
 }
 
-/// The tutorial's second experiment: of two consumers one goes silent, and the other gets both partitions.
+/// One of two consumers stops sending heartbeats, and the other gets both partitions.
 #[test]
 fn a_member_that_stops_is_replaced_by_the_others() {
     check(
@@ -189,7 +189,7 @@ fn the_last_member_to_leave_makes_the_group_empty() {
 }
 
 #[test]
-fn members_that_do_not_rejoin_in_time_are_out() {
+fn members_that_do_not_rejoin_in_time_are_removed() {
     check(
         "
             a: join a v=3 rebalance=20000 session=30000
@@ -216,7 +216,7 @@ fn members_that_do_not_rejoin_in_time_are_out() {
 }
 
 #[test]
-fn a_member_that_never_syncs_is_out() {
+fn a_member_that_never_syncs_is_removed() {
     check(
         "
             a: join a v=3 rebalance=5000 session=30000
@@ -260,7 +260,7 @@ fn a_leader_that_never_syncs_is_replaced() {
 }
 
 #[test]
-fn a_pending_member_must_come_back_within_its_session() {
+fn a_pending_member_must_join_within_its_session() {
     check(
         "
             a1: join a session=6000
@@ -276,7 +276,7 @@ fn a_pending_member_must_come_back_within_its_session() {
     );
 }
 
-/// It cannot send heartbeats before it knows its id, so only its parked request stands for it.
+/// It cannot send heartbeats before it knows its id, so the coordinator has only its pending request.
 #[test]
 fn a_new_member_whose_client_is_gone_is_dropped_after_five_minutes() {
     check(
@@ -300,7 +300,7 @@ fn a_new_member_whose_client_is_gone_is_dropped_after_five_minutes() {
     );
 }
 
-/// And its old process is fenced (KIP-345).
+/// The member's old process is fenced (KIP-345).
 #[test]
 fn a_static_member_returns_without_a_rebalance() {
     check(
@@ -424,7 +424,7 @@ fn a_static_member_keeps_its_old_id_if_the_new_one_cannot_be_stored() {
 }
 
 #[test]
-fn a_static_member_that_waited_for_its_new_id_for_long_has_a_session() {
+fn a_static_member_gets_a_session_after_a_long_wait_for_its_new_id() {
     check(
         "
             a: join a instance=i1
@@ -578,7 +578,7 @@ fn unknown_members_and_old_generations_are_refused() {
 }
 
 #[test]
-fn requests_that_make_no_sense_are_refused() {
+fn invalid_requests_are_rejected() {
     check(
         "
             j: join a session=5999
@@ -617,7 +617,7 @@ fn requests_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn the_protocol_with_most_votes_wins_among_those_that_all_know() {
+fn the_commonly_supported_protocol_with_most_votes_wins() {
     check(
         "
             a: join a v=3 protocols=range,roundrobin,sticky
@@ -634,7 +634,7 @@ fn the_protocol_with_most_votes_wins_among_those_that_all_know() {
 }
 
 #[test]
-fn a_full_group_takes_no_more() {
+fn a_full_group_rejects_new_members() {
     let config = GroupConfig { max_size: 1, ..config() };
     check_with(
         config,
@@ -657,7 +657,7 @@ fn a_full_group_takes_no_more() {
 }
 
 #[test]
-fn a_follower_that_joins_again_unchanged_disturbs_nobody() {
+fn an_unchanged_follower_rejoins_without_a_rebalance() {
     check_after(
         TWO_JOINED,
         "
@@ -697,7 +697,7 @@ fn a_leader_that_joins_again_starts_a_rebalance() {
 }
 
 #[test]
-fn a_new_member_during_the_sync_phase_sends_everyone_back() {
+fn a_new_member_during_the_sync_phase_restarts_the_rebalance() {
     check_after(
         TWO_JOINED,
         "
@@ -720,7 +720,7 @@ fn a_new_member_during_the_sync_phase_sends_everyone_back() {
 }
 
 #[test]
-fn an_assignment_that_cannot_be_stored_reaches_nobody() {
+fn an_assignment_that_cannot_be_stored_is_not_sent() {
     check_after(
         TWO_JOINED,
         "
@@ -792,7 +792,7 @@ fn simple_consumers_commit_without_a_group() {
 }
 
 #[test]
-fn commits_belong_to_members_of_the_generation() {
+fn only_members_of_the_current_generation_can_commit() {
     check(
         "
             a: join a v=3
@@ -820,7 +820,7 @@ fn commits_belong_to_members_of_the_generation() {
 }
 
 #[test]
-fn trap_22_a_commit_after_a_rebalance_is_fenced_by_its_generation() {
+fn a_commit_after_a_rebalance_is_fenced_by_its_generation() {
     check_after(
         ONE_MEMBER,
         "
@@ -897,7 +897,7 @@ fn a_recreated_topic_does_not_inherit_offsets() {
 }
 
 #[test]
-fn offsets_are_told_of_groups_with_and_without_members_up_to_a_limit() {
+fn offsets_of_active_and_empty_groups_are_listed_up_to_a_limit() {
     check_after(
         ONE_MEMBER,
         "
@@ -912,15 +912,15 @@ fn offsets_are_told_of_groups_with_and_without_members_up_to_a_limit() {
             c <- t-0 ok
             c <- t-0 ok, t-1 ok, u-0 ok
             c <- t-0 ok
-            all <- [empty/t-0@5, g/t-0@3, many/t-0@7, many/t-1@8, many/u-0@9] and 0 untold
-            some <- [empty/t-0@5, g/t-0@3] and 3 untold
-            none <- [] and 5 untold
+            all <- [empty/t-0@5, g/t-0@3, many/t-0@7, many/t-1@8, many/u-0@9] and 0 omitted
+            some <- [empty/t-0@5, g/t-0@3] and 3 omitted
+            none <- [] and 5 omitted
         "#]],
     );
 }
 
 #[test]
-fn offsets_of_deleted_topics_go() {
+fn offsets_of_deleted_topics_are_removed() {
     check(
         "
             c: commit t-0@5 t-1@6 u-0@7
@@ -967,7 +967,7 @@ fn offsets_are_deleted_unless_their_topic_is_consumed() {
 }
 
 #[test]
-fn groups_are_deleted_when_nobody_is_in_them() {
+fn only_empty_groups_can_be_deleted() {
     check(
         "
             c: commit t-0@5
@@ -1028,7 +1028,7 @@ fn groups_are_listed_by_state_and_type() {
     );
 }
 
-/// KIP-211: not from the commit, so that a group that consumes nothing for a while keeps its place.
+/// Retention does not start at the commit, so an idle group keeps its offsets (KIP-211).
 #[test]
 fn offsets_expire_after_the_group_has_been_empty_for_the_retention_time() {
     let config = GroupConfig { offsets_retention_ms: 60_000, offsets_retention_check_interval_ms: 10_000, ..config() };
@@ -1069,7 +1069,7 @@ fn offsets_expire_after_the_group_has_been_empty_for_the_retention_time() {
 }
 
 #[test]
-fn an_offset_that_is_set_in_a_long_empty_group_is_kept_from_then_on() {
+fn retention_of_an_offset_set_in_a_long_empty_group_starts_at_the_commit() {
     let config = GroupConfig { offsets_retention_ms: 60_000, offsets_retention_check_interval_ms: 10_000, ..config() };
     check_with(
         config,
@@ -1098,7 +1098,7 @@ fn an_offset_that_is_set_in_a_long_empty_group_is_kept_from_then_on() {
     );
 }
 
-/// And an explicit retention (OffsetCommit 2 to 4) overrides the broker's.
+/// An explicit retention (OffsetCommit 2 to 4) overrides the broker's.
 #[test]
 fn offsets_of_simple_consumers_expire_after_their_commit() {
     let config = GroupConfig { offsets_retention_ms: 60_000, offsets_retention_check_interval_ms: 10_000, ..config() };
@@ -1129,14 +1129,14 @@ fn offsets_of_simple_consumers_expire_after_their_commit() {
 
 /// A log may refuse records for hours: while replicas are missing, or its disk is full.
 #[test]
-fn expired_offsets_whose_tombstones_are_refused_wait_for_the_next_search() {
+fn expired_offsets_whose_tombstones_are_rejected_wait_for_the_next_check() {
     let config = GroupConfig { offsets_retention_ms: 60_000, offsets_retention_check_interval_ms: 10_000, ..config() };
     let mut story = Story::new(config);
     let partitions: Vec<String> = (0..1_000).map(|partition| format!("t-{partition}@5")).collect();
     for group in ["g", "h", "i"] {
         story.run(&format!("c: commit {} group={group}", partitions.join(" ")));
     }
-    let told = story.run(
+    let output = story.run(
         "
         refuse NOT_ENOUGH_REPLICAS
         +65_000
@@ -1150,7 +1150,7 @@ fn expired_offsets_whose_tombstones_are_refused_wait_for_the_next_search() {
         f <- t-0@5 epoch 3
         l <- []
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&output);
 }
 
 #[test]
@@ -1180,9 +1180,9 @@ fn a_running_group_loses_only_offsets_of_topics_it_left() {
     );
 }
 
-/// Nothing that a client was told may be forgotten by the next coordinator.
+/// A failover must not undo anything that a client has seen.
 #[test]
-fn trap_24_no_commit_is_acknowledged_or_read_before_it_is_durable() {
+fn no_commit_is_acknowledged_or_read_before_it_is_durable() {
     check(
         "
             hold
@@ -1198,7 +1198,7 @@ fn trap_24_no_commit_is_acknowledged_or_read_before_it_is_durable() {
 }
 
 #[test]
-fn trap_24_a_commit_that_failed_is_not_acknowledged() {
+fn a_commit_that_failed_is_not_acknowledged() {
     check(
         "
             hold
@@ -1223,9 +1223,9 @@ fn trap_24_a_commit_that_failed_is_not_acknowledged() {
     );
 }
 
-/// Members go on without noticing more than a new address, each with a fresh session.
+/// Members continue without a rebalance, each with a new session.
 #[test]
-fn trap_24_a_new_coordinator_knows_members_and_offsets() {
+fn a_new_coordinator_knows_members_and_offsets() {
     check(
         "
             a: join a v=3
@@ -1269,7 +1269,7 @@ fn trap_24_a_new_coordinator_knows_members_and_offsets() {
 }
 
 #[test]
-fn trap_24_an_unfinished_rebalance_begins_again_at_the_new_coordinator() {
+fn an_unfinished_rebalance_restarts_at_the_new_coordinator() {
     check_after(
         TWO_MEMBERS,
         "
@@ -1304,7 +1304,7 @@ fn generations_wrap_to_one() {
         members: Vec::new(),
     };
     story.write(&GroupRecord::GroupMetadata { group_id: "g".to_owned(), value: Some(value) });
-    let told = story.run(
+    let output = story.run(
         "
         failover
         a: join a v=3
@@ -1314,7 +1314,7 @@ fn generations_wrap_to_one() {
     expect![[r#"
         a <- joined generation 1 as a#01 leader=a#01 range members=[a#01]
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&output);
 }
 
 #[test]
@@ -1330,7 +1330,7 @@ fn a_group_above_a_lowered_limit_rebalances_after_loading() {
     ",
     );
     story.config.max_size = 1;
-    let told = story.run(
+    let output = story.run(
         "
         failover
         a: heartbeat a#01
@@ -1344,5 +1344,5 @@ fn a_group_above_a_lowered_limit_rebalances_after_loading() {
         c <- t-1 ok
         a <- GROUP_MAX_SIZE_REACHED nobody
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&output);
 }

@@ -1,4 +1,4 @@
-//! What administrators ask of groups: describe, list, delete.
+//! DescribeGroups, ListGroups and DeleteGroups.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ impl GroupCoordinator {
                 error_code: ErrorCode::GroupIdNotFound.code(),
                 error_message: Some(format!("Group {group_id} {reason}.").into()),
             }),
-            // Older clients take the state for the answer.
+            // Older versions report a missing group only by its state.
             None => make!(DescribedGroup { group_id: group_id.into(), group_state: DEAD.into() }),
         }
     }

@@ -1,4 +1,4 @@
-//! One live classic group: its members and the rules that need nothing but them.
+//! The in-memory state of one classic group: its members, protocols and state transitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,16 +16,16 @@ use crate::records::{GroupMetadataValue, GroupRecord, MemberMetadata, subscribed
 /// The protocol type of consumers, whose subscriptions the coordinator can read.
 pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// Where a group stands. (Kafka's fifth state, Dead, is a group that does not exist.)
+/// The state of a classic group. Kafka's fifth state, Dead, is represented by the group's absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     /// No members; offsets may remain.
     Empty,
-    /// Members are called to join; those who have wait for the others.
+    /// Members must rejoin. Those that have rejoined wait for the others.
     PreparingRebalance,
-    /// All have joined; the leader's assignment is awaited, or being stored.
+    /// All members have joined. The leader's assignment has not arrived, or is being stored.
     CompletingRebalance,
-    /// The assignment is stored, and members are told it when they ask.
+    /// The assignment is stored, and SyncGroup returns it.
     Stable,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Member {
     pub awaiting_join: Option<Token>,
     /// The SyncGroup that waits for the assignment to be stored.
     pub awaiting_sync: Option<Token>,
-    /// Has not yet been told its first generation, so it cannot send heartbeats.
+    /// The member has not received its first generation, so it cannot send heartbeats yet.
     pub is_new: bool,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Member {
 pub(super) struct ClassicGroup {
     pub group_id: String,
     pub state: GroupState,
-    /// The rebalance being prepared is the first of an empty group, which waits for more members to come.
+    /// The current rebalance is the first of an empty group, and is delayed so that more members can join.
     pub is_initial_rebalance: bool,
     pub current_state_timestamp: Option<TimestampMs>,
     pub protocol_type: Option<String>,
@@ -77,15 +77,15 @@ pub(super) struct ClassicGroup {
     pub members: BTreeMap<String, Member>,
     /// Member ids by group instance id (KIP-345).
     pub static_members: BTreeMap<String, String>,
-    /// Ids given out that have yet to join with them (KIP-394).
+    /// Member ids that were issued but have not been used to join yet (KIP-394).
     pub pending_join: BTreeSet<String>,
-    /// Members that have yet to ask for their assignment.
+    /// Members that have not sent SyncGroup yet.
     pub pending_sync: BTreeSet<String>,
     /// `None` if unknown: not consumers, or a subscription that cannot be read.
     pub subscribed_topics: Option<BTreeSet<String>>,
-    /// A member came while the initial rebalance was delayed, so that the delay may be extended.
+    /// A member joined during the initial rebalance delay, so the delay may be extended.
     pub new_member_added: bool,
-    /// The delay of the initial rebalance now running and what remains of its limit; meaningful while it is prepared.
+    /// The current initial rebalance delay, and the time left for extensions. Valid only during the initial rebalance.
     pub initial_delay_ms: i32,
     pub initial_remaining_ms: i32,
     /// The leader's assignment for this generation is being stored.
@@ -121,7 +121,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group as its last stored generation left it.
+    /// Restores a group from its last stored generation.
     pub fn from_stored(group_id: &str, stored: &GroupMetadataValue) -> Self {
         let mut group = Self::new(group_id, stored.current_state_timestamp);
         group.current_state_timestamp =
@@ -193,7 +193,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
-    /// Whether deleting the topic's offsets would take them from a running consumer. Unknown counts as subscribed.
+    /// Whether a running consumer is subscribed to the topic, so that its offsets must not be deleted. An unknown
+    /// subscription counts as subscribed.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -207,7 +208,7 @@ impl ClassicGroup {
             GroupState::PreparingRebalance => self.state != GroupState::PreparingRebalance,
             GroupState::Stable => self.state == GroupState::CompletingRebalance,
         };
-        assert!(allowed, "a group never goes from {:?} to {state:?}", self.state);
+        assert!(allowed, "invalid group state transition from {:?} to {state:?}", self.state);
         if state == GroupState::PreparingRebalance {
             self.is_initial_rebalance = self.state == GroupState::Empty;
             self.new_member_added = false;
@@ -243,7 +244,7 @@ impl ClassicGroup {
         member
     }
 
-    /// Takes a member out, and passes its leadership on.
+    /// Removes a member. If it was the leader, another member becomes leader.
     pub fn remove(&mut self, member_id: &str) -> Option<Member> {
         self.pending_join.remove(member_id);
         self.pending_sync.remove(member_id);
@@ -260,8 +261,8 @@ impl ClassicGroup {
         removed
     }
 
-    /// A static member came back under a new id, and takes over all that the old one had but its waiting requests,
-    /// which are returned to be refused.
+    /// Moves a returning static member to a new member id, keeping its state. Returns its pending requests, which the
+    /// caller must fail.
     pub fn replace_static_member(&mut self, instance_id: &str, old_id: &str, new_id: &str) -> Vec<Token> {
         let mut member = self.members.remove(old_id).expect("every static member is a member");
         let waiting = [member.awaiting_join.take(), member.awaiting_sync.take()];
@@ -278,7 +279,7 @@ impl ClassicGroup {
         waiting.into_iter().flatten().collect()
     }
 
-    /// Membership, and fencing of static members whose id has passed to a newer process (KIP-345).
+    /// Checks membership, and fences a static member whose instance id has passed to a newer process (KIP-345).
     pub fn validate_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
@@ -305,7 +306,7 @@ impl ClassicGroup {
 
     /// The protocol that most members prefer among those that all support; a tie goes to the leader's preference.
     pub fn select_protocol(&self) -> String {
-        // What all support, the first supports.
+        // The first member's protocols include every protocol that all members support.
         let first = self.members.values().next().map(|member| member.protocols.as_slice()).unwrap_or_default();
         let candidates: BTreeSet<&str> =
             first.iter().map(|(name, _)| name.as_str()).filter(|name| self.is_supported_by_all(name)).collect();
@@ -342,7 +343,7 @@ impl ClassicGroup {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0)
     }
 
-    /// If the leader has not joined again, a member that has becomes leader. False if nobody has.
+    /// If the leader has not rejoined, elects a member that has. Returns `false` if no member has rejoined.
     pub fn elect_joined_leader(&mut self) -> bool {
         let has_joined = |member: &&Member| member.awaiting_join.is_some();
         let leader = self.leader.as_ref().and_then(|leader| self.members.get(leader));
@@ -356,7 +357,7 @@ impl ClassicGroup {
 
     /// Ends the join phase.
     pub fn begin_next_generation(&mut self, now: TimestampMs) {
-        // Wraps to 1: 0 is for groups that never had a generation, and below 0 are requests without one.
+        // Wraps to 1: 0 marks a group that never had a generation, and negative values mark requests without one.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();
         if self.members.is_empty() {
@@ -381,7 +382,7 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// What the leader needs to make the assignment.
+    /// The member list from which the leader computes the assignment.
     pub fn join_response_members(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol_name.as_deref();
         let members = self.members.values().map(|member| {

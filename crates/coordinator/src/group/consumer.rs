@@ -95,7 +95,7 @@ impl Default for ConsumerGroups {
     }
 }
 
-/// A refusal, with Kafka's message for it.
+/// An error code with Kafka's message.
 #[derive(Debug)]
 struct GroupError {
     code: ErrorCode,

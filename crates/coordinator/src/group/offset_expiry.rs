@@ -1,4 +1,5 @@
-//! How offsets end: by retention, or with their topic. Both jobs run in rounds, between which the shell serves requests.
+//! Deletes expired offsets and the offsets of deleted topics. Both jobs run in rounds, between which the shell serves
+//! requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,7 +22,7 @@ const MAX_EXAMINED_PER_ROUND: usize = 4000;
 /// The progress of both jobs.
 #[derive(Default)]
 pub(super) struct OffsetExpiry {
-    /// The last group that the retention check under way has examined.
+    /// The last group that the current retention check has examined.
     last_examined: Option<String>,
     orphans: Option<Orphans>,
 }
@@ -137,9 +138,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// Kafka's rules (KIP-211): retention runs from when the group became empty; for consumers that do without groups,
-    /// from the commit; and in a stable group from the commit, for topics that nobody there is subscribed to. Other than
-    /// in Kafka, it never runs from before the commit: an administrator may have set the offset of a long-empty group.
+    /// Applies Kafka's rules (KIP-211). Retention starts:
+    /// - when the group became empty;
+    /// - at the commit, for consumers without group membership;
+    /// - at the commit, in a stable group, for topics to which no member subscribes.
+    ///
+    /// Unlike in Kafka, it never starts before the commit: an administrator may have set the offset of a long-empty
+    /// group.
     fn is_expired(&self, group_id: &str, topic: &str, value: &OffsetCommitValue, now: TimestampMs) -> bool {
         let base = match (self.live.get(group_id), self.consumer_group(group_id)) {
             (_, Some(group)) => match group.retention_start(topic, value.commit_timestamp) {

@@ -7,7 +7,7 @@ use vltava_types::TopicId;
 use super::TopicExists;
 use super::pending_offsets::OffsetKey;
 
-/// Follows from the committed offsets.
+/// Derived from the committed offsets.
 #[derive(Default)]
 pub(super) struct OffsetIndex {
     /// The number of offsets by topic name and id, and then by group. No count is 0 and no inner map is empty.

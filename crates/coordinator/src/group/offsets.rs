@@ -20,7 +20,7 @@ use super::{CommittedOffset, CommittedOffsets, Decision, GroupCompletion, GroupC
 use crate::core::{LogRecord, Now, Token};
 use crate::records::{GroupRecord, MAX_STRING_LENGTH, OffsetCommitValue};
 
-/// "No retention of its own": since OffsetCommit 5 the broker alone decides.
+/// Selects the broker's retention. From OffsetCommit version 5 on, clients cannot choose another.
 const DEFAULT_RETENTION_TIME: i64 = -1;
 
 /// Which API commits.
@@ -51,7 +51,7 @@ impl GroupCoordinator {
         if let Err(error) = self.validate_commit(kind, request) {
             return answer(token, GroupResponse::OffsetCommit(commit_response(request, |_| error)));
         }
-        // A commit proves that its member lives.
+        // A commit also counts as a heartbeat.
         let state = self.live.get(group_id).map(|group| group.state);
         if kind != CommitKind::Transactional
             && matches!(state, Some(GroupState::Stable | GroupState::PreparingRebalance))
@@ -95,7 +95,7 @@ impl GroupCoordinator {
         }
         let Some(group) = self.live.get(group_id) else {
             return match (generation, self.exists(group_id)) {
-                // A consumer that assigns partitions to itself, or an administrator.
+                // A consumer with manual assignment, or an administrator.
                 (..0, _) => Ok(()),
                 (_, true) => Err(ErrorCode::UnknownMemberId),
                 (_, false) if matches!(kind, CommitKind::Plain { version: 9.. }) => Err(ErrorCode::GroupIdNotFound),
@@ -106,7 +106,7 @@ impl GroupCoordinator {
             return Ok(());
         }
         if generation < 0 && request.member_id.is_empty() && request.group_instance_id.is_none() {
-            // Not a member, and members are there: their positions are theirs. Producers before KIP-447 name no member.
+            // A non-member must not overwrite an active group's offsets. But producers before KIP-447 name no member.
             return if kind == CommitKind::Transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
         }
         group.validate_member(&request.member_id, request.group_instance_id.as_deref())?;
@@ -120,7 +120,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Waits for earlier commits of the group, so that no one reads an offset that a failover could take back.
+    /// Waits for the group's earlier commits, so that it never returns an offset that a failover could undo.
     pub(super) fn offset_fetch(
         &mut self,
         token: Token,
@@ -219,7 +219,7 @@ impl GroupCoordinator {
             return Err(ErrorCode::GroupIdNotFound);
         }
         match self.live.get(group_id) {
-            // Of other protocols we cannot tell what a member is subscribed to.
+            // The subscriptions of other protocol types cannot be decoded.
             Some(group) if group.state != GroupState::Empty && !group.uses_consumer_protocol() => {
                 Err(ErrorCode::NonEmptyGroup)
             }
@@ -281,7 +281,7 @@ fn fetched_topic(topic: OffsetFetchRequestTopics, offsets: Option<&GroupOffsets>
     let wanted = TopicId::from_wire(topic.topic_id);
     let partitions = topic.partition_indexes.iter().map(|index| {
         let value = committed.and_then(|committed| committed.get(&PartitionIndex(*index)));
-        // An offset of a deleted topic says nothing about a new one of the same name.
+        // An offset of a deleted topic does not apply to a new topic with the same name.
         let is_of_topic =
             |value: &&OffsetCommitValue| value.topic_id.is_zero() || wanted.is_zero() || value.topic_id == wanted;
         fetched_partition(PartitionIndex(*index), value.filter(is_of_topic))

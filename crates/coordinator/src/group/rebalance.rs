@@ -1,8 +1,8 @@
-//! Membership: JoinGroup, SyncGroup, Heartbeat, LeaveGroup, and the timers that stand in for requests that never come.
+//! Classic group membership: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timeouts.
 //!
-//! The rules are those of Kafka's classic groups in the 4.x line. A join phase ends when every member has joined again
-//! or the largest rebalance timeout has passed; the leader then makes the assignment, which is stored before anyone is
-//! told of it.
+//! The rules are those of Kafka 4's classic groups. The join phase ends when every member has rejoined or the largest
+//! rebalance timeout has passed. The leader then computes the assignment, which is stored before any member receives
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -21,21 +21,21 @@ use super::{Caller, Decision, GroupCompletion, GroupConfig, GroupCoordinator, Gr
 use crate::core::{Now, Reply, Token, client_error_of_failed_append};
 use crate::records::MAX_STRING_LENGTH;
 
-/// How long a new member's JoinGroup stays parked. Its client cannot send heartbeats yet, and if it is gone it leaves
-/// no other trace.
+/// How long a new member's JoinGroup may stay pending. The client cannot send heartbeats yet, so only this timeout
+/// detects that it has died.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
-/// How long silent static members are waited for before their rebalance is looked at again, whatever their rebalance
-/// timeout: it may be 0, and their sessions may last for half an hour.
+/// The minimum interval for rechecking a rebalance that has only unresponsive static members. Their rebalance timeout
+/// may be 0, while their sessions may last half an hour.
 const MIN_WAIT_FOR_SILENT_MEMBERS_MS: i32 = 100;
 
-/// How much of a client's id goes into its member id.
+/// The longest prefix of a client id that goes into a member id.
 const MAX_CLIENT_ID_IN_MEMBER_ID: usize = 1024;
 
 /// A step of a rebalance that waits for its record.
 #[derive(Debug)]
 pub enum Completion {
-    /// The leader's assignment is stored: members may learn it.
+    /// The leader's assignment is stored, and can be sent to the members.
     Assignment { group_id: String, generation: i32, assignments: BTreeMap<String, Bytes> },
     /// A static member's new id is stored without a rebalance.
     StaticMember(Box<StaticMemberReplaced>),
@@ -149,7 +149,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// A sign of life: the session starts anew.
+    /// Restarts a member's session timer.
     pub(super) fn extend_session(&mut self, group_id: &str, member_id: &str, now: Now) {
         let member = self.live.get(group_id).and_then(|group| group.members.get(member_id));
         if let Some(timeout_ms) = member.map(|member| member.session_timeout_ms) {
@@ -178,7 +178,7 @@ impl GroupCoordinator {
         decision
     }
 
-    /// After a failover, every stored member gets a session from now on.
+    /// Starts a new session for every stored member after a failover.
     pub(super) fn restart_sessions(&mut self, now: Now) -> Decision {
         let group_ids: Vec<String> = self.live.keys().cloned().collect();
         for group_id in group_ids {
@@ -188,12 +188,15 @@ impl GroupCoordinator {
                 for (member_id, timeout_ms) in sessions {
                     step.start_session(&member_id, timeout_ms);
                 }
-                // The limit was lowered: a rebalance lets the surplus members commit before they are turned away.
+                // The limit was lowered. A rebalance lets the surplus members commit before they are rejected.
                 if step.group.members.len() > step.config.max_size {
                     step.prepare_rebalance();
                 }
             });
-            assert!(decision.records.is_empty() && decision.replies.is_empty(), "nobody has asked for anything yet");
+            assert!(
+                decision.records.is_empty() && decision.replies.is_empty(),
+                "a group that was just loaded has no requests"
+            );
             self.rebalance_if_downgraded(&group_id, now);
         }
         Decision::nothing()
@@ -217,8 +220,8 @@ impl GroupCoordinator {
                 return;
             }
             let Some(member) = step.group.members.get(member_id) else { return };
-            // A member that waits for an answer of ours is alive as far as anyone can tell, unless it is new: its
-            // client may have gone, and nothing but this timer would ever remove it.
+            // A member with a pending request counts as alive, unless it is new: its client may have died, and only
+            // this timer would ever remove it.
             let waits = member.awaiting_join.is_some() || member.awaiting_sync.is_some();
             if waits && !member.is_new {
                 return;
@@ -239,7 +242,7 @@ impl GroupCoordinator {
                 return;
             }
             if group.is_initial_rebalance && group.new_member_added && group.initial_remaining_ms != 0 {
-                // Somebody came during the delay: wait once more, up to the rebalance timeout in all.
+                // A member joined during the delay. Extend it, up to the rebalance timeout in total.
                 group.new_member_added = false;
                 let next_delay_ms = step.config.initial_rebalance_delay_ms.min(group.initial_remaining_ms);
                 group.initial_remaining_ms = (group.initial_remaining_ms - group.initial_delay_ms).max(0);
@@ -251,7 +254,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// Members that joined but never asked for their assignment are taken for dead.
+    /// Removes the members that joined but never sent SyncGroup.
     pub(super) fn expire_sync(&mut self, group_id: &str, now: Now) -> Decision {
         self.step(group_id, now, |step| {
             let is_waiting = matches!(step.group.state, GroupState::CompletingRebalance | GroupState::Stable);
@@ -274,7 +277,7 @@ impl GroupCoordinator {
         let result = result.map_err(client_error_of_failed_append);
         match completion {
             Completion::Assignment { group_id, generation, assignments } => self.step(&group_id, now, |step| {
-                // Meanwhile another rebalance may have begun; then this assignment is of no interest to anyone.
+                // The assignment is obsolete if another rebalance has started meanwhile.
                 if step.group.generation == generation && step.group.is_storing_assignment {
                     step.finish_sync(result, assignments);
                 }
@@ -286,7 +289,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Runs `body` on a live group, if there is one, and forgets a group that came to nothing.
+    /// Runs `body` on a live group, if there is one. Afterwards drops the group if it is empty and was never stored.
     fn step(&mut self, group_id: &str, now: Now, body: impl FnOnce(&mut Step<'_>)) -> Decision {
         let Some(group) = self.live.get_mut(group_id) else { return Decision::nothing() };
         let decision = Decision { key: Some(group_id.to_owned()), ..Decision::nothing() };
@@ -315,8 +318,8 @@ impl Step<'_> {
         self.decision.replies.push(Reply { token, outcome: Ok(response) });
     }
 
-    /// `group.max.size`. While members join, those who wait are counted rather than all, so that a group above a
-    /// lowered limit loses those who come last.
+    /// Enforces `group.max.size`. During the join phase only joined members count, so a group above a lowered limit
+    /// rejects the members that rejoin last.
     fn accepts(&self, member_id: &str) -> bool {
         let member = self.group.members.get(member_id);
         match self.group.state {
@@ -336,7 +339,8 @@ impl Step<'_> {
         let Some(instance_id) = request.group_instance_id.as_deref() else {
             let member_id = new_member_id(&caller.client_id, new_member);
             if caller.version >= 4 {
-                // The id must come back in a second JoinGroup, so that retries of the first leave no ghosts (KIP-394).
+                // Require a second JoinGroup with this id, so that retries of the first do not create dead members
+                // (KIP-394).
                 self.start_session(&member_id, request.session_timeout_ms);
                 self.reply(token, join_error(&member_id, ErrorCode::MemberIdRequired));
                 self.group.pending_join.insert(member_id);
@@ -357,7 +361,7 @@ impl Step<'_> {
         let instance_id = request.group_instance_id.as_deref();
         if self.group.pending_join.contains(member_id) {
             if instance_id.is_some() {
-                // Ids are handed out ahead of joining to dynamic members only.
+                // Only dynamic members get an id before they join.
                 self.reply(token, join_error(member_id, ErrorCode::UnknownMemberId));
             } else {
                 self.add_member(token, caller, request, member_id.to_owned());
@@ -371,12 +375,12 @@ impl Step<'_> {
         let has_same_protocols = self.group.members[member_id].has_protocols(&request.protocols);
         match self.group.state {
             GroupState::PreparingRebalance => self.rejoin(token, request),
-            // It lost our answer: here it is again.
+            // The member missed the response, so send it again.
             GroupState::CompletingRebalance if has_same_protocols => {
                 let response = self.join_response(member_id);
                 self.reply(token, GroupResponse::JoinGroup(response));
             }
-            // A leader joins again to have topics reassigned whose partitions changed; others need no rebalance.
+            // A leader rejoins to reassign topics whose partitions changed. An unchanged follower needs no rebalance.
             GroupState::Stable if has_same_protocols && !self.group.is_leader(member_id) => {
                 let response = self.join_response(member_id);
                 self.reply(token, GroupResponse::JoinGroup(response));
@@ -424,8 +428,8 @@ impl Step<'_> {
         }
     }
 
-    /// A static member's process came back without its id. If nothing changes for the others, it takes over its
-    /// assignment without a rebalance (KIP-345); the new id is stored first, so that the old process stays fenced.
+    /// Handles a static member that rejoins without its member id. If the group's protocol does not change, it keeps
+    /// its assignment without a rebalance (KIP-345). The new id is stored first, so that the old process stays fenced.
     fn replace_static_member(
         &mut self,
         token: Token,
@@ -434,7 +438,7 @@ impl Step<'_> {
         old_member_id: &str,
         new_member_id: String,
     ) {
-        let instance_id = request.group_instance_id.as_deref().expect("the caller has seen the instance id");
+        let instance_id = request.group_instance_id.as_deref().expect("the caller checked the instance id");
         let old_leader = self.group.leader.clone();
         let old_member = self.group.members[old_member_id].clone();
         if let Some(token) = old_member.awaiting_join {
@@ -476,7 +480,7 @@ impl Step<'_> {
             && self.group.generation == generation
             && self.group.static_members.get(&instance_id) == Some(&new_member_id);
         if !is_current {
-            // A rebalance has begun meanwhile, and its end answers the member; or a third process has taken over.
+            // Either a rebalance has started and will send the response, or a third process has taken the instance id.
             return;
         }
         match result {
@@ -485,12 +489,13 @@ impl Step<'_> {
                 if version >= 9 {
                     response.skip_assignment = self.group.is_leader(&new_member_id);
                 } else {
-                    // An older client that finds itself leader would make a new assignment; it is told the old id.
+                    // An older client would compute a new assignment if it saw itself as leader, so report the old
+                    // leader id.
                     response.leader = old_leader.unwrap_or_default().as_str().into();
                     response.members = Vec::new();
                 }
                 self.answer_join(&new_member_id, response);
-                // Its session did not run while it waited.
+                // The session did not run while the request was pending.
                 let session_timeout_ms = self.group.members[&new_member_id].session_timeout_ms;
                 self.start_session(&new_member_id, session_timeout_ms);
             }
@@ -558,7 +563,8 @@ impl Step<'_> {
         }
     }
 
-    /// Nobody learns the assignment before it is stored: a new coordinator must know every generation that has owners.
+    /// Stores the assignment before any member receives it. A new coordinator must know every generation in which
+    /// members own partitions.
     fn store_assignment(&mut self, request: &SyncGroupRequest) {
         let given: BTreeMap<&str, &Bytes> =
             request.assignments.iter().map(|given| (given.member_id.as_str(), &given.assignment)).collect();
@@ -592,7 +598,7 @@ impl Step<'_> {
         }
     }
 
-    /// Answers all who wait for an assignment. Their sessions did not run while they waited.
+    /// Responds to all pending SyncGroup requests, and restarts those members' sessions, which did not run meanwhile.
     fn answer_syncs(&mut self, error: Option<ErrorCode>) {
         let member_ids: Vec<String> = self.group.members.keys().cloned().collect();
         for member_id in member_ids {
@@ -615,7 +621,7 @@ impl Step<'_> {
         self.answer_syncs(Some(error));
     }
 
-    /// Takes out one who leaves. True if it was a member, and false if it had only been given an id.
+    /// Removes a leaving member. Returns `false` if it had only been issued an id and never joined.
     fn leave(&mut self, member_id: &str, instance_id: Option<&str>) -> Result<bool, ErrorCode> {
         if self.group.pending_join.contains(member_id) {
             self.remove_member(member_id);
@@ -643,7 +649,7 @@ impl Step<'_> {
         }
     }
 
-    /// Takes a member out; what it waits for ends with UNKNOWN_MEMBER_ID, upon which a live client joins anew.
+    /// Removes a member and fails its pending requests with UNKNOWN_MEMBER_ID, which makes a live client rejoin.
     fn remove_member(&mut self, member_id: &str) {
         self.cancel_session(member_id);
         let Some(member) = self.group.remove(member_id) else { return };
@@ -671,7 +677,7 @@ impl Step<'_> {
         self.timers.cancel(&Timer::Sync { group_id: self.group.group_id.clone() });
         self.group.transition_to(GroupState::PreparingRebalance, self.now.wall_clock);
         if self.group.is_initial_rebalance {
-            // The group is new; its members are probably just starting, and one rebalance is better than one for each.
+            // The members of a new group are probably still starting. Delay, to avoid one rebalance for each of them.
             let delay_ms = self.config.initial_rebalance_delay_ms;
             self.group.initial_delay_ms = delay_ms;
             self.group.initial_remaining_ms = (self.group.rebalance_timeout_ms() - delay_ms).max(0);
@@ -683,7 +689,7 @@ impl Step<'_> {
         }
     }
 
-    /// The initial rebalance ends by its timer alone.
+    /// Completes the join phase if all members have joined. Only its timer ends the initial rebalance.
     fn complete_join_if_due(&mut self) {
         if !self.group.is_initial_rebalance {
             self.complete_join_if_all_joined();
@@ -696,7 +702,8 @@ impl Step<'_> {
         }
     }
 
-    /// Ends the join phase: who has not joined is out, except static members, whom only their session removes.
+    /// Ends the join phase and removes the dynamic members that did not rejoin. Static members stay until their
+    /// sessions expire.
     fn complete_join(&mut self) {
         self.timers.cancel(&Timer::Join { group_id: self.group.group_id.clone() });
         let is_absent = |member: &&Member| member.awaiting_join.is_none() && member.group_instance_id.is_none();
@@ -706,7 +713,7 @@ impl Step<'_> {
             self.remove_member(&member_id);
         }
         if !self.group.elect_joined_leader() && !self.group.members.is_empty() {
-            // Only silent static members are left. They return, or their sessions end.
+            // Only unresponsive static members are left. Wait until they rejoin or their sessions expire.
             self.group.is_initial_rebalance = false;
             self.schedule_join(self.group.rebalance_timeout_ms().max(MIN_WAIT_FOR_SILENT_MEMBERS_MS));
             return;
@@ -765,7 +772,7 @@ impl Step<'_> {
     }
 }
 
-/// An answer that depends on nothing.
+/// A decision that responds immediately.
 pub(super) fn answer(token: Token, response: GroupResponse) -> Decision {
     Decision { replies: vec![Reply { token, outcome: Ok(response) }], ..Decision::nothing() }
 }
@@ -789,7 +796,7 @@ pub(super) fn leave_response<T>(request: &LeaveGroupRequest, results: Vec<Result
     GroupResponse::LeaveGroup(make!(LeaveGroupResponse { members: members.collect() }))
 }
 
-/// The client's id (or the instance id of a static member), a dash, and the random part in its usual notation.
+/// The client id (or the instance id of a static member), a dash, and a hyphenated UUID.
 fn new_member_id(prefix: &str, random: Uuid) -> String {
     let mut end = prefix.len().min(MAX_CLIENT_ID_IN_MEMBER_ID);
     while !prefix.is_char_boundary(end) {

@@ -76,7 +76,7 @@ pub enum ServiceResponse {
     ConsumerGroupDescribe(Vec<DescribedGroup>),
 }
 
-/// What follows once a decision's records are durable.
+/// The action to take once a decision's records are durable.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServiceCompletion {

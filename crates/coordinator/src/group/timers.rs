@@ -2,7 +2,7 @@
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// A member's session, or the time until which a new member's parked JoinGroup is kept.
+    /// A member's session, or the timeout of a new member's pending JoinGroup.
     Session { group_id: String, member_id: String },
     /// The join phase of a rebalance.
     Join { group_id: String },

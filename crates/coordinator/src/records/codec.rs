@@ -109,7 +109,7 @@ pub fn put_varint(bytes: &mut Vec<u8>, mut value: u64) {
 }
 
 pub fn put_string(bytes: &mut Vec<u8>, text: &str) {
-    bytes.put_i16(i16::try_from(text.len()).expect("longer strings were refused when they came in a request"));
+    bytes.put_i16(i16::try_from(text.len()).expect("request validation rejects longer strings"));
     bytes.put_slice(text.as_bytes());
 }
 

@@ -85,7 +85,7 @@ pub(crate) struct CurrentAssignment {
     pub previous_epoch: i32,
     pub state: MemberState,
     pub assigned: AssignedPartitions,
-    /// Taken from the member, which has not confirmed that yet.
+    /// Partitions that the member must revoke and has not yet confirmed as revoked.
     pub revoking: AssignedPartitions,
 }
 

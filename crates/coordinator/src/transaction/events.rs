@@ -1,4 +1,4 @@
-//! What the shell and the transaction coordinator say to each other.
+//! The events and responses of the transaction coordinator.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub enum TransactionRequest {
     Describe,
 }
 
-/// An answer of the coordinator.
+/// A response of the coordinator.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum TransactionResponse {

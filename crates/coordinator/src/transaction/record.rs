@@ -87,7 +87,7 @@ pub struct TransactionMetadata {
     pub start: TimestampMs,
     /// The latest transaction follows KIP-890: ending it bumps the epoch.
     pub is_v2: bool,
-    /// In state `Empty`: the holder of the previous epoch asked for this one, and may ask again (KIP-360).
+    /// In state `Empty`: the producer of the previous epoch requested this epoch, and may retry that request (KIP-360).
     pub is_reinitialized: bool,
 }
 

@@ -96,7 +96,8 @@ fn initialize(
 }
 
 impl TransactionMetadata {
-    /// The coordinator's own abort. It bumps the epoch under either protocol, so that the producer cannot go on unaware.
+    /// The state after a coordinator-initiated abort. It bumps the epoch under either protocol, so that the producer
+    /// cannot continue unaware.
     pub(super) fn fenced(&self, now: TimestampMs) -> Self {
         self.prepared(false, true, now)
     }

@@ -33,7 +33,7 @@ const UUID_PREFIX: &str = "-00000000-0000-0000-0000-0000000000";
 /// Wall-clock time when a story begins.
 const EPOCH_MS: i64 = 1_700_000_000_000;
 
-/// Timers that may run out at one moment. Beyond this the coordinator would do nothing else any more.
+/// More timers than this expiring at one instant indicate a livelock.
 const MAX_TIMERS_AT_ONCE: usize = 100;
 
 /// Sessions of a few seconds, and an initial delay that is easy to count with.
@@ -51,7 +51,7 @@ pub struct Story {
     names: BTreeMap<Token, String>,
     /// Completions that wait while records are held, oldest first.
     held: Option<Vec<(bool, GroupCompletion)>>,
-    /// Why the log takes no records.
+    /// The error with which the log rejects appends.
     refusal: Option<ErrorCode>,
     printed_records: usize,
     output: String,
@@ -223,7 +223,7 @@ impl Story {
             "fetch" => {
                 let topics = rest.iter().map(|part| {
                     let (topic, index) = part.rsplit_once('-').unwrap();
-                    // A topic that was created anew has another id.
+                    // A recreated topic has another id.
                     let id = if options.contains_key("recreated") { TopicId(Uuid([9; 16])) } else { topic_id(topic) };
                     make!(OffsetFetchRequestTopics {
                         name: topic.into(),
@@ -267,7 +267,7 @@ impl Story {
 
     pub fn execute(&mut self, decision: Decision<GroupCoordinator>) {
         for reply in decision.replies {
-            let name = self.names.remove(&reply.token).expect("nobody is answered twice");
+            let name = self.names.remove(&reply.token).expect("a request gets only one response");
             let outcome = reply.outcome.as_ref().map_or_else(|error| format!("error {error}"), show);
             let outcome = outcome.replace(UUID_PREFIX, "#");
             writeln!(self.output, "{name} <- {outcome}").unwrap();
@@ -307,7 +307,7 @@ impl Story {
         let mut at_once = 0;
         while let Some(deadline) = self.coordinator.next_deadline_ms().filter(|deadline| *deadline <= end) {
             at_once = if self.now_ms < deadline { 1 } else { at_once + 1 };
-            assert!(at_once <= MAX_TIMERS_AT_ONCE, "timers run out again and again at one moment");
+            assert!(at_once <= MAX_TIMERS_AT_ONCE, "timers keep expiring at the same instant");
             self.now_ms = self.now_ms.max(deadline);
             let decision = self.coordinator.expire(self.now()).expect("a deadline has come");
             self.execute(decision);
@@ -459,7 +459,7 @@ fn show(response: &GroupResponse) -> String {
                 let CommittedOffset { group_id, topic, partition, offset, .. } = committed;
                 format!("{group_id}/{topic}-{partition}@{offset}")
             });
-            format!("[{}] and {} untold", offsets.collect::<Vec<_>>().join(", "), committed.untold)
+            format!("[{}] and {} omitted", offsets.collect::<Vec<_>>().join(", "), committed.untold)
         }
         GroupResponse::DeleteGroups(results) => {
             let results = results.iter().map(|result| format!("{} {}", result.group_id, error(result.error_code)));

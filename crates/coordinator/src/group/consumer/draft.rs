@@ -25,7 +25,7 @@ pub(super) struct Draft<'a> {
     pub timings: GroupTimings,
     pub timers: &'a mut Timers,
     pub now: Now,
-    /// Of the member whose heartbeat this is, if there is an authorizer.
+    /// The topics that the heartbeat's sender may describe, if there is an authorizer.
     pub describable: Option<TopicFilter>,
     /// The resolved patterns and the topics hash agree with `topics`.
     pub are_topics_checked: bool,
@@ -171,7 +171,8 @@ impl Draft<'_> {
 
     fn resolve_pattern(&self, pattern: &str) -> Arc<ResolvedPattern> {
         let stored = self.group.patterns.get(pattern);
-        // Members may have different permissions. The first result for a version stands, so that they do not take turns.
+        // Members may have different permissions. Keep the first result for each version, so that the matches do not
+        // flap.
         let is_settled = |stored: &ResolvedPattern| self.config.has_authorizer && stored.version == self.topics_version;
         let is_unaffected =
             || self.matched_topics.as_ref().is_some_and(|old| patterns::has_same_matches(pattern, old, self.topics));

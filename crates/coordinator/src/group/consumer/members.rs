@@ -15,7 +15,7 @@ use crate::records::consumer_group::{CurrentAssignment, MemberMetadata, Partitio
 
 /// Dereferences to the members by id. Cloning takes constant time, and a change copies only what it touches.
 ///
-/// Invariant: all other fields follow from `by_id`.
+/// Invariant: all other fields are derived from `by_id`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Members {
     by_id: OrdMap<String, Arc<Member>>,

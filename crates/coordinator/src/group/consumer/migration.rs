@@ -49,7 +49,8 @@ impl GroupCoordinator {
         Ok(group)
     }
 
-    /// Completes the decision of an upgrade, if a classic group exists. Its waiting members are told to rejoin.
+    /// Completes the decision of an upgrade, if a classic group exists. Its pending requests fail, so that those
+    /// members rejoin.
     pub(super) fn retire_classic_group(&mut self, group_id: &str, now: Now, decision: &mut Decision) {
         let Some(classic) = self.live.get_mut(group_id) else { return };
         decision.records.push(GroupRecord::GroupMetadata { group_id: group_id.to_owned(), value: None }.encode());

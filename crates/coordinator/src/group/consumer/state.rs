@@ -1,4 +1,4 @@
-//! The replicated state of one consumer group, and what follows from it.
+//! The replicated state of one consumer group, and the values derived from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ struct World {
     cluster: Arc<Mutex<ClusterSnapshot>>,
     /// Records outside transactions.
     log: Vec<LogRecord>,
-    /// While set, the log keeps only so many records of a decision and refuses the rest.
+    /// While set, the log accepts only this many records of a decision and rejects the rest.
     append_limit: Option<usize>,
     /// While set, records are written in this producer's transaction.
     producer: Option<ProducerId>,

@@ -1,4 +1,4 @@
-//! Each line of a story is a command, and what the coordinator then says.
+//! Each script line is a command and the coordinator's expected output.
 
 use super::*;
 
@@ -55,7 +55,7 @@ fn classic_transactions_keep_their_epoch() {
 }
 
 #[test]
-fn trap_23_a_late_end_cannot_end_the_next_v2_transaction() {
+fn a_late_end_cannot_end_the_next_v2_transaction() {
     check(
         0,
         "add 1/0 0 v2 -> done
@@ -103,7 +103,7 @@ fn the_next_transaction_is_held_for_a_second_while_markers_are_written() {
 }
 
 #[test]
-fn trap_21_reinitializing_can_be_retried_until_another_producer_takes_over() {
+fn reinitializing_can_be_retried_until_another_producer_takes_over() {
     check(
         0,
         "init 1/0 -> 1/1
@@ -133,7 +133,7 @@ fn a_new_producer_aborts_and_fences_the_old_one() {
 }
 
 #[test]
-fn trap_24_responses_and_markers_wait_for_replication() {
+fn responses_and_markers_wait_for_replication() {
     check(
         0,
         "add 1/0 0 -> done

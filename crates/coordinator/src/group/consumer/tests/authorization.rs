@@ -40,7 +40,7 @@ fn a_pattern_follows_the_acls() {
 }
 
 #[test]
-fn members_with_different_permissions_do_not_take_turns() {
+fn members_with_different_permissions_do_not_flap_the_matches() {
     let mut world = world();
     join_seeing(&mut world, "a", "t");
     join_seeing(&mut world, "b", "u");
@@ -48,7 +48,7 @@ fn members_with_different_permissions_do_not_take_turns() {
 }
 
 #[test]
-fn an_expiry_neither_resolves_a_pattern_nor_keeps_the_next_heartbeat_from_it() {
+fn an_expiry_leaves_pattern_resolution_to_the_next_heartbeat() {
     let mut world = world();
     join_seeing(&mut world, "a", "tv");
     world.advance(30_000);

@@ -129,7 +129,7 @@ fn offsets_of_a_deleted_topic_are_removed_in_bounded_rounds() {
     assert_eq!(rounds(&mut world), [1000, 500]);
     let token = world.send(|_, token| ServiceEvent::Classic(GroupEvent::CommittedOffsets { token, limit: 0 }));
     let Ok(ServiceResponse::Classic(GroupResponse::CommittedOffsets(left))) = &world.replies[&token] else {
-        panic!("the request is answered in kind")
+        panic!("unexpected kind of response")
     };
     assert_eq!(left.untold, 1);
 }
