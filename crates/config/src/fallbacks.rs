@@ -35,8 +35,8 @@ pub(super) fn replace_unusable_values(reader: &mut Reader) {
     fit_heartbeats_into_session(reader);
 }
 
-/// Kafka's default heartbeat interval equals our default session timeout. The interval gives way, because all nodes must
-/// agree on the session timeout and the controllers may have other files.
+/// Shortens a heartbeat interval that is too long for the session timeout, as Kafka's default is for ours. The timeout
+/// stays, because all nodes must agree on it and the controllers may have other properties files.
 fn fit_heartbeats_into_session(reader: &mut Reader) {
     let name = "broker.heartbeat.interval.ms";
     let (interval, session) = (reader.values().long(name), reader.values().long("broker.session.timeout.ms"));

@@ -1,9 +1,9 @@
-//! A node's settings: Kafka's property names turned into types, once, at start-up.
+//! A node's static settings, parsed from Kafka's property names once at start-up.
 //!
-//! Reading is pure: properties and the machine's host name in, settings or plain-word problems out. Topic defaults
-//! such as `log.retention.hours` are not here: they are resolved per topic from [`BrokerConfig::properties`] together
-//! with the dynamic configs, because both may change them while the broker runs. Types, defaults and
-//! bounds come from the tables in [`vltava_metadata::configs`].
+//! Parsing is pure: it takes the properties and the host name, and returns the settings or a list of problems. Topic
+//! defaults such as `log.retention.hours` are not here. They are resolved per topic from [`BrokerConfig::properties`]
+//! and the dynamic configs, because they can change while the broker runs. Types, defaults and bounds come from the
+//! tables in [`vltava_metadata::configs`].
 
 mod fallbacks;
 mod legacy;
@@ -31,22 +31,23 @@ pub use listeners::{HostPort, Listener, SecurityProtocol};
 use reader::Reader;
 pub use security::NodeListener;
 
-/// Everything a node is told at start-up. Unchanged while it runs.
+/// The static settings of a node. They do not change while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerConfig {
     /// `node.id`.
     pub node_id: BrokerId,
-    /// `cluster.id`: the identity that a fresh quorum takes, or that an existing one must have.
+    /// `cluster.id`: the id that a new quorum takes, or that an existing one must have.
     pub cluster_id: Option<String>,
     pub roles: Roles,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The listeners that clients connect to, in the order of `listeners`. Empty for a controller-only node.
     pub listeners: Vec<Listener>,
-    /// `inter.broker.listener.name`: the listener that other brokers are told of. Empty for a controller-only node.
+    /// `inter.broker.listener.name`: the listener that is advertised to other brokers. Empty for a controller-only
+    /// node.
     pub inter_broker_listener: String,
-    /// Where this node's gRPC answers other nodes: the first controller listener, or the inter-broker listener where
-    /// the node has none. In the latter case the listener is in `listeners` too and serves both protocols.
+    /// The listener on which this node serves gRPC to other nodes: the first controller listener, or else the
+    /// inter-broker listener. In the latter case it is also in `listeners` and serves both protocols.
     pub peer: Listener,
     pub quorum: QuorumSettings,
     /// `log.dirs`.
@@ -62,10 +63,9 @@ pub struct BrokerConfig {
     pub topics: TopicSettings,
     pub groups: GroupSettings,
     pub producers: ProducerSettings,
-    /// `vltava.http.listener`; `None` if it is set to nothing.
+    /// `vltava.http.listener`; `None` if it is set to an empty value.
     pub http: Option<HttpListener>,
-    /// The static properties in force, for configs that are resolved with dynamic ones and for DescribeConfigs
-    /// (`STATIC_BROKER_CONFIG`).
+    /// The effective static properties, for resolving dynamic configs and for DescribeConfigs (`STATIC_BROKER_CONFIG`).
     pub properties: BTreeMap<String, String>,
 }
 
@@ -81,16 +81,16 @@ pub struct Roles {
 /// The metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumSettings {
-    /// `controller.quorum.voters`. A node with the controller role and neither voters nor bootstrap servers of others
-    /// is a quorum of one.
+    /// `controller.quorum.voters`. A controller with no voters and no other node among its bootstrap servers forms a
+    /// quorum of one.
     pub voters: BTreeMap<BrokerId, HostPort>,
     /// `controller.quorum.bootstrap.servers`: nodes to ask for the leader besides the voters.
     pub bootstrap_servers: Vec<HostPort>,
-    /// `vltava.metadata.reserve.bytes`: room kept for the metadata log while its disk is full.
+    /// `vltava.metadata.reserve.bytes`: disk space reserved for the metadata log in case its disk fills up.
     pub metadata_reserve_bytes: u64,
     /// `vltava.metadata.snapshot.interval.entries`: entries of the metadata log between two snapshots.
     pub snapshot_every: u64,
-    /// `controller.quorum.election.timeout.ms`: without a leader for this long, a voter stands for election. 500 by
+    /// `controller.quorum.election.timeout.ms`: a voter starts an election after this long without a leader. 500 by
     /// default, where Kafka has 1000.
     pub election_timeout: Duration,
 }
@@ -106,7 +106,8 @@ pub struct NetworkSettings {
     pub max_connections: usize,
     /// `max.connections.per.ip`.
     pub max_connections_per_ip: usize,
-    /// `vltava.connection.max.requests.in.flight`: requests in work on one connection before it is read no further.
+    /// `vltava.connection.max.requests.in.flight`: at this many requests in flight, the broker stops reading a
+    /// connection.
     pub max_requests_in_flight: usize,
     /// `request.timeout.ms`, for requests to other brokers.
     pub request_timeout: Duration,
@@ -117,12 +118,13 @@ pub struct NetworkSettings {
 pub struct LifecycleSettings {
     /// `broker.heartbeat.interval.ms`; 500 by default, where Kafka has 2000.
     pub heartbeat_interval: Duration,
-    /// `broker.session.timeout.ms`; 2000 by default, where Kafka has 9000: four heartbeats, and so short that after
-    /// a silent network cut even a broker that was the controller too is replaced in under three seconds.
+    /// `broker.session.timeout.ms`; 2000 by default, where Kafka has 9000. That spans four heartbeats. After a silent
+    /// network partition, even a broker that was also the controller is replaced within three seconds.
     pub session_timeout: Duration,
     /// `controlled.shutdown.enable`.
     pub controlled_shutdown: bool,
-    /// `vltava.controlled.shutdown.timeout.ms`: how long leadership may take to move away before the process ends anyway.
+    /// `vltava.controlled.shutdown.timeout.ms`: how long a shutdown waits for leadership to move before it proceeds
+    /// anyway.
     pub controlled_shutdown_timeout: Duration,
 }
 
@@ -166,7 +168,7 @@ pub struct ReplicationSettings {
     pub leader_imbalance_check_interval: Duration,
     /// `leader.imbalance.per.broker.percentage`.
     pub leader_imbalance_per_broker_percentage: i32,
-    /// `min.insync.replicas`, as a new cluster begins with it.
+    /// `min.insync.replicas`: the initial value of a new cluster.
     pub min_insync_replicas: i32,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
@@ -214,11 +216,11 @@ pub struct GroupSettings {
     pub offsets_load_buffer_bytes: usize,
 }
 
-/// Where probes and Prometheus ask (`vltava.http.listener`).
+/// The listener for health probes and Prometheus (`vltava.http.listener`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpListener {
     pub address: HostPort,
-    /// Nobody asked for it, so that a broker starts without it where the port is taken.
+    /// The setting was not given, so the broker starts without the listener if the port is in use.
     pub is_default: bool,
 }
 
@@ -229,7 +231,7 @@ pub struct ProducerSettings {
     pub producer_id_expiration: Duration,
 }
 
-/// Settings that were read, with what the operator should hear about them.
+/// The parsed settings, with warnings for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadConfig {
     pub config: BrokerConfig,
@@ -237,7 +239,7 @@ pub struct ReadConfig {
     pub warnings: Vec<String>,
 }
 
-/// Why the settings cannot be used: one line a problem, all problems at once.
+/// All problems that make the settings unusable, one line each.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .problems.join("\n"))]
 pub struct ConfigError {
@@ -245,8 +247,8 @@ pub struct ConfigError {
 }
 
 impl BrokerConfig {
-    /// Reads settings from Kafka's property names. `host_name` stands in where a listener is bound to all interfaces
-    /// and no address is advertised for it.
+    /// Parses settings from Kafka's property names. `host_name` is advertised for a listener that binds all interfaces
+    /// and has no advertised address.
     pub fn from_properties(properties: &BTreeMap<String, String>, host_name: &str) -> Result<ReadConfig, ConfigError> {
         let mut reader = Reader::new(properties.clone());
         validation::check(&mut reader);
@@ -259,7 +261,7 @@ impl BrokerConfig {
         let (problems, mut warnings) = reader.finish();
         match config {
             Some(config) if problems.is_empty() => {
-                warnings.extend(listeners::addresses_that_cannot_work(&config));
+                warnings.extend(listeners::unreachable_address_warnings(&config));
                 warnings.extend(legacy::zookeeper_warning(&config));
                 Ok(ReadConfig { config, warnings })
             }
@@ -285,7 +287,7 @@ impl BrokerConfig {
         self.listeners.iter().find(|listener| listener.name == name)
     }
 
-    /// Whether gRPC shares its port with Kafka clients, so that an acceptor must tell them apart.
+    /// Whether gRPC shares its port with Kafka clients, so that the acceptor must distinguish them.
     #[must_use]
     pub fn peer_shares_client_port(&self) -> bool {
         self.listeners.iter().any(|listener| listener.name == self.peer.name)

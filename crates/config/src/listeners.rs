@@ -1,4 +1,4 @@
-//! `listeners`, `advertised.listeners` and what names map to which protocol and address.
+//! Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,7 @@ pub struct Listener {
     pub name: String,
     /// Where to accept connections. An empty host means all interfaces.
     pub bind: HostPort,
-    /// What clients (or other nodes) are told to connect to.
+    /// The address that is advertised to clients or other nodes.
     pub advertised: HostPort,
     pub security_protocol: SecurityProtocol,
 }
@@ -59,7 +59,7 @@ impl HostPort {
         if self.host.is_empty() { format!("0.0.0.0:{}", self.port) } else { self.to_string() }
     }
 
-    /// Whether the host stands for all interfaces, which nobody can connect to.
+    /// Whether the host is the wildcard address, which can be bound but not connected to.
     #[must_use]
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
@@ -157,7 +157,7 @@ pub(super) fn security_protocols(reader: &mut Reader) -> BTreeMap<String, String
             None => reader.problem(format!("listener.security.protocol.map has {pair:?}; it is written NAME:PROTOCOL")),
         }
     }
-    // As Kafka does for controller listeners when no map is given: a name of one's own is plaintext.
+    // Without an explicit map, controller listeners are plaintext, as in Kafka.
     if is_default {
         for name in controller_listener_names(reader) {
             protocols.entry(name).or_insert_with(|| "PLAINTEXT".to_owned());
@@ -186,7 +186,7 @@ pub(super) fn client_listeners(
         match protocols.get(name).map(String::as_str) {
             Some(protocol) if SecurityProtocol::from_name(protocol).is_some() => {}
             Some(other) => reader.problem(format!("listener.security.protocol.map gives {name} as {other:?}")),
-            None => reader.problem(format!("listener.security.protocol.map does not say what {name} is")),
+            None => reader.problem(format!("listener.security.protocol.map has no entry for {name}")),
         }
     }
     bound
@@ -201,7 +201,7 @@ pub(super) fn client_listeners(
         .collect()
 }
 
-/// Where gRPC answers: the first of `vltava.node.listener.names`, or else the first controller listener that is bound,
+/// The gRPC listener: the first of `vltava.node.listener.names`, or else the first controller listener that is bound,
 /// or else the inter-broker listener.
 pub(super) fn peer_listener(
     reader: &mut Reader,
@@ -239,7 +239,7 @@ pub(super) fn peer_listener(
     inter_broker.cloned()
 }
 
-/// What is advertised by hand, else the bound address, with the machine's name in place of "all interfaces".
+/// The address in `advertised.listeners`, or else the bound address with a wildcard replaced by the host name.
 fn advertised_address(name: &str, bind: &HostPort, advertised: &[(String, HostPort)], host_name: &str) -> HostPort {
     let by_hand = advertised.iter().find(|(other, _)| other == name).map(|(_, address)| address);
     let mut address = by_hand.unwrap_or(bind).clone();
@@ -276,8 +276,8 @@ pub(super) fn read_inter_broker_listener(reader: &mut Reader, roles: Roles, list
     name
 }
 
-/// Advertised addresses that clients or other nodes cannot reach from elsewhere, in plain words.
-pub(super) fn addresses_that_cannot_work(config: &BrokerConfig) -> Vec<String> {
+/// Warnings about advertised addresses that clients or nodes on other machines cannot reach.
+pub(super) fn unreachable_address_warnings(config: &BrokerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let spans_machines =
         config.quorum.voters.iter().any(|(voter, address)| *voter != config.node_id && !address.is_loopback())
@@ -290,7 +290,7 @@ pub(super) fn addresses_that_cannot_work(config: &BrokerConfig) -> Vec<String> {
     for listener in &config.listeners {
         if listener.advertised.is_wildcard() {
             warnings.push(format!(
-                "clients of listener {} will be told {}, which is no address they can connect to: \
+                "listener {} advertises {}, which clients cannot connect to: \
                  set advertised.listeners to a name or address of this machine",
                 listener.name, listener.advertised
             ));
@@ -302,14 +302,14 @@ pub(super) fn addresses_that_cannot_work(config: &BrokerConfig) -> Vec<String> {
             ));
         } else if listener.advertised.is_loopback() && spans_machines {
             warnings.push(format!(
-                "clients of listener {} will be told {}, but other voters are on other machines, from where that \
-                 address leads back to themselves: set advertised.listeners to an address reachable from there",
+                "listener {} advertises the loopback address {}, but other voters are on other machines, which cannot \
+                 reach it: set advertised.listeners to an address reachable from there",
                 listener.name, listener.advertised
             ));
         } else if listener.advertised.is_loopback() && listener.bind.is_wildcard() {
             warnings.push(format!(
-                "clients of listener {} will be told {}: this works on this machine only, although the listener is \
-                 open to others",
+                "listener {} advertises {}: only clients on this machine can use it, although the listener is \
+                 bound to all interfaces",
                 listener.name, listener.advertised
             ));
         }

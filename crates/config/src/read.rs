@@ -16,7 +16,7 @@ use crate::{
     ReplicaSelector, ReplicationSettings, Roles, StorageSettings, TopicSettings, Values,
 };
 
-/// Reads every setting, so that all problems come out at once. `None` if a problem leaves no sensible value.
+/// Reads every setting, so that all problems are reported together. `None` if a problem leaves no usable value.
 pub(super) fn read(reader: &mut Reader, host_name: &str) -> Option<BrokerConfig> {
     let node_id = read_node_id(reader);
     let voters = read_voters(reader);
@@ -83,8 +83,8 @@ fn read_node_id(reader: &mut Reader) -> BrokerId {
     BrokerId(broker_id)
 }
 
-/// Left unset, they follow from the voters: members of a StatefulSet that all have the same settings vote if they are
-/// listed, and are brokers only if they came later.
+/// If `process.roles` is unset, the roles follow from the voters. Members of a StatefulSet can then share their
+/// settings: those listed as voters are controllers too, and those added later are brokers only.
 fn read_roles(reader: &mut Reader, may_vote: bool) -> Roles {
     let named = reader.values().list("process.roles");
     let has = |role: &str| named.iter().any(|named| named == role);

@@ -3,7 +3,7 @@
 /// `replica.selector.class`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaSelector {
-    /// Unset, or Kafka's `LeaderSelector`: everybody reads from the leader.
+    /// Unset, or Kafka's `LeaderSelector`: all consumers read from the leader.
     #[default]
     Leader,
     /// Kafka's `RackAwareReplicaSelector`: from a replica in the consumer's rack, if there is one.

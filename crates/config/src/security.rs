@@ -49,7 +49,8 @@ impl BrokerConfig {
         let (protocols, bound) = (security_protocols(reader), parse_listeners(reader, "listeners"));
         let controller_names = controller_listener_names(reader);
         let mut names = upper_case_list(reader, NODE_LISTENER_NAMES);
-        // A broker with no protocol for the controller listener reaches the voters as it is reached itself.
+        // Without a protocol for the controller listener, a broker connects to the voters with its own peer listener's
+        // settings.
         names.extend(controller_names.iter().filter(|name| protocols.contains_key(*name)).cloned());
         names.push(self.peer.name.clone());
         let mut listeners: Vec<NodeListener> = Vec::new();
@@ -66,7 +67,7 @@ impl BrokerConfig {
         listeners
     }
 
-    /// Whether a listener asks who connects: by SASL, or for a client certificate.
+    /// Whether a listener authenticates its clients, by SASL or by a client certificate.
     #[must_use]
     pub fn authenticates(&self, listener: &str, protocol: SecurityProtocol) -> bool {
         match protocol {

@@ -28,14 +28,14 @@ fn check(properties: &str, expected: Expect) {
             )];
             for listener in &config.listeners {
                 lines.push(format!(
-                    "{} on {} told {}",
+                    "{} on {} advertised {}",
                     listener.name,
                     listener.bind.bind_address(),
                     listener.advertised
                 ));
             }
             lines.push(format!(
-                "peer {} on {} told {} shared={}",
+                "peer {} on {} advertised {} shared={}",
                 config.peer.name,
                 config.peer.bind.bind_address(),
                 config.peer.advertised,
@@ -53,13 +53,13 @@ fn check(properties: &str, expected: Expect) {
 }
 
 #[test]
-fn nothing_given_is_a_single_node_on_localhost() {
+fn empty_properties_give_a_single_node_on_localhost() {
     check(
         "",
         expect![[r#"
             node 1 broker=true controller=true
-            PLAINTEXT on localhost:9092 told localhost:9092
-            peer PLAINTEXT on localhost:9092 told localhost:9092 shared=true
+            PLAINTEXT on localhost:9092 advertised localhost:9092
+            peer PLAINTEXT on localhost:9092 advertised localhost:9092 shared=true
             voter 1@localhost:9092"#]],
     );
 }
@@ -78,10 +78,10 @@ fn kafkas_shipped_server_properties_is_a_quorum_of_one() {
          log.dirs=/tmp/kraft-combined-logs",
         expect![[r#"
             node 1 broker=true controller=true
-            PLAINTEXT on 0.0.0.0:9092 told localhost:9092
-            peer CONTROLLER on 0.0.0.0:9093 told localhost:9093 shared=false
+            PLAINTEXT on 0.0.0.0:9092 advertised localhost:9092
+            peer CONTROLLER on 0.0.0.0:9093 advertised localhost:9093 shared=false
             voter 1@localhost:9093
-            warning: clients of listener PLAINTEXT will be told localhost:9092: this works on this machine only, although the listener is open to others"#]],
+            warning: listener PLAINTEXT advertises localhost:9092: only clients on this machine can use it, although the listener is bound to all interfaces"#]],
     );
 }
 
@@ -98,18 +98,18 @@ fn a_compose_file_with_two_client_listeners_and_three_voters() {
          controller.quorum.voters=1@broker-1:9093,2@broker-2:9093,3@broker-3:9093",
         expect![[r#"
             node 2 broker=true controller=true
-            PLAINTEXT on 0.0.0.0:19092 told broker-2:19092
-            PLAINTEXT_HOST on 0.0.0.0:9092 told localhost:39092
-            peer CONTROLLER on 0.0.0.0:9093 told broker-2:9093 shared=false
+            PLAINTEXT on 0.0.0.0:19092 advertised broker-2:19092
+            PLAINTEXT_HOST on 0.0.0.0:9092 advertised localhost:39092
+            peer CONTROLLER on 0.0.0.0:9093 advertised broker-2:9093 shared=false
             voter 1@broker-1:9093
             voter 2@broker-2:9093
             voter 3@broker-3:9093
-            warning: clients of listener PLAINTEXT_HOST will be told localhost:39092, but other voters are on other machines, from where that address leads back to themselves: set advertised.listeners to an address reachable from there"#]],
+            warning: listener PLAINTEXT_HOST advertises the loopback address localhost:39092, but other voters are on other machines, which cannot reach it: set advertised.listeners to an address reachable from there"#]],
     );
 }
 
 #[test]
-fn a_member_with_the_settings_of_all_is_a_broker_only_if_it_is_no_voter() {
+fn a_node_with_shared_settings_is_broker_only_unless_it_is_a_voter() {
     check(
         "node.id=3
          listeners=PLAINTEXT://:9092,CONTROLLER://:9093
@@ -119,8 +119,8 @@ fn a_member_with_the_settings_of_all_is_a_broker_only_if_it_is_no_voter() {
          controller.quorum.voters=0@v-0.v:9093,1@v-1.v:9093,2@v-2.v:9093",
         expect![[r#"
             node 3 broker=true controller=false
-            PLAINTEXT on 0.0.0.0:9092 told v-3.v:9092
-            peer CONTROLLER on 0.0.0.0:9093 told v-3.v:9093 shared=false
+            PLAINTEXT on 0.0.0.0:9092 advertised v-3.v:9092
+            peer CONTROLLER on 0.0.0.0:9093 advertised v-3.v:9093 shared=false
             voter 0@v-0.v:9093
             voter 1@v-1.v:9093
             voter 2@v-2.v:9093"#]],
@@ -128,7 +128,7 @@ fn a_member_with_the_settings_of_all_is_a_broker_only_if_it_is_no_voter() {
 }
 
 #[test]
-fn a_broker_without_controller_listener_answers_peers_on_its_inter_broker_listener() {
+fn a_broker_without_controller_listener_serves_peers_on_its_inter_broker_listener() {
     check(
         "node.id=7
          process.roles=broker
@@ -139,28 +139,28 @@ fn a_broker_without_controller_listener_answers_peers_on_its_inter_broker_listen
          controller.quorum.voters=1@10.0.0.1:9093",
         expect![[r#"
             node 7 broker=true controller=false
-            INTERNAL on 10.0.0.7:9094 told 10.0.0.7:9094
-            EXTERNAL on 0.0.0.0:9092 told this-machine:9092
-            peer INTERNAL on 10.0.0.7:9094 told 10.0.0.7:9094 shared=true
+            INTERNAL on 10.0.0.7:9094 advertised 10.0.0.7:9094
+            EXTERNAL on 0.0.0.0:9092 advertised this-machine:9092
+            peer INTERNAL on 10.0.0.7:9094 advertised 10.0.0.7:9094 shared=true
             voter 1@10.0.0.1:9093"#]],
     );
 }
 
 #[test]
-fn an_advertised_wildcard_is_called_out() {
+fn an_advertised_wildcard_is_reported() {
     check(
         "advertised.listeners=PLAINTEXT://0.0.0.0:9092",
         expect![[r#"
             node 1 broker=true controller=true
-            PLAINTEXT on localhost:9092 told 0.0.0.0:9092
-            peer PLAINTEXT on localhost:9092 told 0.0.0.0:9092 shared=true
+            PLAINTEXT on localhost:9092 advertised 0.0.0.0:9092
+            peer PLAINTEXT on localhost:9092 advertised 0.0.0.0:9092 shared=true
             voter 1@0.0.0.0:9092
-            warning: clients of listener PLAINTEXT will be told 0.0.0.0:9092, which is no address they can connect to: set advertised.listeners to a name or address of this machine"#]],
+            warning: listener PLAINTEXT advertises 0.0.0.0:9092, which clients cannot connect to: set advertised.listeners to a name or address of this machine"#]],
     );
 }
 
 #[test]
-fn all_problems_are_told_at_once() {
+fn all_problems_are_reported_together() {
     check(
         "node.id=one
          process.roles=broker,observer
@@ -180,7 +180,7 @@ fn all_problems_are_told_at_once() {
 }
 
 #[test]
-fn a_voter_must_know_itself() {
+fn a_controller_must_be_listed_as_a_voter() {
     check(
         "node.id=4
          process.roles=broker,controller
@@ -198,8 +198,8 @@ fn ipv6_addresses_are_read_with_brackets() {
         "listeners=PLAINTEXT://[::1]:9092",
         expect![[r#"
             node 1 broker=true controller=true
-            PLAINTEXT on [::1]:9092 told [::1]:9092
-            peer PLAINTEXT on [::1]:9092 told [::1]:9092 shared=true
+            PLAINTEXT on [::1]:9092 advertised [::1]:9092
+            peer PLAINTEXT on [::1]:9092 advertised [::1]:9092 shared=true
             voter 1@[::1]:9092"#]],
     );
 }
@@ -211,8 +211,8 @@ fn misspelt_and_unhonoured_names_are_warnings() {
          surely.not.a.setting=1",
         expect![[r#"
             node 1 broker=true controller=true
-            PLAINTEXT on localhost:9092 told localhost:9092
-            peer PLAINTEXT on localhost:9092 told localhost:9092 shared=true
+            PLAINTEXT on localhost:9092 advertised localhost:9092
+            peer PLAINTEXT on localhost:9092 advertised localhost:9092 shared=true
             voter 1@localhost:9092
             warning: log.retention.hour is not a broker setting and is ignored; did you mean log.retention.hours?
             warning: surely.not.a.setting is not a broker setting and is ignored"#]],
@@ -221,8 +221,8 @@ fn misspelt_and_unhonoured_names_are_warnings() {
         "num.io.threads=8",
         expect![[r#"
         node 1 broker=true controller=true
-        PLAINTEXT on localhost:9092 told localhost:9092
-        peer PLAINTEXT on localhost:9092 told localhost:9092 shared=true
+        PLAINTEXT on localhost:9092 advertised localhost:9092
+        peer PLAINTEXT on localhost:9092 advertised localhost:9092 shared=true
         voter 1@localhost:9092
         warning: num.io.threads is a setting of Kafka's that is not honoured yet: it has no effect"#]],
     );

@@ -1,7 +1,7 @@
 //! Checks names and values against the table of broker configs.
 //!
-//! Whatever Kafka starts with is accepted, with a warning if it has no effect. The exceptions are security settings whose
-//! neglect would weaken security, and unknown `vltava.*` names.
+//! Any file that Kafka starts with is accepted, with a warning for each setting that has no effect. The exceptions are
+//! security settings that would be unsafe to ignore, and unknown `vltava.*` names.
 
 use vltava_metadata::configs::{self, ConfigDef, InvalidOverride};
 

@@ -30,9 +30,9 @@ fn listener_names_are_case_insensitive() {
          controller.listener.names=controller",
         expect![[r#"
             node 1 broker=true controller=true
-            INSIDE on a:1 told a:1
-            OUTSIDE on a:2 told a:2
-            peer CONTROLLER on a:3 told a:3 shared=false
+            INSIDE on a:1 advertised a:1
+            OUTSIDE on a:2 advertised a:2
+            peer CONTROLLER on a:3 advertised a:3 shared=false
             voter 1@a:3"#]],
     );
 }
@@ -75,7 +75,7 @@ fn security_settings_stop_the_start_without_showing_their_values() {
 }
 
 #[test]
-fn security_settings_whose_neglect_weakens_nothing_are_warnings() {
+fn security_settings_that_are_safe_to_ignore_are_warnings() {
     for line in [
         "sasl.kerberos.service.name=kafka",
         "delegation.token.secret.key=hunter2",
@@ -105,8 +105,8 @@ fn a_zookeeper_era_file_starts_one_broker() {
          zookeeper.connect=localhost:2181",
         expect![[r#"
             node 0 broker=true controller=true
-            PLAINTEXT on localhost:9094 told localhost:9094
-            peer PLAINTEXT on localhost:9094 told localhost:9094 shared=true
+            PLAINTEXT on localhost:9094 advertised localhost:9094
+            peer PLAINTEXT on localhost:9094 advertised localhost:9094 shared=true
             voter 0@localhost:9094
             warning: host.name and port were removed from Kafka; using listeners=PLAINTEXT://localhost:9094
             warning: inter.broker.protocol.version was removed from Kafka and is ignored

@@ -4,7 +4,7 @@ use expect_test::{Expect, expect};
 
 use super::read;
 
-/// Prints the listeners for nodes, and what the operator is told.
+/// Prints the node listeners, and the warnings or errors.
 fn check(properties: &str, expected: Expect) {
     let lines = match read(properties) {
         Err(error) => error.problems.iter().map(|problem| format!("error: {problem}")).collect(),
@@ -62,7 +62,7 @@ fn open_node_listeners_of_a_secured_cluster_are_reported() {
 }
 
 #[test]
-fn nodes_do_not_share_a_port_that_cannot_tell_them_from_clients() {
+fn nodes_cannot_share_a_client_listener_without_authentication() {
     check(
         "listeners=SSL://a:1",
         expect![[r#"
