@@ -1,6 +1,6 @@
-//! What a log costs, beside what the machine itself can do (`machine`): `cargo bench -p vltava-storage`.
+//! Benchmarks of a log, with the machine's own limits (`machine`) for comparison: `cargo bench -p vltava-storage`.
 //!
-//! Files are in the system's temporary directory, or below `TMPDIR`. docs/performance.md holds what was seen.
+//! Files go to the system's temporary directory, or below `TMPDIR`. The results are in docs/performance.md.
 
 use std::hint::black_box;
 use std::io::Write as _;
@@ -20,7 +20,7 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// The records of a log that is read, opened or compacted.
+/// The size of the logs that are read, opened or compacted.
 const LOG_BYTES: usize = 256 * MIB;
 
 const BATCH_SIZES: [usize; 4] = [KIB, 16 * KIB, 256 * KIB, MIB];
@@ -38,12 +38,12 @@ fn create(directory: &Path, config: LogConfig) -> Log {
         .expect("created")
 }
 
-/// A batch of records of 1 KiB, whose keys count from `first_key` and begin again at `keys`.
+/// A batch of 1 KiB records, whose keys count up from `first_key` modulo `keys`.
 fn batch(bytes: usize, first_key: usize, keys: usize) -> BytesMut {
     let mut builder = BatchBuilder::new().leader_epoch(LeaderEpoch(0));
     for i in 0..bytes / KIB {
         let key = format!("key {}", (first_key + i) % keys);
-        // Nothing that a file system could make smaller.
+        // Varied bytes, so that a file system cannot compress them.
         let value: Vec<u8> = (0..KIB - 40).map(|at| (at * (first_key + i) * 31 + at / 7) as u8).collect();
         builder.append(TimestampMs(1_700_000_000_000 + i as i64), Some(key.as_bytes()), Some(&value), &[]);
     }
@@ -55,7 +55,7 @@ fn append(log: &mut Log, batch: &mut BytesMut) {
     log.append_as_leader(batch).expect("appended");
 }
 
-/// A log of `LOG_BYTES` in batches of 16 KiB with `keys` different keys, closed in order.
+/// A cleanly closed log of `LOG_BYTES`, in batches of 16 KiB with `keys` different keys.
 fn filled(directory: &Path, config: LogConfig, keys: usize) -> Log {
     let mut log = create(directory, config);
     for i in 0..LOG_BYTES / (16 * KIB) {
@@ -160,7 +160,7 @@ mod read {
         });
     }
 
-    /// To find the megabyte that `sendfile` is then given.
+    /// Locates one megabyte for `sendfile`.
     #[divan::bench]
     fn region_of_a_megabyte(bencher: Bencher) {
         let directory = directory();
@@ -205,7 +205,7 @@ mod recovery {
         log
     }
 
-    /// Nothing of it was flushed as far as the checkpoint tells: every batch is checked and indexed anew.
+    /// The recovery point is 0, so every batch is verified and indexed again.
     #[divan::bench(sample_count = 5, sample_size = 1)]
     fn of_unflushed_bytes(bencher: Bencher) {
         let directory = directory();
@@ -268,7 +268,7 @@ mod compaction {
         }
     }
 
-    /// Bytes read, of a log whose records have so many keys: nearly all goes, or nearly all stays.
+    /// Throughput in bytes read. With few keys nearly all records are removed, and with many nearly all are retained.
     #[divan::bench(args = [1_000, LOG_BYTES / KIB], sample_count = 3, sample_size = 1)]
     fn of_keys(bencher: Bencher, keys: usize) {
         bencher

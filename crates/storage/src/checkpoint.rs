@@ -18,18 +18,19 @@ use vltava_types::{Offset, PartitionIndex};
 use crate::error::AtPath;
 use crate::{PartitionName, StorageError};
 
-/// One checkpoint file and its contents. Changes are durable on return: written to a temporary file, renamed, and the
-/// directory flushed (trap 28). Without room for that, the file and what is known of it stay as they were.
+/// One checkpoint file and its contents. Changes are atomic and durable on return: the file is written under a
+/// temporary name and renamed, and the directory is synced. If the disk is full, neither the file nor the contents in
+/// memory change.
 ///
-/// Whoever reads sees what was written last, and does not wait for what is being written: heartbeats ask.
+/// Readers see the last completed write. They never wait for a write in progress, because heartbeats are among them.
 #[derive(Debug)]
 pub struct OffsetCheckpoint {
     path: PathBuf,
-    /// As in the file.
+    /// The contents of the file.
     offsets: Mutex<BTreeMap<PartitionName, Offset>>,
     /// Held while the file is written, so that writes cannot overtake each other.
     writing: Mutex<()>,
-    /// See [`OffsetCheckpoint::give_up_file`].
+    /// See [`OffsetCheckpoint::remove_file_and_keep_in_memory`].
     has_no_file: AtomicBool,
 }
 
@@ -48,11 +49,12 @@ impl OffsetCheckpoint {
         Self { path, offsets: Mutex::new(offsets), writing: Mutex::default(), has_no_file: AtomicBool::default() }
     }
 
-    /// The same, but a malformed file is passed over, and replaced by the next change. Returns whether it was.
-    pub(crate) fn open_or_begin_anew(path: PathBuf) -> Result<(Self, bool), StorageError> {
+    /// Like [`OffsetCheckpoint::open`], but treats a malformed file as empty, and the next change replaces it. Also
+    /// returns whether the file was malformed.
+    pub(crate) fn open_or_discard(path: PathBuf) -> Result<(Self, bool), StorageError> {
         match Self::open(path.clone()) {
             Err(error @ StorageError::Corrupt { .. }) => {
-                tracing::warn!(%error, "passed over a checkpoint that cannot be read");
+                tracing::warn!(%error, "ignoring a malformed checkpoint file");
                 Ok((Self::new(path, BTreeMap::new()), true))
             }
             outcome => outcome.map(|checkpoint| (checkpoint, false)),
@@ -75,15 +77,15 @@ impl OffsetCheckpoint {
         self.offsets.lock().keys().cloned().collect()
     }
 
-    /// Takes over the offsets given and keeps the others. Writes only if something changed.
+    /// Sets the given offsets and keeps the others. Writes only if something changed.
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn update<P: Borrow<PartitionName>>(
         &self,
         changes: impl IntoIterator<Item = (P, Offset)>,
     ) -> Result<(), StorageError> {
         let writing = self.writing.lock();
-        let is_news = |(partition, offset): &(P, Offset)| self.get(partition.borrow()) != Some(*offset);
-        let changes: Vec<_> = changes.into_iter().filter(is_news).collect();
+        let is_changed = |(partition, offset): &(P, Offset)| self.get(partition.borrow()) != Some(*offset);
+        let changes: Vec<_> = changes.into_iter().filter(is_changed).collect();
         if changes.is_empty() {
             return Ok(());
         }
@@ -91,7 +93,7 @@ impl OffsetCheckpoint {
         self.change(&writing, |offsets| offsets.extend(named))
     }
 
-    /// The same, and writes in any case: afterwards there is a file.
+    /// Like [`OffsetCheckpoint::update`], but always writes, so that the file exists afterwards.
     #[cfg_attr(vltava_sim, track_caller)]
     pub(crate) fn write(&self, changes: impl IntoIterator<Item = (PartitionName, Offset)>) -> Result<(), StorageError> {
         self.change(&self.writing.lock(), |offsets| offsets.extend(changes))
@@ -107,7 +109,7 @@ impl OffsetCheckpoint {
         self.change(&writing, |offsets| _ = offsets.insert(partition.clone(), offset))
     }
 
-    /// Forgets the partition.
+    /// Removes the partition's offset.
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn remove(&self, partition: &PartitionName) -> Result<(), StorageError> {
         let writing = self.writing.lock();
@@ -117,7 +119,7 @@ impl OffsetCheckpoint {
         self.change(&writing, |offsets| _ = offsets.remove(partition))
     }
 
-    /// Forgets the partitions.
+    /// Removes the offsets of the partitions, with one write.
     #[cfg_attr(vltava_sim, track_caller)]
     pub(crate) fn remove_all(&self, partitions: &BTreeSet<PartitionName>) -> Result<(), StorageError> {
         let writing = self.writing.lock();
@@ -127,14 +129,14 @@ impl OffsetCheckpoint {
         self.change(&writing, |offsets| offsets.retain(|partition, _| !partitions.contains(partition)))
     }
 
-    /// Removes the file, which takes no room. From now on offsets are known only here.
-    pub(crate) fn give_up_file(&self) -> Result<(), StorageError> {
+    /// Removes the file, which works on a full disk. From then on the offsets are kept only in memory.
+    pub(crate) fn remove_file_and_keep_in_memory(&self) -> Result<(), StorageError> {
         let _writing = self.writing.lock();
         self.has_no_file.store(true, Ordering::Relaxed);
         fs::remove_if_present(&self.path).at(&self.path)
     }
 
-    /// All of a change or nothing of it, in the file as here. Costs as much as there are partitions.
+    /// Applies a change atomically to the file and to memory. The cost is linear in the number of partitions.
     #[cfg_attr(vltava_sim, track_caller)]
     fn change(
         &self,
@@ -144,7 +146,7 @@ impl OffsetCheckpoint {
         let mut changed = self.offsets.lock().clone();
         change(&mut changed);
         if !self.has_no_file.load(Ordering::Relaxed) {
-            fs::write_atomically(&self.path, print(&changed).as_bytes()).unless_full(&self.path)?;
+            fs::write_atomically(&self.path, print(&changed).as_bytes()).at_or_full(&self.path)?;
         }
         *self.offsets.lock() = changed;
         Ok(())
@@ -178,7 +180,7 @@ fn parse(contents: &[u8]) -> Result<BTreeMap<PartitionName, Offset>, String> {
             return Err(format!("malformed line: {line}"));
         };
         if partition < 0 || offset < 0 {
-            return Err(format!("there are no negative numbers: {line}"));
+            return Err(format!("negative partition or offset: {line}"));
         }
         offsets.insert(PartitionName::new(topic, PartitionIndex(partition)), Offset(offset));
     }
@@ -200,7 +202,7 @@ mod tests {
     use crate::PartitionName;
 
     #[test]
-    fn the_file_is_kafkas_and_survives_reopening() {
+    fn file_has_kafkas_format_and_survives_reopening() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("replication-offset-checkpoint");
         let checkpoint = OffsetCheckpoint::open(path.clone()).expect("a missing file is empty");
@@ -215,27 +217,27 @@ mod tests {
         assert_eq!(reopened.get(&partition(1)), None);
     }
 
-    /// A disk may take longer for a write than a session with the controller lasts.
+    /// A slow write may outlast the broker's session with the controller, so heartbeats must not wait for it.
     #[test]
-    fn nobody_who_reads_waits_for_a_write() {
+    fn reads_do_not_wait_for_a_write() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let checkpoint = OffsetCheckpoint::open(directory.path().join("slow")).expect("a missing file is empty");
         let partition = |index| PartitionName::new("orders", PartitionIndex(index));
         let pipe = directory.path().join("slow.tmp");
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo runs").success());
-        // More than a pipe takes while nobody reads it.
-        let news = (0..10_000).map(|index| (partition(index), Offset(7)));
+        // More than the pipe's buffer holds, so that the write blocks.
+        let changes = (0..10_000).map(|index| (partition(index), Offset(7)));
         let seen = std::thread::scope(|scope| {
-            scope.spawn(|| checkpoint.update(news).expect_err("a pipe cannot be flushed"));
+            scope.spawn(|| checkpoint.update(changes).expect_err("a pipe cannot be flushed"));
             let mut written = fs::OpenOptions::new().read(true).open(&pipe).expect("opened by the writer, too");
-            let (told, seen) = mpsc::channel();
+            let (sender, seen) = mpsc::channel();
             let checkpoint = &checkpoint;
-            scope.spawn(move || told.send(checkpoint.get(&partition(0))));
+            scope.spawn(move || sender.send(checkpoint.get(&partition(0))));
             let seen = seen.recv_timeout(Duration::from_secs(5));
             std::io::copy(&mut written, &mut std::io::sink()).expect("readable");
             seen
         });
-        assert_eq!(seen, Ok(None), "what is not written does not count");
+        assert_eq!(seen, Ok(None), "an unfinished write is not visible");
     }
 
     #[test]

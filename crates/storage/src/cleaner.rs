@@ -1,14 +1,14 @@
-//! Compaction: of each key, the last record stays (Kafka's log cleaner).
+//! Log compaction: keeps the last record of each key, like Kafka's log cleaner.
 //!
-//! What is decided is decided by functions from values to values: [`cleanable_range`] and [`dirtiest`] say what to clean,
-//! [`batch_fate`](retention::batch_fate) and its neighbours what becomes of batches and records,
-//! [`CleanedTransactions`](transactions::CleanedTransactions) what was aborted. A [`CleaningPass`] reads and writes;
-//! [`Log::replace_segments`] puts the result in place. Whoever owns the logs chooses among them, runs passes, and keeps
-//! `cleaner-offset-checkpoint`.
+//! Pure functions make the decisions. [`cleanable_range`] and [`dirtiest`] choose what to clean. [`retention`] decides
+//! which batches and records to keep, and [`transactions`] tracks aborted data. A [`CleaningPass`] does the reading and
+//! writing, and [`Log::replace_segments`] swaps the result in (see [`swap`]). The owner of the logs chooses a log, runs
+//! the pass, and writes `cleaner-offset-checkpoint`.
 //!
-//! Invariants: offsets, timestamps and bytes of the records that stay do not change, nor do the offset ranges of batches.
-//! Segments are cleaned oldest first, and a pass that is interrupted is repeated from the same first dirty offset, so that a
-//! tombstone never goes before the records that it deletes.
+//! Invariants:
+//! - Compaction changes neither the offset, timestamp or bytes of a retained record, nor the offset range of a batch.
+//! - A tombstone is never removed before the records that it deletes. Segments are cleaned oldest first, and an
+//!   interrupted pass is repeated from the same first dirty offset.
 
 mod groups;
 mod offset_map;
@@ -35,14 +35,14 @@ use crate::{Log, StorageError};
 use pass::PassLog;
 
 impl Log {
-    /// What [`cleanable_range`] needs to know. `cleaned_up_to` spares looking into segments that were cleaned.
+    /// Collects the input of [`cleanable_range`]. Segments below `cleaned_up_to` are not read.
     pub fn cleaning_facts(
         &self,
         last_stable_offset: Offset,
         cleaned_up_to: Option<Offset>,
     ) -> Result<LogFacts, StorageError> {
         let config = &self.config;
-        // Only this setting asks for what is inside of the segments.
+        // Only this setting requires reading a segment.
         let has_max_lag = config.max_compaction_lag_ms < i64::MAX;
         let mut segments = Vec::with_capacity(self.segments.len());
         for (index, segment) in self.segments.iter().enumerate() {
@@ -68,7 +68,7 @@ impl Log {
         })
     }
 
-    /// Begins to clean `range`, as [`cleanable_range`] gave it for the log as it is now.
+    /// Begins a pass over `range`, which [`cleanable_range`] must have returned for the log's current state.
     #[must_use]
     pub fn begin_cleaning(
         &self,
@@ -86,7 +86,7 @@ impl Log {
             epochs: Arc::clone(&self.epochs),
             truncations: Arc::clone(&self.truncations),
             truncations_seen: self.truncation_count(),
-            presence: self.presence.clone(),
+            deletion_guard: self.deletion_guard.clone(),
         };
         let seeds = [vltava_host::random::u64(), vltava_host::random::u64()];
         CleaningPass::new(log, range, options, now, seeds)

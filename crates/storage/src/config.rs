@@ -1,4 +1,4 @@
-/// A topic's settings as far as they concern its logs. Names and meanings are Kafka's.
+/// The topic settings that apply to a log. Names and meanings are Kafka's.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     /// `segment.bytes`: a segment that would outgrow this is rolled.
@@ -15,7 +15,7 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// `retention.bytes`; negative: no limit by size.
     pub retention_bytes: i64,
-    /// Whether `cleanup.policy` contains `delete`. Segments below the log start offset go in any case.
+    /// Whether `cleanup.policy` contains `delete`. Segments below the log start offset are deleted regardless.
     pub delete_by_retention: bool,
     /// `file.delete.delay.ms`: how long a deleted segment's files stay, renamed to `.deleted`.
     pub file_delete_delay_ms: i64,
@@ -27,13 +27,13 @@ pub struct LogConfig {
     pub min_compaction_lag_ms: i64,
     /// `max.compaction.lag.ms`: a record waits for compaction at most this long.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`: how long a tombstone stays after the first cleaning that met it.
+    /// `delete.retention.ms`: how long a tombstone is kept after its first cleaning.
     pub delete_retention_ms: i64,
 }
 
 impl LogConfig {
-    /// The longest time that the batches of a segment span, of which `jitter`, a random number, takes a part. However much
-    /// `segment.jitter.ms` allows, some time is left: else each batch would get a segment of its own.
+    /// The age at which a segment rolls, reduced by the random number `jitter` modulo `segment.jitter.ms`. The result
+    /// stays positive however large that setting is. Otherwise every batch would get its own segment.
     #[must_use]
     pub(crate) fn rolls_after_ms(&self, jitter: u64) -> i64 {
         let longest = self.max_segment_ms();
@@ -43,8 +43,8 @@ impl LogConfig {
         }
     }
 
-    /// The longest time that the batches of a segment may span. The active segment is never compacted, so that it has to end
-    /// before `max.compaction.lag.ms` is over.
+    /// The longest time that a segment's batches may span. The active segment is never compacted, so it must roll
+    /// within `max.compaction.lag.ms`.
     #[must_use]
     fn max_segment_ms(&self) -> i64 {
         if self.is_compacted && self.max_compaction_lag_ms > 0 {

@@ -1,4 +1,4 @@
-//! `leader-epoch-checkpoint`: the epochs of a log, in Kafka's format.
+//! `leader-epoch-checkpoint`: the leader epochs of a log, in Kafka's format.
 //!
 //! ```text
 //! 0
@@ -6,9 +6,8 @@
 //! <epoch> <start offset>
 //! ```
 //!
-//! The file must be right for everything below the recovery point; what comes after is read from the batches again. It
-//! is therefore written with the flush that moves the recovery point, away from the append path, and at once by a
-//! truncation.
+//! The file must be correct below the checkpointed recovery point. Recovery reads later epochs from the batches. An
+//! append therefore does not write it: the next flush does. A truncation writes it at once.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -26,8 +25,8 @@ pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 #[derive(Debug)]
 pub(crate) struct EpochCheckpoint {
     path: PathBuf,
-    /// The version of the contents. A flush runs without the log's lock and may come late: it must not overwrite what
-    /// a truncation has written since.
+    /// The version last written. A flush runs without the log's lock and may be late. It must not overwrite a newer
+    /// version that a truncation has written.
     written: Mutex<u64>,
 }
 
@@ -43,11 +42,11 @@ impl EpochCheckpoint {
         Self { path: directory.join(FILE_NAME), written: Mutex::new(0) }
     }
 
-    /// Writes the first, empty version, which is durable when its directory is flushed.
+    /// Writes the first, empty version. It is durable once its directory is synced.
     pub fn create(&self) -> Result<(), StorageError> {
         let open = fs::OpenOptions::new().write(true).create(true).truncate(true).open(&self.path);
-        let mut file = open.unless_full(&self.path)?;
-        file.write_all(print(&[]).as_bytes()).and_then(|()| file.sync_data()).unless_full(&self.path)?;
+        let mut file = open.at_or_full(&self.path)?;
+        file.write_all(print(&[]).as_bytes()).and_then(|()| file.sync_data()).at_or_full(&self.path)?;
         *self.written.lock() = 1;
         Ok(())
     }
@@ -61,13 +60,14 @@ impl EpochCheckpoint {
         }
     }
 
-    /// Durable on return, unless something newer is there.
+    /// Writes the file unless a newer version has been written. Durable on return.
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn write(&self, epochs: &EpochsVersion) -> Result<(), StorageError> {
         self.write_if_newer(epochs, true)
     }
 
-    /// Durable when the file system is. A crash before that may leave a file that counts as missing.
+    /// Writes the file without syncing. A crash before the file system is synced may leave a malformed file, which
+    /// counts as missing.
     pub fn write_unflushed(&self, epochs: &EpochsVersion) -> Result<(), StorageError> {
         self.write_if_newer(epochs, false)
     }
@@ -81,7 +81,7 @@ impl EpochCheckpoint {
                 true => fs::write_atomically(&self.path, contents.as_bytes()),
                 false => fs::write(&self.path, contents),
             };
-            outcome.unless_full(&self.path)?;
+            outcome.at_or_full(&self.path)?;
             // An unflushed write blocks older versions, but not the durable write of the same one, which follows if the
             // file system cannot be synced as a whole.
             *written = if durably { epochs.version } else { epochs.version - 1 };

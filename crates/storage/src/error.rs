@@ -4,26 +4,26 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 use vltava_types::Offset;
 
-/// Why the log could not do what was asked.
+/// Why a storage operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The disk failed. The log directory goes offline and nothing on it is retried: after a failed flush the page
-    /// cache may claim to be clean while the data are gone (trap 27).
+    /// The disk failed. The log directory goes offline and nothing on it is retried: after a failed flush, the page
+    /// cache may report pages as clean that never reached the disk.
     #[error("i/o error on {}: {source}", path.display())]
     Io {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The file system, or a quota on it, has no room. What was begun was taken back, so that nothing has changed: it
-    /// may be tried again when there is space.
+    /// The file system, or a quota on it, is full. The operation was rolled back, and can be retried when there is free
+    /// space.
     #[error("no space left for {}", path.display())]
     Full { path: PathBuf },
-    /// The process, or the machine, may open no more files. That says nothing about the disk, and changes nothing either: it may
-    /// be tried again when others were closed.
+    /// The process or the system is out of file descriptors. The disk is fine and nothing has changed, so the operation
+    /// can be retried.
     #[error("too many files are open to open {}", path.display())]
     TooManyFiles { path: PathBuf },
-    /// What is stored is not what was written. The replica leaves the ISR and fetches again (trap 26).
+    /// The stored data differ from what was written. The replica leaves the ISR and fetches its log again.
     #[error("corrupt data in {} at position {position}: {reason}", path.display())]
     Corrupt { path: PathBuf, position: u64, reason: String },
     /// The offset is not in the log.
@@ -38,11 +38,11 @@ pub enum StorageError {
     /// Another process uses the log directory.
     #[error("log directory {} is in use by another process", path.display())]
     Locked { path: PathBuf },
-    /// A directory's contents contradict what the node is told to be: another node's disk, or another cluster's.
-    /// Also a name that the file system does not accept. The disk itself works.
+    /// The directory's contents contradict the node's configuration: it belongs to another node or cluster. Also used
+    /// for a name that the file system rejects. The disk itself works.
     #[error("{}: {reason}", path.display())]
     Foreign { path: PathBuf, reason: String },
-    /// The partition has a log here already, or is being created twice.
+    /// The partition already has a log here, or is being created twice.
     #[error("{} exists already", path.display())]
     Exists { path: PathBuf },
 }
@@ -54,14 +54,14 @@ impl StorageError {
         matches!(self, Self::Io { .. })
     }
 
-    /// Whether there was no room, on the disk or among the open files, which nothing but time is lost by.
+    /// Whether free space or file descriptors ran out. Nothing was lost, and the operation can be retried.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::TooManyFiles { .. })
     }
 
-    /// Where something was left half done, a lack of room is a failure like any other.
-    pub(crate) fn or_failed(self) -> Self {
+    /// Turns a retriable error into a disk failure, for an operation that stopped halfway and cannot be rolled back.
+    pub(crate) fn into_disk_failure(self) -> Self {
         match self {
             Self::Full { path } => Self::Io { path, source: io::ErrorKind::StorageFull.into() },
             Self::TooManyFiles { path } => Self::Io { path, source: io::Error::other("too many files are open") },
@@ -77,22 +77,24 @@ impl StorageError {
 
 /// Adds the path to an I/O error.
 pub(crate) trait AtPath<T> {
+    /// A full disk counts as a disk failure.
     fn at(self, path: &Path) -> Result<T, StorageError>;
 
-    /// For what leaves nothing behind when there is no room for it, or is taken back: that is no failure of the disk.
-    fn unless_full(self, path: &Path) -> Result<T, StorageError>;
+    /// A full disk becomes the retriable [`StorageError::Full`]. Use it only where the operation then has no effect, or
+    /// is rolled back.
+    fn at_or_full(self, path: &Path) -> Result<T, StorageError>;
 }
 
 impl<T> AtPath<T> for io::Result<T> {
     fn at(self, path: &Path) -> Result<T, StorageError> {
         self.map_err(|source| match source.kind() {
-            // Nobody reads beyond what was written: somebody has shortened the file.
+            // Reads never go past what was written, so something else has shortened the file.
             io::ErrorKind::UnexpectedEof => StorageError::corrupt(path, 0, "the file ends too early"),
             _ => failure(path, source),
         })
     }
 
-    fn unless_full(self, path: &Path) -> Result<T, StorageError> {
+    fn at_or_full(self, path: &Path) -> Result<T, StorageError> {
         self.map_err(|source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StorageError::Full { path: path.to_owned() },
             _ => failure(path, source),
@@ -100,8 +102,8 @@ impl<T> AtPath<T> for io::Result<T> {
     }
 }
 
-/// What is damaged counts as not there.
-pub(crate) fn unless_corrupt<T>(found: Result<Option<T>, StorageError>) -> Result<Option<T>, StorageError> {
+/// Treats corrupt data as absent.
+pub(crate) fn none_if_corrupt<T>(found: Result<Option<T>, StorageError>) -> Result<Option<T>, StorageError> {
     match found {
         Err(StorageError::Corrupt { .. }) => Ok(None),
         found => found,
@@ -111,7 +113,7 @@ pub(crate) fn unless_corrupt<T>(found: Result<Option<T>, StorageError>) -> Resul
 fn failure(path: &Path, source: io::Error) -> StorageError {
     let path = path.to_owned();
     match source.kind() {
-        _ if fs::are_too_many_open(&source) => StorageError::TooManyFiles { path },
+        _ if fs::is_too_many_open_files(&source) => StorageError::TooManyFiles { path },
         // The name is too long, or the directory has reached its limit of subdirectories.
         io::ErrorKind::InvalidFilename | io::ErrorKind::TooManyLinks => {
             StorageError::Foreign { path, reason: source.to_string() }

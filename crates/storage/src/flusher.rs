@@ -1,12 +1,13 @@
-//! Group commit: one flush serves everything appended meanwhile, over all logs of a directory.
+//! Group commit: one flush makes the pending appends of all logs in a directory durable.
 //!
-//! One task takes whatever is dirty and commits the small appends to the [`Journal`]. It never waits for more work: what becomes
-//! dirty meanwhile forms the next group. Logs that need a sync of their own files go to a pool of tasks, and delay no commit.
-//! Leader epoch checkpoints after a commit are written one at a time: no acknowledgement waits for them, and an election can
-//! bring thousands.
+//! One task takes the dirty logs and commits their small appends to the [`Journal`]. It never waits for more work: logs
+//! that become dirty meanwhile form the next group. Logs that must sync their own files go to a pool of tasks, and
+//! delay no commit. Leader epoch checkpoints after a commit are written one at a time: no acknowledgement waits for
+//! them, and an election can produce thousands.
 //!
-//! A flush that fails ends the directory: what the page cache says afterwards is worth nothing. A full file system is no
-//! such failure as long as only a checkpoint beside the data lacks room, which is then written later.
+//! A failed flush takes the directory offline and is never retried. The kernel may have dropped the dirty pages, so a
+//! retry could succeed without the data. A checkpoint that cannot be written because the disk is full is not a failed
+//! flush, and is retried later.
 
 mod queue;
 
@@ -23,35 +24,36 @@ use vltava_host::fs;
 use vltava_host::task;
 use vltava_types::{Offset, mutation};
 
+use crate::deletion_guard::DeletionGuard;
 use crate::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
 use crate::error::AtPath;
 use crate::journal::JournalAppend;
 use crate::lazy_file::LazyFile;
-use crate::presence::Presence;
 use crate::{Commit, Journal, LogDir, StorageError};
 
 use queue::{Request, SyncQueue};
 
-/// The pause before a checkpoint is written again that there was no room for.
-const ROOM_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a retry after a lack of free space or file descriptors.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// What has to reach the disk so that a log is durable below [`Flush::up_to`]. Taken from the log under its lock
-/// with [`crate::Log::begin_flush`], run without it, and handed back to [`crate::Log::end_flush`].
+/// The syncs that make a log durable below [`Flush::up_to`]. The owner takes it under the log's lock with
+/// [`crate::Log::begin_flush`], runs it without the lock, and passes it to [`crate::Log::end_flush`].
 #[derive(Debug)]
 pub struct Flush {
     /// Exclusive.
     pub(crate) up_to: Offset,
-    /// The log's truncation count when the flush was taken: if it has changed, the flush proves nothing.
+    /// The log's truncation count when the flush began. If the count has changed, the flush's result is ignored.
     pub(crate) truncations: u64,
-    pub(crate) presence: Presence,
+    pub(crate) deletion_guard: DeletionGuard,
     pub(crate) files: Vec<Arc<LazyFile>>,
-    /// The log's directory, if it has new entries: a new file's contents survive only with its name.
+    /// The log's directory, if its entries have changed. A new file survives a crash only if its directory is synced
+    /// too.
     pub(crate) directory: Option<PathBuf>,
     pub(crate) directory_version: u64,
     pub(crate) epochs: Option<(Arc<EpochCheckpoint>, EpochsVersion)>,
     /// What the journal can commit instead of a sync of `files`.
     pub(crate) journaled: Option<JournalAppend>,
-    /// If the flush covers the active segment: the resets of the log's journal tail so far.
+    /// The journal tail's reset count when the flush began, if the flush covers the active segment.
     pub(crate) tail_resets: Option<u64>,
 }
 
@@ -68,18 +70,18 @@ impl Flush {
         self.journaled.is_some()
     }
 
-    /// The part of it that has yet to be written, without flushing that: for a caller who flushes the whole file system.
+    /// Writes the epoch checkpoint without syncing it, for a caller that syncs the whole file system afterwards.
     pub(crate) fn write_epochs_unflushed(&self) -> Result<(), StorageError> {
         self.epochs.as_ref().map_or(Ok(()), |(checkpoint, epochs)| checkpoint.write_unflushed(epochs))
     }
 
-    /// Blocks until everything is on disk. An error means that the log directory has failed: never try again (trap 27).
-    /// The exception is a lack of room ([`StorageError::is_full`]): no sync has failed, and a checkpoint has yet to be written, or
-    /// a file to be opened.
+    /// Blocks until everything is on disk. Does nothing if the log has been deleted.
     ///
-    /// Does nothing if the log was deleted since: nobody waits for it.
+    /// An error means that the log directory has failed, and the flush must never be retried. The exception is
+    /// [`StorageError::is_full`]: no sync has failed, but a checkpoint could not be written or a file could not be
+    /// opened.
     pub fn run(&self) -> Result<(), StorageError> {
-        self.presence.hold(|| self.write()).unwrap_or(Ok(()))
+        self.deletion_guard.unless_deleted(|| self.write()).unwrap_or(Ok(()))
     }
 
     fn write(&self) -> Result<(), StorageError> {
@@ -96,13 +98,15 @@ impl Flush {
     }
 }
 
-/// A log that its owner keeps behind a lock, as the flusher sees it. Methods are called from a blocking thread.
+/// The flusher's view of a log that its owner keeps behind a lock. The methods are called from a blocking thread.
 pub trait Flushable: Send + Sync + 'static {
-    /// Takes the lock for a moment and calls [`crate::Log::begin_flush`]. Not if the log has moved to another directory than
-    /// `log_dir` since it was marked: a failure there would be taken for this one's, and be told to nobody else.
+    /// Briefly takes the lock and calls [`crate::Log::begin_flush`]. Must return `None` if the log has moved out of
+    /// `log_dir` since it was marked dirty. Otherwise a failure would take the wrong directory offline, and the failed
+    /// one would stay online.
     fn begin_flush(&self, log_dir: &Path) -> Option<Flush>;
 
-    /// The flush is on disk: takes the lock, calls [`crate::Log::end_flush`], and wakes who waits for durability.
+    /// Called when the flush is on disk. Takes the lock, calls [`crate::Log::end_flush`], and wakes the tasks that wait
+    /// for durability.
     fn end_flush(&self, flush: &Flush);
 }
 
@@ -121,7 +125,7 @@ struct Shared {
     has_dirty_logs: Notify,
     syncs: Arc<Lane>,
     epoch_checkpoints: Arc<Lane>,
-    /// Logs with a checkpoint that there was no room for.
+    /// Logs whose flush must be retried, because free space or file descriptors were lacking.
     retries: Mutex<Dirty>,
     has_retries: Notify,
     failed: AtomicBool,
@@ -146,10 +150,11 @@ struct Dirty {
 }
 
 impl Flusher {
-    /// Starts the tasks of a log directory on the current runtime; they end when the flusher is dropped. `parallelism` logs are
-    /// synced at the same time. `on_flushed` is told how long each flush took. `on_failure` is called once, with the first
-    /// error; from then on nothing is flushed any more, and who waits for durability there waits in vain: the directory must
-    /// be taken offline.
+    /// Starts the tasks of a log directory on the current runtime. They end when the flusher is dropped.
+    ///
+    /// Up to `parallelism` logs are synced at the same time. `on_flushed` receives the duration of each flush.
+    /// `on_failure` is called once, with the first error. Nothing is flushed after that, so the caller must take the
+    /// directory offline: waits for durability would never end.
     #[must_use]
     pub fn start(
         log_dir: PathBuf,
@@ -160,7 +165,7 @@ impl Flusher {
         Self::spawn(log_dir, None, parallelism, Box::new(on_flushed), Box::new(on_failure))
     }
 
-    /// As [`Flusher::start`], but commits small appends to the directory's journal, and maintains that.
+    /// Like [`Flusher::start`], but commits small appends to the directory's journal, and maintains the journal.
     #[must_use]
     pub fn start_with_journal(
         log_dir: &LogDir,
@@ -193,18 +198,18 @@ impl Flusher {
             on_failure: Mutex::new(Some(on_failure)),
         });
         let mut tasks = vec![
-            task::spawn(task::vital("flusher", commit_groups(Arc::clone(&shared)))),
-            task::spawn(task::vital("flush retries", retry_syncs(Arc::clone(&shared)))),
-            task::spawn(task::vital("journal", maintain_journal(Arc::clone(&shared)))),
+            task::spawn(task::critical("flusher", commit_groups(Arc::clone(&shared)))),
+            task::spawn(task::critical("flush retries", retry_syncs(Arc::clone(&shared)))),
+            task::spawn(task::critical("journal", maintain_journal(Arc::clone(&shared)))),
         ];
         for lane in std::iter::repeat_n(&shared.syncs, parallelism.max(1)).chain([&shared.epoch_checkpoints]) {
-            tasks.push(task::spawn(task::vital("syncs", sync_logs(Arc::clone(&shared), Arc::clone(lane)))));
+            tasks.push(task::spawn(task::critical("syncs", sync_logs(Arc::clone(&shared), Arc::clone(lane)))));
         }
         Self { shared, tasks }
     }
 
-    /// Has the log flushed soon, together with all others that are dirty by then. Cheap, never blocks, and may be
-    /// called again while a flush is under way; a log is queued at most once.
+    /// Schedules a flush of the log, together with all others that are dirty by then. Never blocks, and may be called
+    /// during a flush. A log is queued at most once.
     pub fn mark_dirty(&self, log: Arc<dyn Flushable>) {
         self.shared.mark_dirty(log);
     }
@@ -215,7 +220,7 @@ impl Flusher {
         self.shared.has_failed()
     }
 
-    /// For how long the oldest flush has been under way. A disk that hangs may give no error for ever.
+    /// How long the oldest running flush has taken so far. A hung disk may never return an error.
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
         let committing = self.shared.dirty.lock().busy_since;
@@ -257,7 +262,7 @@ impl Shared {
         }
     }
 
-    /// Takes the dirty logs. `None` if there are none: the next one wakes the task.
+    /// Takes the dirty logs. Returns `None` if there are none, and the next dirty log then wakes the task.
     fn next_group(&self) -> Option<Vec<Arc<dyn Flushable>>> {
         let mut dirty = self.dirty.lock();
         let logs = std::mem::take(&mut *dirty).logs;
@@ -265,7 +270,7 @@ impl Shared {
         dirty.busy_since.map(|_| logs)
     }
 
-    /// Commits what the journal can take, and passes the other logs on.
+    /// Commits the appends that the journal can take, and queues the other logs for a sync of their own files.
     fn commit(&self, group: Vec<Arc<dyn Flushable>>) -> Result<(), StorageError> {
         let (mut logs, mut flushes) = (Vec::with_capacity(group.len()), Vec::with_capacity(group.len()));
         for log in group {
@@ -331,14 +336,14 @@ impl Shared {
         drop((dirty, retries, syncs));
         let on_failure = self.on_failure.lock().take();
         if let Some(on_failure) = on_failure {
-            tracing::error!(%error, "flush failed, the log directory goes offline");
+            tracing::error!(%error, "flush failed; taking the log directory offline");
             on_failure(error);
         }
     }
 }
 
 impl Dirty {
-    /// Returns whether the log is new here.
+    /// Returns whether the log was added.
     fn insert(&mut self, log: Arc<dyn Flushable>) -> bool {
         let is_new = self.addresses.insert(address_of(&log));
         self.logs.extend(is_new.then_some(log));
@@ -383,7 +388,7 @@ async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
 async fn retry_syncs(shared: Arc<Shared>) {
     loop {
         shared.has_retries.notified().await;
-        tokio::time::sleep(ROOM_RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
         let logs = std::mem::take(&mut *shared.retries.lock()).logs;
         logs.into_iter().for_each(|log| shared.request_sync(log, false));
     }
@@ -396,7 +401,7 @@ async fn maintain_journal(shared: Arc<Shared>) {
         match journal.maintain().await {
             Ok(()) => journal.until_maintenance_is_due().await,
             // Logs sync their own files meanwhile.
-            Err(error) if error.is_full() => tokio::time::sleep(ROOM_RETRY_PAUSE).await,
+            Err(error) if error.is_full() => tokio::time::sleep(RETRY_PAUSE).await,
             Err(error) => {
                 let shared = Arc::clone(&shared);
                 return task::blocking(move || shared.fail(error)).await;
@@ -405,7 +410,8 @@ async fn maintain_journal(shared: Arc<Shared>) {
     }
 }
 
-/// The simulator checks that it notices when a failed flush counts as a success.
+/// Returns the error. The simulator can switch this rule off, to check that it detects a failed flush that counts as a
+/// success.
 fn unless_ignored(error: StorageError) -> Result<(), StorageError> {
     if mutation::is_off("trap-27") { Ok(()) } else { Err(error) }
 }

@@ -1,11 +1,11 @@
-//! The sparse indexes of a segment, exactly in Kafka's file formats.
+//! The sparse indexes of a segment, in Kafka's file formats.
 //!
-//! An offset index entry (8 bytes) says: the batch that begins at `position` ends with the offset `base_offset +
-//! relative_offset`. A time index entry (12 bytes) says: no record up to `base_offset + relative_offset` is younger than
-//! `timestamp`. Numbers are big-endian, and both columns of both files only increase.
+//! An offset index entry (8 bytes) says that the batch at `position` ends with the offset `base_offset +
+//! relative_offset`. A time index entry (12 bytes) says that no record up to `base_offset + relative_offset` is newer
+//! than `timestamp`. Numbers are big-endian, and both columns of both files only increase.
 //!
-//! One writer appends; readers look up at the same time without a lock, because an entry is counted only after it is
-//! written. Indexes speed reading up and are never the truth: whoever follows one checks the batch header it leads to.
+//! One writer appends. Readers search concurrently without a lock, because an entry is counted only after it is
+//! written. Indexes are only hints: a reader checks the batch header that an entry points to.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,12 +52,12 @@ pub(crate) struct TimeIndex {
 }
 
 impl OffsetIndex {
-    /// Opens the file, creating an empty one if it is missing. Bytes behind the last whole entry are not seen.
+    /// Opens the file, or creates an empty one. A partial entry at the end is ignored.
     pub fn open(path: PathBuf, base_offset: i64) -> Result<Self, StorageError> {
         Ok(Self { file: IndexFile::open(path)?, base_offset })
     }
 
-    /// Opens an existing file that is not to be changed.
+    /// Opens an existing file read-only.
     pub fn for_reading(path: PathBuf, base_offset: i64) -> Result<Self, StorageError> {
         Ok(Self { file: IndexFile::for_reading(path)?, base_offset })
     }
@@ -78,8 +78,8 @@ impl OffsetIndex {
         self.last_where(|entry| entry.offset <= offset)
     }
 
-    /// The first entry that leads behind `position`.
-    pub fn first_behind(&self, position: u64) -> Result<Option<OffsetEntry>, StorageError> {
+    /// The first entry whose position is greater than `position`.
+    pub fn first_after(&self, position: u64) -> Result<Option<OffsetEntry>, StorageError> {
         let before = self.file.last_where(|bytes| u64::from(self.decode(bytes).position) <= position)?;
         let next = before.map_or(0, |(index, _)| index + 1);
         if next < self.len() { self.entry(next).map(Some) } else { Ok(None) }
@@ -91,14 +91,14 @@ impl OffsetIndex {
         Ok(last.map(|(_, bytes)| self.decode(bytes)))
     }
 
-    /// Forgets every entry from this offset on.
+    /// Removes every entry from this offset on.
     pub fn truncate_to_offset(&self, offset: i64) -> Result<(), StorageError> {
         let last = self.file.last_where(|bytes| self.decode(bytes).offset < offset)?;
         self.file.truncate(last.map_or(0, |(index, _)| index + 1))
     }
 
-    /// Whether entries increase strictly and stay within a segment of this size. The first batch has no entry: zeros are what
-    /// a file has whose length reached the disk and whose bytes did not.
+    /// Whether the entries increase strictly and stay within a segment of this size. Position 0 is invalid, because the
+    /// first batch has no entry. A file contains such zeros if its length reached the disk but its data did not.
     pub fn is_sane(&self, segment_size: u64) -> Result<bool, StorageError> {
         let mut previous = None;
         self.file.all(|bytes| {
@@ -147,10 +147,10 @@ impl TimeIndex {
         Ok(Self { file: IndexFile::for_reading(path)?, base_offset, appended: Mutex::default() })
     }
 
-    /// Appends an entry unless the last one is as young.
+    /// Appends an entry, unless it is no newer than the last one.
     pub fn append(&self, entry: TimeEntry) -> Result<(), StorageError> {
         let mut appended = self.appended.lock();
-        // Only a truncation changes the number of entries otherwise.
+        // The cached entry is valid unless a truncation has changed the number of entries.
         let last = match appended.filter(|(entries, _)| *entries == self.len()) {
             Some((_, last)) => Some(last),
             None => self.last()?,
@@ -183,7 +183,7 @@ impl TimeIndex {
         Ok(floor.map(|(_, bytes)| self.decode(bytes)))
     }
 
-    /// Forgets every entry from this offset on.
+    /// Removes every entry from this offset on.
     pub fn truncate_to_offset(&self, offset: i64) -> Result<(), StorageError> {
         let last = self.file.last_where(|bytes| self.decode(bytes).offset < offset)?;
         self.file.truncate(last.map_or(0, |(index, _)| index + 1))
@@ -250,7 +250,7 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         self.entries.load(Ordering::Acquire)
     }
 
-    /// Keeps the first `entries` entries only, and drops bytes behind the last whole entry.
+    /// Keeps only the first `entries` entries, and drops any partial entry.
     fn truncate(&self, entries: u64) -> Result<(), StorageError> {
         self.entries.store(entries, Ordering::Release);
         self.file.handle()?.set_len(entries * WIDTH as u64).at(self.file.path())
@@ -258,7 +258,7 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
 
     fn append(&self, bytes: [u8; WIDTH]) -> Result<(), StorageError> {
         let entries = self.len();
-        self.file.handle()?.write_all_at(&bytes, entries * WIDTH as u64).unless_full(self.file.path())?;
+        self.file.handle()?.write_all_at(&bytes, entries * WIDTH as u64).at_or_full(self.file.path())?;
         self.entries.store(entries + 1, Ordering::Release);
         Ok(())
     }
@@ -279,7 +279,7 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         let mut found = None;
         let mut low = 0;
         let mut high = self.len();
-        // Most lookups are near the end of the log, so that the last entry is tried first.
+        // Most lookups are near the end of the log, so try the last entry first.
         let mut probe = high.saturating_sub(1);
         while low < high {
             let bytes = self.read_from(&file, probe)?;
@@ -323,7 +323,7 @@ mod tests {
     use super::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 
     #[test]
-    fn offset_index_finds_the_floor_and_is_kafkas_file() {
+    fn offset_index_finds_the_floor_and_uses_kafkas_format() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("00000000000000000100.index");
         let index = OffsetIndex::open(path.clone(), 100).expect("created");
@@ -342,7 +342,7 @@ mod tests {
         assert!(!index.is_sane(4096 * 9).expect("readable"), "the last position lies outside");
         let zeros = OffsetIndex::open(directory.path().join("00000000000000000200.index"), 200).expect("created");
         zeros.append(entry(200, 0)).expect("appended");
-        assert!(!zeros.is_sane(4096).expect("readable"), "a length without bytes");
+        assert!(!zeros.is_sane(4096).expect("a zero-filled entry is invalid"), "a length without bytes");
         index.truncate_to_offset(130).expect("truncated");
         index.file().close();
         assert_eq!(index.floor(1000).expect("readable"), Some(entry(120, 8192)));
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn time_index_keeps_only_younger_entries() {
+    fn time_index_keeps_only_increasing_timestamps() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("00000000000000000100.timeindex");
         let index = TimeIndex::open(path.clone(), 100).expect("created");
@@ -365,7 +365,7 @@ mod tests {
         assert!(index.is_sane().expect("readable"));
         let zeros = TimeIndex::open(directory.path().join("00000000000000000200.timeindex"), 200).expect("created");
         zeros.append(entry(0, 200)).expect("appended");
-        assert!(!zeros.is_sane().expect("readable"), "a length without bytes");
+        assert!(!zeros.is_sane().expect("a zero-filled entry is invalid"), "a length without bytes");
         index.truncate_to_offset(110).expect("truncated");
         assert_eq!(vltava_host::fs::read(path).expect("the file"), [0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 1]);
     }

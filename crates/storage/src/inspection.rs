@@ -1,8 +1,8 @@
-//! Looking at a log directory, a partition's directory or a single segment from outside, without changing anything, and
-//! saying in words what is wrong. Reads by the same readers as a broker does.
+//! Checks a log directory, a partition directory or a single segment without changing it, and describes the problems.
+//! Uses the same parsers as the broker.
 //!
-//! Two things are told apart: what the next start mends by itself, because a crash may leave it ([`Severity::Note`]), and
-//! what was acknowledged as durable and is not as it was written ([`Severity::Damage`]).
+//! A finding is either a normal result of a crash, which the next start repairs ([`Severity::Note`]), or corruption of
+//! data that were durable ([`Severity::Damage`]).
 
 mod directory;
 mod partition;
@@ -19,24 +19,25 @@ use crate::log_dir::Lock;
 use crate::segment::LOG_SUFFIX;
 use crate::{PartitionName, StorageError};
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Worth knowing. The next start deals with it.
+    /// Informational, or repaired by the next start.
     Note,
+    /// Durable data are corrupt or missing.
     Damage,
 }
 
-/// Something found.
+/// A problem or remark about one file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub severity: Severity,
     pub path: PathBuf,
-    /// A sentence without a full stop.
+    /// The description: a sentence without a full stop.
     pub what: String,
 }
 
-/// A segment as it was read.
+/// The contents of one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentSummary {
     pub path: PathBuf,
@@ -50,14 +51,14 @@ pub struct SegmentSummary {
     pub codecs: BTreeSet<&'static str>,
 }
 
-/// What was read and found.
+/// The result of [`inspect`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
     pub segments: Vec<SegmentSummary>,
     pub findings: Vec<Finding>,
 }
 
-/// How closely to look.
+/// How much to verify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// The headers of batches.
@@ -67,8 +68,9 @@ pub enum Depth {
 }
 
 impl Inspection {
+    /// Whether no corruption or loss was found.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity < Severity::Damage)
     }
 
@@ -76,7 +78,7 @@ impl Inspection {
         self.find(Severity::Note, path, what);
     }
 
-    fn damage(&mut self, path: &Path, what: impl Into<String>) {
+    fn corruption(&mut self, path: &Path, what: impl Into<String>) {
         self.find(Severity::Damage, path, what);
     }
 
@@ -85,10 +87,10 @@ impl Inspection {
     }
 }
 
-/// What the log directory says about a log. Without it, everything counts as not flushed.
+/// What the log directory's checkpoints and journal say about a log. By default, nothing counts as flushed.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
-    /// Below it, the segments themselves were on disk.
+struct CheckpointedState {
+    /// The segment files themselves were on disk below this offset.
     recovery_point: Offset,
     /// The end of the records that the journal holds and the segments lack.
     journaled_end: Option<Offset>,
@@ -96,8 +98,8 @@ struct Known {
     clean_shutdown: bool,
 }
 
-impl Known {
-    /// Whether what lies below the offset was on disk, so that a crash is no excuse.
+impl CheckpointedState {
+    /// Whether the log was flushed up to `end_offset`, so that a crash cannot explain a problem below it.
     fn covers(&self, end_offset: Offset) -> bool {
         self.clean_shutdown || end_offset <= self.recovery_point
     }
@@ -113,26 +115,26 @@ pub fn inspect(path: &Path, depth: Depth) -> Result<Inspection, StorageError> {
     let mut inspection = Inspection::default();
     if fs::metadata(&path).at(&path)?.is_file() {
         let partition = path.parent().unwrap_or(&path);
-        let _lock = partition.parent().map(Lock::take_if_there).transpose()?;
-        segment::inspect_alone(&path, known_above(partition)?, depth, &mut inspection)?;
+        let _lock = partition.parent().map(Lock::take_if_exists).transpose()?;
+        segment::inspect_alone(&path, state_from_parent(partition)?, depth, &mut inspection)?;
     } else if is_partition(&path)? {
-        let _lock = path.parent().map(Lock::take_if_there).transpose()?;
-        partition::inspect(&path, known_above(&path)?, depth, &mut inspection)?;
+        let _lock = path.parent().map(Lock::take_if_exists).transpose()?;
+        partition::inspect(&path, state_from_parent(&path)?, depth, &mut inspection)?;
     } else {
-        let _lock = Lock::take_if_there(&path)?;
+        let _lock = Lock::take_if_exists(&path)?;
         directory::inspect(&path, depth, &mut inspection)?;
     }
     Ok(inspection)
 }
 
-/// What the directory above a partition's says of it.
-fn known_above(partition: &Path) -> Result<Known, StorageError> {
+/// Reads a partition's state from the checkpoints of its parent directory.
+fn state_from_parent(partition: &Path) -> Result<CheckpointedState, StorageError> {
     let name: Option<PartitionName> = partition.file_name().and_then(|name| name.to_str()?.parse().ok());
-    let (Some(name), Some(log_dir)) = (name, partition.parent()) else { return Ok(Known::default()) };
-    directory::Checkpoints::read(log_dir, &mut Inspection::default())?.known(&name)
+    let (Some(name), Some(log_dir)) = (name, partition.parent()) else { return Ok(CheckpointedState::default()) };
+    directory::Checkpoints::read(log_dir, &mut Inspection::default())?.state(&name)
 }
 
-/// A directory with segments in it.
+/// Whether the directory contains a segment.
 fn is_partition(directory: &Path) -> Result<bool, StorageError> {
     for entry in fs::read_dir(directory).at(directory)? {
         if entry.at(directory)?.path().extension().is_some_and(|extension| extension == LOG_SUFFIX) {

@@ -1,14 +1,36 @@
-//! The journal of a log directory: small appends of all its logs become durable with one write and one `fdatasync` (ADR 8).
+//! The journal of a log directory: small appends of all its logs become durable with one write and one `fdatasync` (ADR
+//! 8).
 //!
-//! An entry is a copy of bytes that were written to a segment file, with their position. Recovery writes the entries back
-//! before it opens any log. Two invariants make that correct:
+//! Every append is written to its segment, and all reads use the segments. The journal only holds a second copy, so
+//! that a replica can acknowledge before the segment is synced. An entry is a copy of bytes of a segment file, with
+//! their position.
 //!
-//! 1. **Every durable byte of a segment is synced in the segment or is in a live entry.** A log journals only bytes that
-//!    directly follow durable ones. Segments are synced before their entries are cancelled or overwritten.
+//! # Operations
+//!
+//! - **Commit** writes the pending appends of many logs to one journal file, and syncs that file. The appends are then
+//!   durable.
+//! - **Checkpoint** seals a file, syncs the segments that its entries refer to, and recycles it. A new salt in the
+//!   header invalidates all its entries. The other of the two files takes commits meanwhile.
+//! - **Release** syncs one log's journaled segments, then writes and syncs a cancel entry for that log.
+//! - **Replay**, at start-up, writes the live entries back to their segments, syncs those, and removes the journal. An
+//!   entry is live if it has its file's salt and no later cancel entry in that file names its log.
+//!
+//! # Why it is correct
+//!
+//! 1. **Every durable byte of a segment is synced in the segment or is in a live entry.** A log journals only bytes
+//!    that directly follow durable ones, in a file whose name is durable. Segments are synced before their entries are
+//!    cancelled or invalidated.
 //! 2. **Every live entry equals the bytes of its segment.** Before a segment is truncated, replaced or renamed,
-//!    [`Journal::release`] cancels the entries of its log.
+//!    [`Journal::release`] cancels the entries of its log. A commit that was prepared before a release is rejected as
+//!    [`Commit::Stale`].
 //!
-//! Replay is therefore idempotent, and the two journal files are independent. One takes commits while the other is recycled.
+//! By the first invariant, replay restores every acknowledged byte. By the second, it overwrites nothing newer, so it
+//! is idempotent and the order of the two files does not matter. A crash during a checkpoint, a release or a replay
+//! leaves at worst entries whose bytes are already in the segments.
+//!
+//! A crash during a commit can leave torn entries, which were never acknowledged. Replay skips them. It cannot tell
+//! them from acknowledged entries that the disk corrupted, so every log of the directory is then marked as possibly
+//! incomplete.
 
 mod file;
 mod format;
@@ -34,7 +56,8 @@ use write_behind::{WriteBehind, write_back};
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
 
-/// The most bytes of one log that wait for a commit. More are flushed in the segment, so that they are written only once.
+/// The most bytes of one log that may wait for a commit. A log with more syncs its segment instead, so that large
+/// appends are written only once.
 pub(crate) const MAX_LOG_BYTES: usize = if cfg!(vltava_sim) { 2 << 10 } else { 256 << 10 };
 
 /// The most bytes of all logs of a directory that wait for a commit in memory.
@@ -43,16 +66,16 @@ const MAX_BUFFERED_BYTES: usize = 32 << 20;
 /// Segments that a checkpoint syncs at the same time. More would delay commits.
 const CHECKPOINT_THREADS: usize = 4;
 
-/// The journal of one log directory. It has no files until it is enabled and a commit has asked for them.
+/// The journal of one log directory. It has no files until it is enabled and a commit has needed them.
 #[derive(Debug)]
 pub struct Journal {
     log_dir: PathBuf,
-    /// Set when the journal is enabled: the free space that it must leave alone.
+    /// Set when the journal is enabled: the free space that it must not use.
     reserve_bytes: OnceLock<u64>,
     files: [JournalFile; 2],
     /// The file that took the last commit.
     active: AtomicUsize,
-    /// Counts calls of [`Journal::release`]. An append that was taken from its log before one may be out of date.
+    /// Counts calls of [`Journal::release`]. An append that was prepared before a release may be stale.
     releases: AtomicU64,
     buffered_bytes: Arc<AtomicUsize>,
     write_behind: WriteBehind,
@@ -69,7 +92,7 @@ pub enum Commit {
     Durable,
     /// The journal has no space for them now. Run the flushes instead.
     NoSpace,
-    /// A log changed after the flushes were taken. Take them again.
+    /// A log changed after the flushes began. Begin them again.
     Stale,
 }
 
@@ -83,6 +106,7 @@ pub(crate) struct JournalAppend {
     pub segment: Arc<LazyFile>,
     /// Never empty.
     pub chunks: Vec<Arc<Chunk>>,
+    /// The journal's release count when this append was prepared.
     pub releases_seen: u64,
 }
 
@@ -118,8 +142,9 @@ impl Journal {
         }
     }
 
-    /// Allows the journal to be used. Call it only once releases without a journal refuse the directory: see
-    /// [`crate::LogDir::require_features`]. The journal never grows into the last `reserve_bytes` of the file system.
+    /// Enables the journal. Call it only after [`crate::LogDir::require_features`] has made older Vltava versions,
+    /// which would not replay it, refuse the directory. The journal never grows into the last `reserve_bytes` of the
+    /// file system.
     pub fn enable(&self, reserve_bytes: u64) {
         self.reserve_bytes.get_or_init(|| reserve_bytes);
     }
@@ -140,7 +165,8 @@ impl Journal {
                     if self.write_behind.on_committed(&appends) {
                         self.needs_maintenance.notify_one();
                     }
-                    // The leader epochs are not in the journal. Recovery reads them from the batches until they are written.
+                    // The epoch checkpoints are still unwritten. Until they are written, recovery reads the epochs from
+                    // the batches.
                     flushes.iter_mut().for_each(|flush| flush.epochs = None);
                     return Ok(Commit::Durable);
                 }
@@ -149,8 +175,8 @@ impl Journal {
         Ok(Commit::NoSpace)
     }
 
-    /// Has the next [`Journal::maintain`] sync the journaled segments and empty the journal. Does nothing while the other file
-    /// cannot take over.
+    /// Makes the next [`Journal::maintain`] sync the journaled segments and empty the journal. Does nothing while the
+    /// other file cannot take commits.
     pub fn request_checkpoint(&self) {
         let active = self.active.load(Ordering::Relaxed);
         if self.files[1 - active].takes_commits() && self.files[active].seal_unless_empty() {
@@ -158,9 +184,9 @@ impl Journal {
         }
     }
 
-    /// Creates missing files, recycles full ones after syncing their segments, and syncs one segment that has grown. If space or
-    /// file descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that the log directory
-    /// has failed.
+    /// Creates missing files, recycles full ones after syncing their segments, and syncs one segment that has grown. If
+    /// space or file descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that
+    /// the log directory has failed.
     pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut outcome = Ok(());
         for index in 0..self.files.len() {
@@ -203,7 +229,7 @@ impl Journal {
         self.needs_maintenance.notified().await;
     }
 
-    /// A copy of a write to a segment, unless the journal is disabled or too many bytes wait already.
+    /// Copies a write to a segment. `None` if the journal is disabled or too many bytes are already waiting.
     pub(crate) fn buffer(&self, position: u64, offsets: std::ops::Range<Offset>, bytes: &[u8]) -> Option<Chunk> {
         self.reserve_bytes.get()?;
         let add = |buffered: usize| Some(buffered + bytes.len()).filter(|sum| *sum <= MAX_BUFFERED_BYTES);
@@ -220,14 +246,15 @@ impl Journal {
         self.files.iter().any(|file| file.holds(log))
     }
 
-    /// On return, no replay writes to a segment of the log that begins at `last_base_offset` or earlier, and those segments
-    /// hold all that was journaled. The caller must keep flushes of the log from beginning until it has changed them.
+    /// Cancels the log's entries if any refers to a segment with a base offset up to `last_base_offset`. On return
+    /// those segments are synced, and no replay will write to them. The caller must not let a flush of the log begin
+    /// until it has changed them.
     pub(crate) fn release(&self, log: &str, last_base_offset: Offset) -> Result<(), StorageError> {
         self.releases.fetch_add(1, Ordering::SeqCst);
         self.files.iter().try_for_each(|file| file.release(log, last_base_offset))
     }
 
-    /// Syncs all journaled segments and removes the journal for good. If a crash undoes the removal, the replay changes nothing.
+    /// Syncs all journaled segments and removes the journal. If a crash undoes the removal, the replay changes nothing.
     pub(crate) fn close(&self) -> Result<(), StorageError> {
         let _maintenance = self.maintenance.lock();
         self.abandon();
@@ -240,13 +267,13 @@ impl Journal {
         self.files.iter().try_for_each(JournalFile::remove)
     }
 
-    /// The directory is about to be unlocked: no file may be created in it any more.
+    /// Stops the journal from creating files, because the directory is about to be unlocked.
     pub(crate) fn abandon(&self) {
         self.is_closed.store(true, Ordering::Release);
     }
 }
 
-/// Syncs the whole file system if that is faster than syncing so many files. Returns whether it did.
+/// Syncs the whole file system if that is faster than syncing `files` files. Returns whether it did.
 #[cfg_attr(vltava_sim, track_caller)]
 fn sync_together(log_dir: &Path, files: usize) -> Result<bool, StorageError> {
     /// The simulator's directories are small, and both ways must be tested.

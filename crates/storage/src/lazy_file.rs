@@ -1,10 +1,9 @@
-//! Files that are opened when they are used and closed when they are not.
+//! Files that are opened on demand and closed when idle.
 //!
-//! A broker has three files a segment, and most of them rest: holding them all open, ten thousand partitions would need
-//! more descriptors than most systems give to a process. A file stays open from its first use until
-//! [`LazyFile::close_if_unused`] finds that nobody has used it for a round. At most half of the process's descriptors
-//! are held in this way, so that the rest is left to connections: beyond that, a file is opened for one use and closed
-//! again.
+//! A segment has three files, and most segments are idle. Keeping all files of ten thousand partitions open would
+//! exceed the descriptor limit of most systems. A file stays open from its first use until
+//! [`LazyFile::close_if_unused`] finds it unused since the previous call. At most half of the process's descriptors are
+//! held this way, which leaves the rest for connections. Beyond that limit, a file is opened for each use.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,27 +18,29 @@ use vltava_host::task::block_in_place;
 use crate::StorageError;
 use crate::error::AtPath;
 
-/// How many files are held open, of all logs of the process: descriptors are the process's.
+/// The number of files held open by all logs. It is global because the descriptor limit applies to the process.
 static HELD: AtomicUsize = AtomicUsize::new(0);
 
 static MAX_HELD: LazyLock<usize> = LazyLock::new(|| fs::max_open_files() / 2);
 
-/// Whoever has a file's lock for longer than this is opening the file, and may be waiting for the disk.
-const A_MOMENT: Duration = Duration::from_millis(1);
+/// A thread that holds a file's lock for longer than this is opening the file, and may be waiting for the disk.
+const MAX_LOCK_WAIT: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(crate) struct LazyFile {
     path: PathBuf,
     descriptor: Mutex<Descriptor>,
     was_used: AtomicBool,
-    /// Held over each sync. The system reports a write-back error to one sync only, and later ones succeed without the data.
+    /// Held over each sync. The system reports a write-back error to one sync only, and later ones succeed without the
+    /// data.
     has_failed_a_sync: Mutex<bool>,
 }
 
 #[derive(Debug, Default)]
 struct Descriptor {
     held: Option<Arc<File>>,
-    /// The last one, as long as anybody uses it. So whoever holds on to it lacks none for what follows.
+    /// The last descriptor handed out, while it is in use. A caller that holds it needs no new descriptor for later
+    /// operations.
     used: Weak<File>,
 }
 
@@ -55,21 +56,21 @@ impl LazyFile {
 
     /// Creates the file if it is missing. Returns its length too.
     pub fn create_or_open(path: PathBuf) -> Result<(Self, u64), StorageError> {
-        let file = open(&path, true).unless_full(&path)?;
+        let file = open(&path, true).at_or_full(&path)?;
         let length = file.metadata().at(&path)?.len();
         let lazy = Self::new(path);
         hold(&mut lazy.descriptor.lock(), &Arc::new(file), false);
         Ok((lazy, length))
     }
 
-    /// An existing file, which is held open.
+    /// Opens an existing file, and holds it open.
     pub fn open_and_keep(path: PathBuf) -> Result<Self, StorageError> {
         let lazy = Self::new(path);
         lazy.keep_open()?;
         Ok(lazy)
     }
 
-    /// An existing file that is not to be changed. It is held open.
+    /// Opens an existing file read-only, and holds it open.
     pub fn for_reading(path: PathBuf) -> Result<Self, StorageError> {
         let file = fs::OpenOptions::new().read(true).open(&path).at(&path)?;
         let lazy = Self::new(path);
@@ -81,8 +82,8 @@ impl LazyFile {
         &self.path
     }
 
-    /// The open file. It stays open as long as the caller holds it, whatever happens to its name. Who may not wait for the disk
-    /// ([`fs::may_wait`]) gets it only if it is open.
+    /// The open file. It stays open while the caller holds it, even if it is renamed or removed. A caller that must not
+    /// block ([`fs::may_wait`]) gets `WouldBlock` unless the file is already open.
     pub fn handle(&self) -> Result<Arc<File>, StorageError> {
         self.was_used.store(true, Ordering::Relaxed);
         self.open_and_hold(false)
@@ -102,7 +103,7 @@ impl LazyFile {
         if *self.has_failed_a_sync.lock() { Err(earlier_sync_failed()).at(&self.path) } else { Ok(()) }
     }
 
-    /// Holds the descriptor, however many there are, so that users go on after the file is renamed or removed.
+    /// Holds the file open regardless of the limit, so that its users can continue after it is renamed or removed.
     pub fn keep_open(&self) -> Result<(), StorageError> {
         self.open_and_hold(true).map(drop)
     }
@@ -112,24 +113,25 @@ impl LazyFile {
         self.descriptor.lock().held.is_some()
     }
 
-    /// Lets go of the descriptor.
+    /// Releases the descriptor.
     pub fn close(&self) {
         if self.descriptor.lock().held.take().is_some() {
             HELD.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    /// Lets go of the descriptor if the file was not used since the last call.
+    /// Releases the descriptor if the file was not used since the last call.
     pub fn close_if_unused(&self) {
         if !self.was_used.swap(false, Ordering::Relaxed) {
             self.close();
         }
     }
 
-    fn open_and_hold(&self, in_any_case: bool) -> Result<Arc<File>, StorageError> {
-        // Locked until the file is open. Whoever takes its name away keeps it open first: so the name leads to it for as long as
-        // it is not held.
-        let locked = if fs::may_wait() { Some(self.descriptor.lock()) } else { self.descriptor.try_lock_for(A_MOMENT) };
+    fn open_and_hold(&self, ignore_limit: bool) -> Result<Arc<File>, StorageError> {
+        // The lock is held until the file is open. Code that renames or removes the file calls `keep_open` first, so
+        // the path is valid whenever no descriptor is held.
+        let locked =
+            if fs::may_wait() { Some(self.descriptor.lock()) } else { self.descriptor.try_lock_for(MAX_LOCK_WAIT) };
         let mut descriptor = locked.ok_or_else(would_wait).at(&self.path)?;
         if let Some(file) = &descriptor.held {
             return Ok(Arc::clone(file));
@@ -139,7 +141,7 @@ impl LazyFile {
             None if fs::may_wait() => Arc::new(block_in_place(|| open(&self.path, false)).at(&self.path)?),
             None => return Err(would_wait()).at(&self.path),
         };
-        hold(&mut descriptor, &file, in_any_case);
+        hold(&mut descriptor, &file, ignore_limit);
         Ok(file)
     }
 }
@@ -150,9 +152,9 @@ impl Drop for LazyFile {
     }
 }
 
-fn hold(descriptor: &mut Descriptor, file: &Arc<File>, in_any_case: bool) {
+fn hold(descriptor: &mut Descriptor, file: &Arc<File>, ignore_limit: bool) {
     descriptor.used = Arc::downgrade(file);
-    if !in_any_case && HELD.load(Ordering::Relaxed) >= *MAX_HELD {
+    if !ignore_limit && HELD.load(Ordering::Relaxed) >= *MAX_HELD {
         return;
     }
     if descriptor.held.replace(Arc::clone(file)).is_none() {
@@ -197,9 +199,9 @@ mod tests {
         assert!(file.descriptor.lock().held.is_some());
     }
 
-    /// What was begun with a file can be ended, or taken back, when no more can be opened.
+    /// An operation that has begun can finish or roll back even when file descriptors have run out.
     #[test]
-    fn whoever_uses_a_file_needs_no_other_descriptor() {
+    fn file_in_use_needs_no_second_descriptor() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (file, _) = LazyFile::create_or_open(directory.path().join("f")).expect("created");
         let used = file.handle().expect("open");
@@ -208,13 +210,13 @@ mod tests {
     }
 
     #[test]
-    fn whoever_may_not_wait_opens_no_file_and_waits_for_nobody_who_does() {
+    fn non_blocking_caller_neither_opens_a_file_nor_waits_for_an_open() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (file, _) = LazyFile::create_or_open(directory.path().join("f")).expect("created");
         let is_given = || fs::without_waiting(|| file.handle()).is_ok();
         assert!(is_given());
         let opening = file.descriptor.lock();
-        assert!(!is_given(), "somebody else may be opening it");
+        assert!(!is_given(), "another thread may be opening the file");
         drop(opening);
         file.close();
         assert!(!is_given());
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_kept_open_survives_its_name_and_others_do_not_come_back_empty() {
+    fn only_a_file_that_is_kept_open_survives_its_removal() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let [kept, closed] = ["kept", "closed"].map(|name| {
             let (file, _) = LazyFile::create_or_open(directory.path().join(name)).expect("created");
@@ -240,9 +242,9 @@ mod tests {
 
     /// A segment is deleted while readers begin with it.
     #[test]
-    fn late_users_get_the_file_that_is_kept_open_while_its_name_goes() {
+    fn concurrent_users_get_a_kept_file_during_its_removal() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        // To open a file takes a while if the way to it is long.
+        // A long path makes opening the file slow, which widens the race.
         std::os::unix::fs::symlink("./".repeat(1000), directory.path().join("here")).expect("created");
         let detour = directory.path().join("here/".repeat(30));
         for _ in 0..50 {

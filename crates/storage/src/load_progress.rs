@@ -1,4 +1,4 @@
-//! How far start-up has come with opening logs, for the log and for whoever asks whether the broker is ready.
+//! The progress of loading logs at start-up, for the server log and the readiness check.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The shortest time between two lines in the log.
+/// The shortest time between two progress messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Counts the logs that are opened, of all directories together. Clones count together.
+/// Counts the loaded logs of all directories. Clones share the counters.
 #[derive(Clone, Debug, Default)]
 pub struct LoadProgress {
     shared: Arc<Shared>,
@@ -22,28 +22,28 @@ struct Shared {
     found: AtomicU64,
     opened: AtomicU64,
     bytes_scanned: AtomicU64,
-    /// When it was last told, or begun.
+    /// The time of the last progress message, or of the start of loading.
     reported_at: Mutex<Option<Instant>>,
 }
 
-/// A moment of it.
+/// A snapshot of [`LoadProgress`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loading {
     pub opened: u64,
     pub found: u64,
-    /// Of the batches that were read because they may not have been flushed.
+    /// The bytes that recovery has verified because they may not have been flushed.
     pub bytes_scanned: u64,
 }
 
 impl LoadProgress {
-    /// `None` if no logs are being opened: not yet, or not any more.
+    /// The current progress. `None` before and after loading.
     #[must_use]
     pub fn loading(&self) -> Option<Loading> {
         let loading = self.now();
         (loading.opened < loading.found).then_some(loading)
     }
 
-    /// So many more logs were found, and will be opened or given up.
+    /// Adds logs that are about to be loaded.
     pub(crate) fn on_found(&self, logs: usize) {
         self.shared.reported_at.lock().get_or_insert_with(Instant::now);
         self.shared.found.fetch_add(logs as u64, Ordering::AcqRel);
@@ -68,7 +68,7 @@ impl LoadProgress {
     }
 
     fn report_if_due(&self) {
-        // Whoever holds the lock reports.
+        // Only the thread that gets the lock reports.
         let Some(mut reported_at) = self.shared.reported_at.try_lock() else { return };
         if reported_at.is_some_and(|at| at.elapsed() >= REPORT_INTERVAL) {
             *reported_at = Some(Instant::now());
@@ -89,15 +89,15 @@ mod tests {
     use super::LoadProgress;
 
     #[test]
-    fn directories_count_together_and_it_ends() {
+    fn progress_sums_all_directories_and_ends_with_the_last_log() {
         let progress = LoadProgress::default();
         assert_eq!(progress.loading(), None);
         progress.on_found(2);
         progress.clone().on_found(1);
         progress.on_scanned(1_500_000);
         progress.on_opened();
-        let told = progress.loading().expect("two are left").to_string();
-        assert_eq!(told, "recovering: 1 of 3 logs, 1.5 MB read again");
+        let text = progress.loading().expect("two are left").to_string();
+        assert_eq!(text, "recovering: 1 of 3 logs, 1.5 MB read again");
         progress.on_opened();
         progress.on_opened();
         assert_eq!(progress.loading(), None);

@@ -17,10 +17,10 @@ use vltava_protocol::batch::BatchHeader;
 use vltava_replication::{EpochCache, ProducerStates};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
+use crate::deletion_guard::DeletionGuard;
 use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
-use crate::presence::Presence;
 use crate::segment::{SNAPSHOT_SUFFIX, Segment, SegmentEnd, file_path};
 use crate::transaction_index::TransactionIndexFiles;
 use crate::{
@@ -33,29 +33,28 @@ pub use flush::RecoveryCheckpoint;
 pub(crate) use journaling::JournalTail;
 pub(crate) use producers::replay_producer;
 
-/// What the log directory knows about a log that is opened.
+/// What the log directory knows about a log that is being opened.
 #[derive(Clone, Default)]
 pub struct LogOptions {
     /// From `log-start-offset-checkpoint`.
     pub log_start_offset: Offset,
     /// From `recovery-point-offset-checkpoint`: everything below was flushed.
     pub recovery_point: Offset,
-    /// From `replication-offset-checkpoint`; only to notice that committed data are missing.
+    /// From `replication-offset-checkpoint`. Used only to detect that committed records are missing.
     pub high_watermark: Offset,
     /// All logs were flushed before the process ended: nothing needs to be scanned.
     pub clean_shutdown: bool,
-    /// What was recovered is made durable by the caller, who opens many logs: see [`Log::begin_flush`].
+    /// The caller flushes the recovered log later, together with many others: see [`Log::begin_flush`].
     pub defer_flush: bool,
-    /// A flush has failed here: what the page cache says may not be on the disk, though it counts as clean (trap 27). It is
-    /// read from the disk again.
+    /// A flush failed in this directory, so the page cache may hold pages that are marked clean but are not on disk.
+    /// Recovery evicts them and reads from the disk.
     pub distrusts_cache: bool,
     pub progress: LoadProgress,
-    /// Where the recovery point, the high watermark, the start and the cleaned part are checkpointed, so that a truncation
-    /// below them can lower them first.
+    /// The log directory's checkpoints, which a truncation must lower before it removes records.
     pub recovery_points: Option<RecoveryPoints>,
 }
 
-/// A log's place in its directory's checkpoints of what a truncation takes back: `recovery-point-offset-checkpoint`,
+/// The checkpoint files that a truncation must lower, and the log's key in them: `recovery-point-offset-checkpoint`,
 /// `replication-offset-checkpoint`, `log-start-offset-checkpoint` and `cleaner-offset-checkpoint`.
 #[derive(Clone, Debug)]
 pub struct RecoveryPoints {
@@ -66,19 +65,19 @@ pub struct RecoveryPoints {
     pub partition: PartitionName,
 }
 
-/// A partition's log. The owner serialises its use; what takes long ([`LogReader`], [`Flush`]) works outside of the
+/// A partition's log. The owner serialises its use. Slow operations ([`LogReader`], [`crate::Flush`]) run outside the
 /// owner's lock.
 ///
-/// Batches with a partition leader epoch of -1 leave no trace in the epoch cache, and those with a producer id of -1 none
-/// in the producer states, so that a log of another kind (Raft's) can use neither.
+/// A batch with leader epoch -1 does not affect the epoch cache, and one with producer id -1 does not affect the
+/// producer state. Other kinds of log, such as Raft's, can therefore do without either.
 ///
-/// After an I/O error the state in memory and on disk may differ: the log must not be used any more.
+/// After an I/O error the state in memory and on disk may differ, and the log must not be used again.
 #[derive(Debug)]
 pub struct Log {
     pub(crate) directory: PathBuf,
     pub(crate) topic_id: TopicId,
     pub(crate) config: Arc<LogConfig>,
-    /// Oldest first, never empty. Replaced as a whole when a segment comes or goes, because readers hold on to it.
+    /// Oldest first, never empty. Copied on write, because readers share the list.
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
     pub(crate) active: ActiveSegment,
     /// Invariant: `log_start_offset <= recovery_point <= log_end_offset`.
@@ -89,31 +88,35 @@ pub struct Log {
     pub(crate) epoch_checkpoint: Arc<EpochCheckpoint>,
     /// Counts the changes of `epochs`.
     pub(crate) epochs_version: u64,
+    /// The last version of `epochs` that the checkpoint file holds.
     pub(crate) epochs_written: u64,
-    /// The last batch was found to be newer than the checkpoint says, which is this: a new leader's, or damaged. As long as that
-    /// is open, what is on disk stays as it is, for the next opening to find the same. See [`Log::settle_last_epoch`].
-    pub(crate) doubted_epoch: Option<LeaderEpoch>,
+    /// The checkpointed epoch for the last batch, if recovery found a newer one in its header. Either a new leader
+    /// wrote that batch, or the header is corrupt. Until [`Log::repair_last_epoch`] decides, flushes leave the epoch
+    /// checkpoint unchanged, so that the next recovery sees the same difference.
+    pub(crate) checkpointed_last_epoch: Option<LeaderEpoch>,
     /// See [`Log::missing_from`].
     pub(crate) missing_from: Option<Offset>,
-    /// The latest epoch has no records. Opening a log drops such an epoch, so that it need not be on disk.
+    /// The latest epoch has no records. Recovery drops such an epoch, so it need not be checkpointed.
     pub(crate) has_empty_epoch: bool,
-    /// Everything is on disk that makes the next opening quick.
-    pub(crate) is_complete: bool,
+    /// Nothing has changed since [`Log::close`]: the snapshot and index entries that let the next start skip recovery
+    /// are on disk.
+    pub(crate) is_closed_cleanly: bool,
     pub(crate) producers: ProducerStates,
     /// The offsets of the producer snapshots on disk.
     pub(crate) snapshots: BTreeSet<Offset>,
-    /// Invariant: on disk they cover the log below the newest snapshot.
+    /// Invariant: the files on disk cover the log below the newest snapshot.
     pub(crate) transaction_indexes: TransactionIndexFiles,
-    /// Counts truncations. Readers compare it to notice that bytes which they saw are gone.
+    /// Counts truncations. Work that runs without the lock compares it to detect that its view of the log is stale.
     pub(crate) truncations: Arc<AtomicU64>,
-    /// Each copy under way holds on to it: see [`Log::is_being_copied`].
+    /// Each future log holds a reference: see [`Log::is_being_copied`].
     pub(crate) copies: Arc<()>,
-    /// Ends when its directory is renamed to be deleted.
-    pub(crate) presence: Presence,
-    /// Files that were finished since the last flush: all of a sealed segment's, and snapshots.
+    /// Marked as deleted before the log's directory is renamed for deletion.
+    pub(crate) deletion_guard: DeletionGuard,
+    /// Files that the next flush must sync besides the active segment: sealed segments, their indexes, and snapshots.
     pub(crate) unflushed: Vec<UnflushedFile>,
     /// Counts changes of the directory's entries.
     pub(crate) directory_version: u64,
+    /// The last `directory_version` that was synced.
     pub(crate) directory_flushed: u64,
     /// Files renamed to `.deleted`, and when.
     pub(crate) deleted: Vec<(TimestampMs, PathBuf)>,
@@ -129,7 +132,7 @@ pub(crate) struct ActiveSegment {
     pub first_timestamp: Option<i64>,
     /// When it was created or loaded. `segment.ms` counts from here for batches without timestamps.
     pub opened: Instant,
-    /// Says which part of `segment.jitter.ms` is subtracted from `segment.ms`: see [`LogConfig::rolls_after_ms`].
+    /// A random number that selects how much of `segment.jitter.ms` applies: see [`LogConfig::rolls_after_ms`].
     pub jitter: u64,
 }
 
@@ -153,11 +156,11 @@ impl Log {
         let start = options.log_start_offset;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));
         let segment = Self::create_files(directory, topic_id, start, &epoch_checkpoint).inspect_err(|_| {
-            // What there was no room for takes none. What stays has no identity, and is removed at the next start. An empty
-            // directory need not be opened, for which there may be too many files.
+            // Free the space of a failed creation. Anything left has no topic id, and the next start removes it.
+            // `remove_dir` is tried first because it needs no file descriptor.
             let _ = fs::remove_dir(directory).or_else(|_| fs::remove_dir_all(directory));
         })?;
-        // Most logs rest after they are created.
+        // Most new logs stay idle.
         segment.close();
         let active = ActiveSegment::new(&config);
         Ok(Self {
@@ -173,16 +176,16 @@ impl Log {
             epoch_checkpoint,
             epochs_version: 1,
             epochs_written: 1,
-            doubted_epoch: None,
+            checkpointed_last_epoch: None,
             missing_from: None,
             has_empty_epoch: false,
-            is_complete: true,
+            is_closed_cleanly: true,
             producers: ProducerStates::default(),
             snapshots: BTreeSet::new(),
             transaction_indexes: TransactionIndexFiles::default(),
             truncations: Arc::new(AtomicU64::new(0)),
             copies: Arc::default(),
-            presence: Presence::default(),
+            deletion_guard: DeletionGuard::default(),
             unflushed: Vec::new(),
             directory_version: 0,
             directory_flushed: 0,
@@ -198,10 +201,10 @@ impl Log {
         start: Offset,
         epoch_checkpoint: &EpochCheckpoint,
     ) -> Result<Segment, StorageError> {
-        fs::create_dir_all_durably(directory).unless_full(directory)?;
+        fs::create_dir_all_durably(directory).at_or_full(directory)?;
         let segment = Segment::open(directory, start)?;
         epoch_checkpoint.create()?;
-        // Last, and it flushes the directory: a directory with this file holds a whole log.
+        // Written last, and it syncs the directory: a directory with this file has all the files of a log.
         partition_metadata::write(directory, topic_id)?;
         Ok(segment)
     }
@@ -233,14 +236,16 @@ impl Log {
         self.log_start_offset
     }
 
-    /// The checkpointed log start, if the log was found to begin later: a crash came between retention and its checkpoint, or the disk
-    /// has lost the oldest segments. Only another replica can tell whether that matters. Holds until the start moves or is accepted.
+    /// The checkpointed log start offset, if recovery found that the log begins later. Either a crash came between
+    /// retention and its checkpoint, or the disk lost the oldest segments. Only another replica can tell which. Cleared
+    /// when the log start offset advances, or by [`Log::accept_start`].
     #[must_use]
     pub const fn missing_from(&self) -> Option<Offset> {
         self.missing_from
     }
 
-    /// Nobody has what is [missing](Log::missing_from). Returns whether anything was.
+    /// Accepts the current log start offset, because no replica has the [missing](Log::missing_from) records. Returns
+    /// whether any were missing.
     pub const fn accept_start(&mut self) -> bool {
         self.missing_from.take().is_some()
     }
@@ -269,7 +274,7 @@ impl Log {
         self.segments.iter().map(|segment| segment.info()).collect()
     }
 
-    /// Where the segment that takes appends begins.
+    /// The base offset of the active segment.
     #[must_use]
     pub fn active_base_offset(&self) -> Offset {
         self.active_segment().base_offset
@@ -287,13 +292,13 @@ impl Log {
         &self.producers
     }
 
-    /// For expiry and high watermark changes; appends keep it up to date by themselves. After opening and truncation,
-    /// tell it the high watermark: until then, transactions that ended are taken for unstable.
+    /// For producer expiry and high watermark updates. Appends update the state themselves. After opening or truncating
+    /// the log, pass it the high watermark: until then, completed transactions count as unstable.
     pub const fn producers_mut(&mut self) -> &mut ProducerStates {
         &mut self.producers
     }
 
-    /// The log as it is now, to be read without a lock.
+    /// A snapshot of the log, to be read without the lock.
     #[must_use]
     pub fn reader(&self) -> LogReader {
         LogReader::new(
@@ -305,8 +310,8 @@ impl Log {
         )
     }
 
-    /// Moves the log start offset up; a lower one than the present changes nothing (trap 19). Returns whether it moved.
-    /// The files go with the next [`Log::delete_old_segments`].
+    /// Raises the log start offset, and returns whether it changed. A lower offset is ignored, so that deleted records
+    /// never return. The next [`Log::delete_old_segments`] deletes the files.
     pub fn advance_log_start_offset(&mut self, offset: Offset) -> Result<bool, StorageError> {
         if offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
@@ -316,7 +321,7 @@ impl Log {
         }
         self.log_start_offset = offset;
         self.missing_from = None;
-        // What nobody may read needs no flush.
+        // Deleted records need no flush.
         self.recovery_point = self.recovery_point.max(offset);
         if Arc::make_mut(&mut self.epochs).truncate_from_start(offset) {
             self.epochs_version += 1;
@@ -328,7 +333,7 @@ impl Log {
         self.segments.last().expect("a log has a segment at all times")
     }
 
-    /// How often something was taken back from the log.
+    /// The number of truncations. A change invalidates the readers, flushes and checkpoints that were taken before it.
     #[must_use]
     pub fn truncation_count(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
@@ -342,21 +347,22 @@ impl Log {
         }
     }
 
-    /// Seals the active segment and begins another one at `base_offset`. Without room for it the active one stays.
+    /// Seals the active segment and starts a new one at `base_offset`. If the disk is full, the active segment is
+    /// unchanged.
     pub(crate) fn roll(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         let sealed = Arc::clone(self.active_segment());
         if sealed.base_offset == base_offset {
             assert!(sealed.size() == 0, "two segments cannot begin at the same offset");
             return Ok(());
         }
-        // What needs room, or a descriptor, comes first.
+        // First do the steps that can fail for lack of free space or file descriptors.
         let _open = sealed.handles()?;
         self.take_snapshot()?;
         let segment = Arc::new(Segment::create(&self.directory, base_offset)?);
         let end = sealed.end();
         if let Err(error) = sealed.seal() {
             Segment::remove_files_of(&self.directory, base_offset);
-            return Err(take_back(&sealed, &end, error));
+            return Err(roll_back(&sealed, &end, error));
         }
         self.directory_version += 1;
         let version = self.directory_version;
@@ -369,7 +375,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the producers' state as of the log end; flushed with the log.
+    /// Writes a producer snapshot at the log end offset. The next flush makes it durable.
     pub(crate) fn take_snapshot(&mut self) -> Result<(), StorageError> {
         self.write_transaction_indexes()?;
         let path = file_path(&self.directory, self.log_end_offset, SNAPSHOT_SUFFIX);
@@ -395,8 +401,8 @@ impl Log {
         Ok(())
     }
 
-    /// Takes in what a batch of the log says about epochs and producers. What compaction has taken from before it, where the log
-    /// ended, is of its epoch: see [`crate::cleaner`].
+    /// Applies an appended batch to the epochs and the producer state. `end_offset` is the log end offset before it. A
+    /// new epoch begins there, because a compaction gap belongs to the epoch of the batch after it.
     fn replay(&mut self, end_offset: Offset, header: &BatchHeader, batch: &[u8]) {
         if header.partition_leader_epoch > LeaderEpoch::NONE {
             self.assign_epoch(header.partition_leader_epoch, end_offset);
@@ -407,26 +413,26 @@ impl Log {
     }
 }
 
-/// There may be a log already.
+/// Fails with [`StorageError::Exists`] if the directory exists.
 pub(crate) fn check_is_free(directory: &Path) -> Result<(), StorageError> {
     let is_taken = fs::metadata(directory).is_ok();
     if is_taken { Err(StorageError::Exists { path: directory.to_owned() }) } else { Ok(()) }
 }
 
-/// Takes back what was written before the room ran out. If that fails too, the disk has failed: what is on it is no
-/// longer known.
-fn take_back(segment: &Segment, end: &SegmentEnd, error: StorageError) -> StorageError {
+/// Rolls back a write that failed because the disk is full, and returns the error to report. If the rollback fails too,
+/// the contents of the segment are unknown, and that is a disk failure.
+fn roll_back(segment: &Segment, end: &SegmentEnd, error: StorageError) -> StorageError {
     if !error.is_full() {
         return error;
     }
-    match segment.take_back(end) {
+    match segment.roll_back(end) {
         Ok(()) => error,
-        Err(failure) => failure.or_failed(),
+        Err(failure) => failure.into_disk_failure(),
     }
 }
 
-/// Goes on without what there is no room for.
-pub(crate) fn unless_full(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
+/// Ignores a lack of free space or file descriptors, for a write that is optional.
+pub(crate) fn ignore_if_full(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
     match outcome {
         Err(error) if error.is_full() => Ok(()),
         outcome => outcome,

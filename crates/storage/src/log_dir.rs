@@ -1,10 +1,11 @@
 //! One entry of `log.dirs`: the partitions' directories and the checkpoint files beside them.
 
 mod checkpoints;
-mod doubts;
 mod entries;
+mod incomplete_logs;
 mod loading;
 mod lock;
+mod removal;
 mod siblings;
 mod survey;
 
@@ -22,7 +23,6 @@ use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, TopicId, Uuid}
 
 use crate::error::AtPath;
 use crate::log::{LogOptions, check_is_free};
-use crate::segment::Segment;
 use crate::{
     Journal, LoadProgress, Log, LogConfig, MetaProperties, OffsetCheckpoint, PartitionName, StorageError,
     meta_properties,
@@ -32,11 +32,12 @@ pub use entries::is_log_file;
 pub(crate) use entries::{Entry, parse_unique_name, split_log_file, unique_name};
 pub use loading::{LoadFailure, LoadedLog};
 pub(crate) use lock::Lock;
+pub use removal::Removal;
 pub use survey::Survey;
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
-/// Stands in a directory that has failed, until everything in it was read from the disk again. It need not be durable: it
-/// tells of what is in the page cache, and lasts as long.
+/// The failure marker: exists from an I/O error until a start has reread the directory from the disk. It need not be
+/// durable, because it only warns against the page cache, which a reboot clears too.
 pub(crate) const FAILED_FILE: &str = "vltava-failed";
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
 pub(crate) const STRAY_SUFFIX: &str = "-stray";
@@ -49,26 +50,27 @@ pub(crate) const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 #[derive(Debug)]
 pub struct LogDir {
     path: PathBuf,
-    /// Open all the time: see [`LogDir::sync`].
+    /// Kept open: see [`LogDir::sync`].
     directory: Directory,
     _lock: Lock,
     journal: Arc<Journal>,
-    /// The start of the broker that all of its directories are opened by.
-    start: Uuid,
+    /// A random id of this broker start, shared by all its directories: see [`incomplete_logs`].
+    start_id: Uuid,
     meta_properties: Mutex<Option<MetaProperties>>,
     recovery_points: Arc<OffsetCheckpoint>,
     high_watermarks: Arc<OffsetCheckpoint>,
     log_start_offsets: Arc<OffsetCheckpoint>,
     cleaned: Arc<OffsetCheckpoint>,
-    doubtful: OffsetCheckpoint,
-    /// Which logs are doubtful is not known.
-    doubts_all: AtomicBool,
-    /// What loading finds may be from before another start.
-    may_be_old: AtomicBool,
-    has_voucher: Mutex<bool>,
-    /// A write or flush has failed here, and the machine has not been restarted since.
+    incomplete_marks: OffsetCheckpoint,
+    /// Every log counts as possibly incomplete, because the marks are lost or cannot be written, or the logs may have
+    /// missed tombstones.
+    are_all_incomplete: AtomicBool,
+    /// The logs may be stale, or from a release that kept no marks, so loading marks all of them.
+    may_be_stale: AtomicBool,
+    has_flushed_marker: Mutex<bool>,
+    /// The directory had a failure marker when it was opened: see [`FAILED_FILE`].
     distrusts_cache: bool,
-    /// A checkpoint could not be read and begins anew: what was committed and flushed here is not known.
+    /// A checkpoint file was malformed and ignored, so it is unknown what was committed and flushed here.
     has_lost_checkpoint: bool,
     progress: LoadProgress,
     /// Partitions that were being moved here when the last run ended.
@@ -83,46 +85,47 @@ impl LogDir {
         Self::open_at(path, Uuid::ZERO, LoadProgress::default())
     }
 
-    /// The same, as one of several, with who counts what [`LogDir::load`] does.
-    pub(crate) fn open_at(path: &Path, start: Uuid, progress: LoadProgress) -> Result<Self, StorageError> {
+    /// Like [`LogDir::open`], for one of a broker's directories. [`LogDir::load`] reports to `progress`.
+    pub(crate) fn open_at(path: &Path, start_id: Uuid, progress: LoadProgress) -> Result<Self, StorageError> {
         fs::create_dir_all_durably(path).at(path)?;
         let lock = Lock::take(path)?;
         let mut has_lost_checkpoint = false;
-        // Without it everything is scanned, no record is missed, the log starts at its first segment.
+        // A malformed checkpoint counts as empty. Recovery then scans whole logs, cannot detect lost records, and
+        // starts each log at its first segment.
         let mut checkpoint = |name: &str| {
-            let (checkpoint, was_malformed) = OffsetCheckpoint::open_or_begin_anew(path.join(name))?;
+            let (checkpoint, was_malformed) = OffsetCheckpoint::open_or_discard(path.join(name))?;
             has_lost_checkpoint |= was_malformed;
             Ok(Arc::new(checkpoint))
         };
-        let doubtful = path.join(doubts::DOUBTFUL_CHECKPOINT);
-        let is_first = fs::metadata(&doubtful).is_err();
-        let (doubtful, has_lost_doubts) = OffsetCheckpoint::open_or_begin_anew(doubtful)?;
+        let incomplete_marks = path.join(incomplete_logs::INCOMPLETE_MARKS_FILE);
+        let is_first = fs::metadata(&incomplete_marks).is_err();
+        let (incomplete_marks, has_lost_marks) = OffsetCheckpoint::open_or_discard(incomplete_marks)?;
         let log_dir = Self {
             directory: Directory::open(path).at(path)?,
             _lock: lock,
             journal: Arc::new(Journal::new(path)),
-            start,
-            doubtful,
-            doubts_all: AtomicBool::new(is_first || has_lost_doubts),
-            may_be_old: AtomicBool::new(false),
-            has_voucher: Mutex::default(),
+            start_id,
+            incomplete_marks,
+            are_all_incomplete: AtomicBool::new(is_first || has_lost_marks),
+            may_be_stale: AtomicBool::new(false),
+            has_flushed_marker: Mutex::default(),
             meta_properties: Mutex::new(read_meta_properties(path)?),
             recovery_points: checkpoint(RECOVERY_POINT_CHECKPOINT)?,
             high_watermarks: checkpoint(HIGH_WATERMARK_CHECKPOINT)?,
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
             has_lost_checkpoint,
-            // Without it, what was compacted before is compacted again.
-            cleaned: Arc::new(OffsetCheckpoint::open_or_begin_anew(path.join(CLEANER_CHECKPOINT))?.0),
+            // If this one is lost, the logs are only compacted again.
+            cleaned: Arc::new(OffsetCheckpoint::open_or_discard(path.join(CLEANER_CHECKPOINT))?.0),
             distrusts_cache: fs::metadata(path.join(FAILED_FILE)).is_ok(),
             progress,
             interrupted_moves: Mutex::default(),
             deleted: Mutex::default(),
             path: path.to_owned(),
         };
-        if is_first && log_dir.last_start().is_none() && log_dir.siblings().is_empty() {
-            // It is new, or an earlier release's that made no notes: none was lost.
-            log_dir.doubts_all.store(false, Ordering::Release);
-            log_dir.may_be_old.store(true, Ordering::Release);
+        if is_first && log_dir.last_start_id().is_none() && log_dir.siblings().is_empty() {
+            // The directory is new, or from a release that kept no marks, so no mark was lost.
+            log_dir.are_all_incomplete.store(false, Ordering::Release);
+            log_dir.may_be_stale.store(true, Ordering::Release);
         }
         Ok(log_dir)
     }
@@ -168,11 +171,12 @@ impl LogDir {
             *entry = (*entry).max(*level);
         }
         let Some(properties) = self.meta_properties().filter(|_| required != recorded) else { return Ok(()) };
-        fs::write_atomically(&path, properties.print_with(&required).as_bytes()).unless_full(&path)
+        fs::write_atomically(&path, properties.print_with(&required).as_bytes()).at_or_full(&path)
     }
 
-    /// The broker epoch of the last run if it ended with a clean shutdown. The marker is durably gone on return, so
-    /// that a crash during loading counts as unclean (KAFKA-10471). Call once, before [`LogDir::load`].
+    /// Removes the clean-shutdown marker, and returns the last run's broker epoch if it shut down cleanly. The removal
+    /// is durable on return, so that a crash during loading counts as unclean (KAFKA-10471). Call it once, before
+    /// [`LogDir::load`].
     pub fn take_clean_shutdown_marker(&self) -> Result<Option<BrokerEpoch>, StorageError> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let contents = match fs::read(&path) {
@@ -185,8 +189,9 @@ impl LogDir {
         Ok(parse_clean_shutdown_marker(&contents).filter(|_| !self.distrusts_cache && !self.has_lost_checkpoint))
     }
 
-    /// Marks a clean shutdown. Only after [`Log::close`] has succeeded for every log of the directory and the checkpoints
-    /// are written (trap 12). Syncs the journaled segments and removes the journal first.
+    /// Marks a clean shutdown, after syncing the journaled segments and removing the journal. The next start then skips
+    /// recovery, so call it only after [`Log::close`] has succeeded for every log of the directory and the checkpoints
+    /// are written.
     pub fn write_clean_shutdown_marker(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
         self.journal.close()?;
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
@@ -194,21 +199,23 @@ impl LogDir {
         fs::write_atomically(&path, contents.as_bytes()).at(&path)
     }
 
-    /// A write or flush has failed: the next process must not believe what it finds in the page cache (trap 27).
+    /// Records that a write or flush has failed. The next process must not trust the page cache, which may hold pages
+    /// that never reached the disk.
     pub fn mark_failed(&self) {
-        // The disk may refuse this too. Then it does not take a start's writes either.
+        // A disk that rejects this write will also reject the writes of the next start.
         let _ = block_in_place(|| fs::write(self.path.join(FAILED_FILE), b""));
     }
 
-    /// Partitions that were being moved to this directory when the last run ended, once. What was copied is gone.
-    /// The names are [`PartitionName::shortened`].
+    /// Takes the partitions that were being moved to this directory when the last run ended. Loading has removed their
+    /// partial copies. The names are [`PartitionName::shortened`].
     #[must_use]
     pub fn take_interrupted_moves(&self) -> Vec<PartitionName> {
         std::mem::take(&mut *self.interrupted_moves.lock())
     }
 
-    /// Partitions that were here when the recovery points were last written, and whose directories are gone though nobody
-    /// deleted them here. After a clean shutdown, or a minute of life, every partition is among those written.
+    /// The partitions that the recovery point checkpoint lists, but whose directories are missing. A deletion removes
+    /// the checkpoint entry too, so these logs were lost. The checkpoint lists every partition after a clean shutdown,
+    /// or once the partition is a minute old.
     #[must_use]
     pub fn lost_partitions(&self) -> Vec<PartitionName> {
         let is_gone = |partition: &PartitionName| {
@@ -217,10 +224,12 @@ impl LogDir {
         self.recovery_points.partitions().into_iter().filter(is_gone).collect()
     }
 
-    /// Renames a directory whose log cannot be opened to `<topic>-<partition>.<uuid>-stray`, where it is left alone: what
-    /// is in it may be of use to somebody. Durable on return.
+    /// Renames a directory whose log cannot be opened to `<topic>-<partition>.<uuid>-stray`. The broker then ignores
+    /// it, and an operator may recover its contents. Durable on return.
     pub fn set_aside(&self, directory: &Path) -> Result<PathBuf, StorageError> {
-        self.rename_with_uuid(directory, STRAY_SUFFIX)
+        let mut removal = self.begin_removal();
+        let renamed = removal.rename(directory, STRAY_SUFFIX)?;
+        removal.finish().map(|()| renamed)
     }
 
     /// Creates an empty log. Durable on return.
@@ -231,8 +240,8 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<Log, StorageError> {
         let directory = self.path.join(partition.to_string());
-        // The offsets of a log that is there stay; those of an earlier topic of this name must not be taken for the new one's
-        // (trap 31).
+        // Fail first if the log exists, so that it keeps its checkpoints. Then remove those of an earlier topic with
+        // this name, which must not apply to the new log.
         free_name(&directory)?;
         self.forget(partition)?;
         self.release_from_journal(&directory)?;
@@ -246,80 +255,42 @@ impl LogDir {
         Ok(log)
     }
 
-    /// Renames the log's directory to `<topic>-<partition>.<uuid>-delete` and forgets its checkpoints, durably. Its
-    /// files go with [`LogDir::remove_deleted`]. Readers taken before keep working. Without room for the name, or descriptors for
-    /// the readers, the directory stays: whoever has kept the log can try again.
+    /// Renames the log's directory to `<topic>-<partition>.<uuid>-delete` and removes its checkpoints, durably.
+    /// [`LogDir::remove_deleted`] removes the files later. Existing readers keep working.
+    ///
+    /// If there is no space for the new name, or no file descriptors for the readers, the directory is unchanged and
+    /// the caller can retry.
     pub fn delete(&self, log: impl Borrow<Log>, now: TimestampMs) -> Result<(), StorageError> {
-        let log: &Log = log.borrow();
-        Segment::keep_all_open(&log.segments)?;
-        log.presence.end();
-        self.delete_directory(&log.directory, now)
+        let mut removal = self.begin_removal();
+        removal.delete(log.borrow(), now)?;
+        removal.finish()
     }
 
-    /// [`LogDir::delete`] for many logs, with one sync of the directory and one write of each checkpoint file. A log that cannot
-    /// be renamed stays and does not hold up the others; the first such error is returned.
+    /// [`LogDir::delete`] for many logs, with one sync of the directory and one write of each checkpoint file. A log
+    /// that cannot be renamed stays and does not hold up the others; the first such error is returned.
     pub fn delete_all(&self, logs: impl IntoIterator<Item = Log>, now: TimestampMs) -> Result<(), StorageError> {
-        let (mut renamed, mut partitions, mut outcome) = (Vec::new(), BTreeSet::new(), Ok(()));
+        let (mut removal, mut outcome) = (self.begin_removal(), Ok(()));
         for log in logs {
-            let rename = Segment::keep_all_open(&log.segments).and_then(|()| {
-                log.presence.end();
-                self.rename_without_sync(&log.directory, DELETE_SUFFIX)
-            });
-            match rename {
-                Ok(path) => {
-                    renamed.push((now, path));
-                    partitions.extend(log.directory.file_name().and_then(|name| name.to_str()?.parse().ok()));
-                }
-                Err(error) => outcome = outcome.and(Err(error)),
-            }
+            outcome = outcome.and(removal.delete(&log, now));
         }
-        if renamed.is_empty() {
-            return outcome;
-        }
-        self.sync()?;
-        self.deleted.lock().extend(renamed);
-        match self.forget_all(&partitions) {
-            // Creating a log of the same name removes its checkpoints first.
-            Err(error) if error.is_full() => outcome,
-            forgotten => forgotten.and(outcome),
-        }
+        removal.finish().and(outcome)
     }
 
     /// [`LogDir::delete`] for a directory that is not open: a stray one, whose topic is gone or has another id.
     pub fn delete_directory(&self, directory: &Path, now: TimestampMs) -> Result<(), StorageError> {
-        let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let renamed = self.rename_with_uuid(directory, DELETE_SUFFIX)?;
-        self.deleted.lock().push((now, renamed));
-        match name.parse().map(|partition| self.forget(&partition)) {
-            // A log of this name is created only after they are forgotten.
-            Ok(Err(error)) if error.is_full() => Ok(()),
-            Ok(outcome) => outcome,
-            Err(_) => Ok(()),
-        }
+        let mut removal = self.begin_removal();
+        removal.delete_directory(directory, now)?;
+        removal.finish()
     }
 
-    fn rename_with_uuid(&self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
-        let renamed = self.rename_without_sync(directory, suffix)?;
-        self.sync()?;
-        Ok(renamed)
-    }
-
-    fn rename_without_sync(&self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
-        let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let renamed = self.path.join(unique_name(name, suffix));
-        self.release_from_journal(directory)?;
-        fs::rename(directory, &renamed).unless_full(directory)?;
-        Ok(renamed)
-    }
-
-    /// Call before a log gives up or takes the name of this directory.
+    /// Cancels the journal entries under this directory's name. Call it before a log gives up or takes that name.
     pub(crate) fn release_from_journal(&self, directory: &Path) -> Result<(), StorageError> {
         let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         self.journal.release(name, Offset(i64::MAX))
     }
 
-    /// Makes durable what was renamed or removed here. That is not to fail because too many files are open: who has renamed
-    /// something cannot begin again.
+    /// Makes renames and removals in this directory durable. It uses a descriptor that is always open, so it cannot
+    /// fail for lack of one: a caller that has renamed something cannot retry.
     #[cfg_attr(vltava_sim, track_caller)]
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.directory.sync().at(&self.path)
@@ -330,16 +301,19 @@ impl LogDir {
         let is_due = |at: TimestampMs| now.value().saturating_sub(at.value()) >= delay_ms;
         let due = |(at, path): &(TimestampMs, PathBuf)| is_due(*at).then(|| path.clone());
         let due: Vec<PathBuf> = self.deleted.lock().iter().filter_map(due).collect();
-        for path in due {
+        let mut removed = BTreeSet::new();
+        let outcome = due.into_iter().try_for_each(|path| {
             match fs::remove_dir_all(&path) {
-                // Somebody has made room by hand.
+                // An operator has removed it already.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                removed => removed.at(&path)?,
+                outcome => outcome.at(&path)?,
             }
-            // Those that are left are tried again.
-            self.deleted.lock().retain(|(_, deleted)| *deleted != path);
-        }
-        Ok(())
+            removed.insert(path);
+            Ok(())
+        });
+        // After an error, the next call tries the remaining directories again.
+        self.deleted.lock().retain(|(_, path)| !removed.contains(path));
+        outcome
     }
 }
 

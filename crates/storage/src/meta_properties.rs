@@ -1,7 +1,7 @@
-//! `meta.properties`: whose directory this is.
+//! `meta.properties`: the node and cluster that a directory belongs to.
 //!
-//! Version 2 adds a line `feature.<name>=<level>` for each feature level that the data may depend on. The first
-//! release refuses that version, and later releases refuse levels that they do not support.
+//! Version 2 adds a line `feature.<name>=<level>` for each feature level that the data may depend on. The first release
+//! refuses that version, and later releases refuse levels that they do not support.
 //!
 //! Kafka's `add-controller` reads the file too, and knows only version 1. Java takes the last line with a key and every
 //! release of Vltava takes the first, so version 2 ends with a second `version` line.

@@ -13,7 +13,7 @@ const FILE_NAME: &str = "partition.metadata";
 /// Durable on return.
 pub(crate) fn write(directory: &Path, topic_id: TopicId) -> Result<(), StorageError> {
     let path = directory.join(FILE_NAME);
-    fs::write_atomically(&path, format!("version: 0\ntopic_id: {topic_id}\n").as_bytes()).unless_full(&path)
+    fs::write_atomically(&path, format!("version: 0\ntopic_id: {topic_id}\n").as_bytes()).at_or_full(&path)
 }
 
 /// `None` if there is no such file.
@@ -22,7 +22,7 @@ pub(crate) fn read(directory: &Path) -> Result<Option<TopicId>, StorageError> {
     match fs::read(&path) {
         Ok(contents) => match parse(&contents) {
             Some(topic_id) => Ok(Some(topic_id)),
-            None => Err(StorageError::corrupt(&path, 0, "version 0 and a topic id are expected")),
+            None => Err(StorageError::corrupt(&path, 0, "expected version 0 and a topic id")),
         },
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).at(&path),
@@ -46,7 +46,7 @@ mod tests {
     use super::{parse, read, write};
 
     #[test]
-    fn trap_31_the_topic_id_is_kept_with_the_log() {
+    fn topic_id_is_stored_with_the_log() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         assert_eq!(read(directory.path()).expect("readable"), None);
         let topic_id = TopicId::from_random([9; 16]);

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use vltava_types::PartitionIndex;
 
-/// A partition by the name of its topic. Names only files: a deleted and recreated topic has the same one, so whoever
-/// opens a directory also compares the topic id in `partition.metadata` (trap 31).
+/// A partition identified by topic name, for naming files only. A deleted and recreated topic has the same name, so
+/// code that opens a directory must also compare the topic id in `partition.metadata`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionName {
     pub topic: String,
@@ -24,8 +24,8 @@ impl PartitionName {
         Self { topic: topic.into(), partition }
     }
 
-    /// The name as it appears in `-delete`, `-future` and `-stray` directories. If those would exceed the 255 bytes of a
-    /// file name, the end of the topic is replaced by `~` and a checksum of the topic.
+    /// The name as it appears in `-delete`, `-future` and `-stray` directories. If those would exceed the 255 bytes of
+    /// a file name, the end of the topic is replaced by `~` and a checksum of the topic.
     #[must_use]
     pub fn shortened(&self) -> Self {
         const MAX_BYTES: usize = 255 - ".".len() - 32 - "-delete".len();

@@ -1,4 +1,4 @@
-//! `<offset>.snapshot`: the producer states of everything below the offset, in Kafka's format.
+//! `<offset>.snapshot`: the producer state for all batches below the offset, in Kafka's format.
 //!
 //! ```text
 //! version: i16 = 1, crc: u32 (CRC-32C of what follows), number of entries: i32, entries
@@ -6,8 +6,8 @@
 //!        coordinator_epoch: i32, current_txn_first_offset: i64
 //! ```
 //!
-//! Snapshots only shorten the replay at start-up, so that they are neither flushed at once nor written atomically: a torn
-//! one fails its CRC and is passed over for an older one.
+//! Snapshots only shorten the replay at start-up, so they are neither flushed at once nor written atomically. A torn
+//! snapshot fails its CRC, and recovery uses an older one.
 
 use std::path::Path;
 
@@ -22,15 +22,15 @@ const VERSION: i16 = 1;
 const HEADER_SIZE: usize = 10;
 const ENTRY_SIZE: usize = 46;
 
-/// Writes the snapshot; it is not flushed. Without room for it there is none afterwards.
+/// Writes the snapshot without flushing it. After an error the file does not exist.
 pub(crate) fn write(path: &Path, producers: &ProducerStates) -> Result<(), StorageError> {
-    fs::write(path, encode(producers)).unless_full(path).inspect_err(|_| {
-        // A torn one would be passed over, but takes room.
+    fs::write(path, encode(producers)).at_or_full(path).inspect_err(|_| {
+        // Recovery would skip a torn snapshot, but it takes up space.
         let _ = fs::remove_file(path);
     })
 }
 
-/// `None` if the file is not a whole snapshot.
+/// `None` if the snapshot is torn or corrupt.
 pub(crate) fn read(path: &Path) -> Result<Option<ProducerStates>, StorageError> {
     Ok(decode(&fs::read(path).at(path)?))
 }
@@ -131,7 +131,7 @@ mod tests {
     fn a_torn_or_changed_snapshot_is_refused() {
         let bytes = encode(&producers());
         for length in 0..bytes.len() {
-            assert_eq!(decode(&bytes[..length]), None, "cut to {length}");
+            assert_eq!(decode(&bytes[..length]), None, "truncated to {length}");
         }
         for position in 0..bytes.len() {
             let mut changed = bytes.clone();

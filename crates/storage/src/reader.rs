@@ -16,7 +16,7 @@ use crate::scan::{Scan, ScannedBatch};
 use crate::segment::Segment;
 use crate::{AbortedTransaction, StorageError, transaction_index};
 
-/// How many transaction markers in a row a lookup for consumer lag passes over.
+/// How many consecutive transaction markers a lookup for consumer lag skips.
 const MAX_SKIPPED_MARKERS: usize = 64;
 
 /// How much to read.
@@ -29,44 +29,44 @@ pub struct ReadLimits {
     pub at_least_one_batch: bool,
 }
 
-/// An answer to a lookup by time.
+/// The result of a lookup by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
     pub offset: Offset,
     pub timestamp: TimestampMs,
-    /// Of the batch that holds the record.
+    /// The epoch of the batch that holds the record.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The log as it was when [`crate::Log::reader`] was called. Cheap to take and to clone; deleting segments does not
-/// disturb it, and a truncation makes its reads fail with [`StorageError::Truncated`] rather than return other bytes.
+/// A snapshot of the log from the time of [`crate::Log::reader`]. Cheap to create and to clone. Deleting segments does
+/// not affect it. After a truncation its reads fail with [`StorageError::Truncated`], and never return different bytes.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     segments: Arc<Vec<Arc<Segment>>>,
     log_start_offset: Offset,
     log_end_offset: Offset,
     epochs: Arc<EpochCache>,
-    /// How much of the last segment may be seen.
+    /// The size of the active segment when the reader was created.
     active_size: u64,
     active_largest_timestamp: Option<TimeEntry>,
-    /// The log's count, and what it was.
+    /// The log's truncation count, and its value when the reader was created.
     truncations: Arc<AtomicU64>,
     truncations_seen: u64,
 }
 
-/// Where batches to read lie.
+/// The location of the batches for a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Readable {
-    /// Of the segment.
+    /// The index of the segment.
     pub index: usize,
     pub first: ScannedBatch,
-    /// From the first batch on; the last batch in it need not be whole.
+    /// Counted from the first batch. The range may end inside a batch.
     pub max_length: usize,
     pub end_offset: Offset,
 }
 
 impl LogReader {
-    /// Called by the writer, so that sizes and offsets belong together.
+    /// Called under the log's lock, so that the sizes and offsets are consistent.
     pub(crate) fn new(
         segments: Arc<Vec<Arc<Segment>>>,
         log_start_offset: Offset,
@@ -97,9 +97,11 @@ impl LogReader {
         self.log_end_offset
     }
 
-    /// Whole batches, beginning with the one that contains `offset` (so that the first may begin below it), from one
-    /// segment. Empty at the end, and if the first batch does not fit the limits. Every batch's CRC is checked,
-    /// and its leader epoch against the log's (trap 26).
+    /// Reads whole batches from one segment, starting with the batch that contains `offset`. That batch may begin below
+    /// `offset`. The result is empty at the end of the log, or if the first batch exceeds the limits.
+    ///
+    /// Verifies every batch's CRC, and compares its leader epoch with the log's epochs, so that corruption is neither
+    /// served nor replicated.
     pub fn read(&self, offset: Offset, limits: ReadLimits) -> Result<Bytes, StorageError> {
         self.check_range(offset)?;
         let bytes = self.read_in_range(offset, limits);
@@ -122,9 +124,9 @@ impl LogReader {
         self.unless_truncated(found)
     }
 
-    /// When the batch was written that holds `offset`, or the next one below `end_offset`: the time of its first record,
-    /// or of its append where the topic says so. Reads headers only. `None` if there is no such batch, or if it carries no
-    /// time. Transaction markers are passed over.
+    /// The timestamp of the batch that holds `offset`, or of the next batch below `end_offset`. That is the time of its
+    /// first record, or its log append time if the topic uses that. Skips transaction markers, and reads only headers.
+    /// `None` if there is no such batch, or it has no timestamp.
     pub fn timestamp_at(&self, offset: Offset, end_offset: Offset) -> Result<Option<TimestampMs>, StorageError> {
         let mut offset = offset.max(self.log_start_offset);
         for _ in 0..=MAX_SKIPPED_MARKERS {
@@ -152,8 +154,8 @@ impl LogReader {
         self.unless_truncated(Ok(transaction_index::overlapping(&self.segments, offsets)))
     }
 
-    /// Where to read on after what is damaged at `offset`: from the next batch on, or the next segment.
-    pub fn end_of_damage(&self, offset: Offset) -> Result<Offset, StorageError> {
+    /// The offset at which to resume reading after corruption at `offset`: that of the next batch or the next segment.
+    pub fn end_of_corruption(&self, offset: Offset) -> Result<Offset, StorageError> {
         let after = self.segments.partition_point(|segment| segment.base_offset <= offset);
         let index = after.saturating_sub(1);
         let next = self.unless_truncated(self.segments[index].next_batch_after(offset, self.size_of(index)))?;
@@ -179,7 +181,7 @@ impl LogReader {
         }
     }
 
-    /// Where a read begins and how far it may go; `None` if there is nothing that fits the limits.
+    /// The first batch of a read and its length limit; `None` if there is nothing that fits the limits.
     pub(crate) fn find_readable(&self, offset: Offset, limits: ReadLimits) -> Result<Option<Readable>, StorageError> {
         let end_offset = limits.end_offset.min(self.log_end_offset);
         if offset >= end_offset {
@@ -187,13 +189,14 @@ impl LogReader {
         }
         let found = self.find(offset)?;
         if found.is_none_or(|(_, first)| first.header.base_offset > offset) {
-            self.check_passed_over(offset, found)?;
+            self.verify_skipped(offset, found)?;
         }
         let Some((index, first)) = found else { return Ok(None) };
-        self.check_place(index, &first)?;
+        self.check_order(index, &first)?;
         if first.header.next_offset() > end_offset {
             let mut scan = self.segments[index].scan(first.position, self.size_of(index), Scan::SHORT);
-            // If this is damage, nothing would be read here for ever.
+            // A corrupt header can make the batch seem to end past the limit. Without this check, reads here would be
+            // empty forever.
             return match scan.next()? {
                 Some(first) if !scan.crc_is_valid(&first)? => Err(self.segments[index].crc_error(&first)),
                 _ => Ok(None),
@@ -206,7 +209,8 @@ impl LogReader {
             (false, false) => return Ok(None),
         };
         let max_length = usize::try_from(available).map_or(limit, |available| available.min(limit));
-        // What damage may have left beyond that is the next segment's.
+        // Offsets past the segment's end belong to the next segment, even if corruption has left such batches in this
+        // one.
         let end_offset = end_offset.min(self.end_of(index));
         Ok(Some(Readable { index, first, max_length, end_offset }))
     }
@@ -220,13 +224,13 @@ impl LogReader {
         let mut expected_offset = first.header.base_offset;
         let mut walk = batches(&buffer).peekable();
         while let Some(batch) = walk.next() {
-            // The last one need not be whole. A malformed one is told when the next read begins with it.
+            // The buffer may end inside a batch. A malformed batch is reported by the next read, which starts with it.
             let Ok(batch) = batch else { break };
             if batch.header.next_offset() > end_offset {
                 break;
             }
-            // Out of order, or after a gap without one that tells that it is in its place: the next read begins with it, and
-            // looks.
+            // Stop at a batch that is out of order, or that follows a gap and has no successor in the buffer to confirm
+            // its offsets. The next read starts with that batch and checks it.
             let is_followed = walk
                 .peek()
                 .is_some_and(|next| matches!(next, Ok(next) if batch.header.next_offset() <= next.header.base_offset));
@@ -236,18 +240,18 @@ impl LogReader {
             }
             expected_offset = batch.header.next_offset();
             let found = ScannedBatch { position: first.position + batch.position as u64, header: batch.header };
-            let damage = if batch.verify_crc().is_err() {
+            let corruption = if batch.verify_crc().is_err() {
                 Some(segment.crc_error(&found))
             } else if self.epochs.contradicts(base_offset, batch.header.partition_leader_epoch) {
-                // A follower would take it for the work of another leader, and cut off what is sound.
+                // A follower would attribute the batch to another leader, and truncate valid records.
                 Some(segment.epoch_error(&found))
             } else {
                 None
             };
-            match damage {
-                // What comes before it is sound. The next read begins with it.
+            match corruption {
+                // Return the valid batches before it. The next read starts with the corrupt one, and fails.
                 Some(_) if length > 0 => break,
-                Some(damage) => return Err(damage),
+                Some(corruption) => return Err(corruption),
                 None => {}
             }
             if batch.header.record_count == 0 {
@@ -263,7 +267,8 @@ impl LogReader {
     fn newest_record(&self) -> Result<Option<TimestampedOffset>, StorageError> {
         let after = self.segments.partition_point(|segment| segment.base_offset <= self.log_start_offset);
         let mut newest: Option<(usize, TimeEntry)> = None;
-        // The segment that holds the log start comes last: mostly another one is newer, and it need not be looked into.
+        // Visit the segment with the log start offset last. It may need a scan, which a newer timestamp elsewhere
+        // usually avoids.
         for index in (after.saturating_sub(1)..self.segments.len()).rev() {
             let is_older = |entry: &TimeEntry| newest.is_some_and(|(_, newest)| entry.timestamp < newest.timestamp);
             let Some(largest) = self.largest_timestamp(index).filter(|largest| !is_older(largest)) else { continue };
@@ -276,8 +281,8 @@ impl LogReader {
         self.record_since(index, &batch, newest.timestamp)
     }
 
-    /// The largest timestamp of a segment's readable records, with the last offset of the first batch that has it. `largest` is
-    /// that of all its records.
+    /// The largest timestamp among a segment's records at or above the log start offset, with the last offset of the
+    /// first batch that has it. `largest` is the same for all of the segment's records.
     fn largest_readable(&self, index: usize, largest: TimeEntry) -> Result<Option<TimeEntry>, StorageError> {
         if self.log_start_offset <= self.segments[index].base_offset {
             return Ok(Some(largest));
@@ -297,8 +302,8 @@ impl LogReader {
         Ok(newest)
     }
 
-    /// The same of a batch that may begin below the log start. If it cannot be decompressed within bounds, its header speaks
-    /// for all of its records.
+    /// Like [`LogReader::largest_readable`], for one batch that may begin below the log start offset. Falls back to the
+    /// header's timestamp if the batch cannot be decompressed within the limit.
     fn largest_readable_of(&self, index: usize, batch: &ScannedBatch) -> Result<Option<TimeEntry>, StorageError> {
         let entry = |timestamp: TimestampMs| {
             let offset = batch.header.last_offset().value();
@@ -374,7 +379,7 @@ impl LogReader {
     /// The records of a batch, unless it cannot be decompressed within bounds.
     fn records_of(&self, index: usize, batch: &ScannedBatch) -> Result<Result<Records, RecordError>, StorageError> {
         const MAX_UNCOMPRESSED: usize = 64 << 20;
-        self.check_place(index, batch)?;
+        self.check_order(index, batch)?;
         let segment = &self.segments[index];
         let mut bytes = vec![0; batch.header.size()];
         segment.file().handle()?.read_exact_at(&mut bytes, batch.position).at(segment.path())?;
@@ -392,21 +397,22 @@ impl LogReader {
         Ok(None)
     }
 
-    /// There is no batch with `offset`: compaction leaves such gaps, and so does damage, which must not pass for one.
-    fn check_passed_over(&self, offset: Offset, found: Option<(usize, ScannedBatch)>) -> Result<(), StorageError> {
+    /// Verifies the batches around an `offset` that no batch contains. Compaction leaves such gaps, but a corrupt
+    /// header can look like one.
+    fn verify_skipped(&self, offset: Offset, found: Option<(usize, ScannedBatch)>) -> Result<(), StorageError> {
         let after = self.segments.partition_point(|segment| segment.base_offset <= offset);
         let (last, end) = found.map_or((self.segments.len() - 1, None), |(last, first)| (last, Some(first.position)));
         (after.saturating_sub(1)..=last).try_for_each(|index| {
             let end = end.filter(|_| index == last).unwrap_or_else(|| self.size_of(index));
-            self.segments[index].check_passed_over(offset, end)
+            self.segments[index].verify_skipped(offset, end)
         })
     }
 
-    /// No CRC covers where a batch begins. If that is damaged, the batch reaches into the next one, or begins below the end of
-    /// the one before, which whoever walks to it finds.
-    fn check_place(&self, index: usize, batch: &ScannedBatch) -> Result<(), StorageError> {
+    /// Checks that the batch does not overlap the next batch or segment. The CRC does not cover the base offset. This
+    /// check detects one that is too high, and the scan that leads to the batch detects one that is too low.
+    fn check_order(&self, index: usize, batch: &ScannedBatch) -> Result<(), StorageError> {
         let segment = &self.segments[index];
-        if batch.header.next_offset() > self.end_of(index) || !segment.is_in_place(batch, self.size_of(index))? {
+        if batch.header.next_offset() > self.end_of(index) || !segment.is_in_order(batch, self.size_of(index))? {
             return Err(segment.order_error(batch));
         }
         Ok(())
@@ -445,7 +451,7 @@ impl LogReader {
         }
     }
 
-    /// What was read while the log was truncated proves nothing, be it bytes or an error.
+    /// Discards a result, even an error, if the log was truncated during the read.
     pub(crate) fn unless_truncated<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if self.truncations.load(Ordering::Acquire) == self.truncations_seen {
             result

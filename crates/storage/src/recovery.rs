@@ -1,11 +1,36 @@
-//! Opening a log: what can be trusted, what is scanned again, and where the log ends.
+//! Opens a log after a shutdown or a crash: decides which batches to verify, where the log ends, and whether data were
+//! lost.
 //!
-//! After a clean shutdown, and below the recovery point, batches are trusted and indexes are spot-checked. From the
-//! recovery point on, every batch is read and checked, and the log is cut at the first one that is not whole: what
-//! follows was never acknowledged as durable. What is found damaged below it stays, and so do the segments that follow: see
-//! [`RecoveryReport::hole_from`]. The indexes of what was scanned are written anew. The walk starts at the
-//! last index entry below the recovery point if that leads to a valid batch, and at the start of the segment otherwise,
-//! so that recovery reads what was not flushed and little more.
+//! The checkpointed recovery point divides the log. Everything below it was flushed. After a clean shutdown the whole
+//! log was.
+//!
+//! - **Below the recovery point**, batches are trusted and indexes are spot-checked. A crash cannot tear flushed data,
+//!   so an invalid batch or a gap here is corruption. Recovery keeps the valid batches and the segments that follow it,
+//!   because this replica may have their last copy, and reports it in [`RecoveryReport::hole_from`].
+//! - **From the recovery point on**, every batch is checked: its length, its CRC and the order of its offsets. The log
+//!   is truncated at the first invalid batch, or at the first segment that does not continue the previous one. A flush
+//!   covers a prefix of the log, so on a working disk nothing from a torn batch on was acknowledged as durable.
+//!
+//! The checkpoint lags behind the flushes, so a truncated batch may also be an acknowledged one that the disk
+//! corrupted. Recovery cannot tell the difference. It reports every truncation, and the log directory marks the log as
+//! possibly incomplete. A log that ends below its checkpointed recovery point or high watermark has certainly lost
+//! data: see [`RecoveryReport::lost_below`].
+//!
+//! # Steps
+//!
+//! The log directory has already replayed its journal into the segments.
+//!
+//! 1. Complete or discard interrupted compaction swaps, and remove temporary and deleted files.
+//! 2. Verify the segments, oldest first. A scan starts at the last index entry below the recovery point if that leads
+//!    to a valid batch, and otherwise at the start of the segment, so it reads little more than the unflushed data. It
+//!    rebuilds the indexes of what it reads (see [`rebuild`]).
+//! 3. Rebuild the leader epochs from their checkpoint and the scanned batches (see [`epochs`]).
+//! 4. Rebuild the producer state from the newest valid snapshot, and the aborted transactions from their indexes.
+//! 5. If there is corruption, write the corruption marker. The next start could miss it otherwise.
+//! 6. Flush. After a process crash, the batches just verified may be only in the page cache.
+//!
+//! Recovery never raises the checkpointed recovery point. After a crash during recovery, the next start scans the same
+//! range again.
 
 mod epochs;
 mod producers;
@@ -23,20 +48,20 @@ use vltava_replication::EpochCache;
 use vltava_types::Offset;
 
 use crate::cleaner::finish_interrupted_swaps;
+use crate::deletion_guard::DeletionGuard;
 use crate::epoch_checkpoint::EpochCheckpoint;
-use crate::error::{AtPath, unless_corrupt};
-use crate::log::{ActiveSegment, JournalTail, UnflushedFile, unless_full};
-use crate::presence::Presence;
+use crate::error::{AtPath, none_if_corrupt};
+use crate::log::{ActiveSegment, JournalTail, UnflushedFile, ignore_if_full};
 use crate::scan::Scan;
 use crate::segment::{
     DELETED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, Segment, TIME_INDEX_SUFFIX, file_path,
     remove_if_present,
 };
 use crate::transaction_index::TRANSACTION_INDEX_SUFFIX;
-use crate::truncation::{is_noted_as_damaged, note_damage};
+use crate::truncation::{has_corruption_marker, write_corruption_marker};
 use crate::{LoadProgress, Log, LogConfig, LogOptions, StorageError, partition_metadata};
 
-use epochs::{EPOCHS_CHECKPOINTED, EPOCHS_FOUND, forget_epochs_from};
+use epochs::{EPOCHS_CHECKPOINTED, EPOCHS_FOUND, truncate_checkpointed_epochs};
 pub(crate) use producers::load_producers;
 use producers::remove_stray_snapshots;
 use transactions::load_aborted;
@@ -46,24 +71,23 @@ use transactions::load_aborted;
 pub struct RecoveryReport {
     /// Bytes of log that were read and checked by CRC.
     pub bytes_scanned: u64,
-    /// Bytes that were cut off behind the last valid batch.
+    /// Bytes that were truncated after the last valid batch.
     pub bytes_cut: u64,
-    /// Segments whose indexes were rebuilt, as a whole or from the recovery point on.
+    /// The number of segments whose indexes were rebuilt, entirely or from the recovery point on.
     pub indexes_rebuilt: usize,
-    /// The log ends below this offset, which was known to be committed here (the checkpointed high watermark) or on
-    /// disk (the checkpointed recovery point): the disk lost data. The replica must not count as in sync, nor be
-    /// elected, until it has caught up (traps 12, 26).
+    /// The checkpointed high watermark or recovery point, if the log ends below it: the disk has lost committed or
+    /// flushed records. The replica must not count as in sync, or be elected, until it has caught up.
     pub lost_below: Option<Offset>,
-    /// Something that was on disk is missing or damaged from here on: the disk has lost it, or a crash came while a damaged log
-    /// was emptied. Nobody may take this log for whole, whatever follows (trap 26).
+    /// The first offset at which flushed data are missing or corrupt. Either the disk lost them, or a crash interrupted
+    /// [`Log::reset`]. The log must not count as complete, even if valid batches follow.
     pub hole_from: Option<Offset>,
-    /// An earlier start has found the log damaged, and noted it. That tells nothing of what the last run has left.
+    /// The log had a corruption marker from an earlier run, so the corruption is not evidence about the last shutdown.
     pub is_hole_known: bool,
 }
 
 impl Log {
-    /// Opens an existing log, recovering it as far as `options` require. Everything that is kept is on disk on return, or
-    /// after the next flush if that was put off.
+    /// Opens an existing log and recovers it as far as `options` require. The recovered log is on disk on return, or
+    /// after the next flush with [`LogOptions::defer_flush`].
     pub fn open(
         directory: &Path,
         config: Arc<LogConfig>,
@@ -97,11 +121,11 @@ impl Log {
         };
         recovery.recover_segments(&contents.segments)?;
 
-        // A log that ends before its start holds nothing that may be read.
+        // A log that ends below its start offset has no readable record, and is replaced by an empty one.
         let starts_beyond_end = recovery.end_offset < options.log_start_offset;
-        let starts_over = recovery.segments.is_empty() || starts_beyond_end;
-        if starts_over {
-            recovery.start_over(options.log_start_offset)?;
+        let is_restarted = recovery.segments.is_empty() || starts_beyond_end;
+        if is_restarted {
+            recovery.restart_at(options.log_start_offset)?;
         }
         let log_start_offset = options.log_start_offset.max(recovery.segments[0].base_offset);
         recovery.restore_first_epochs(log_start_offset)?;
@@ -110,15 +134,15 @@ impl Log {
         let known_offset = options.high_watermark.max(options.recovery_point);
         report.lost_below = (log_end_offset < known_offset).then_some(known_offset);
         if report.lost_below.is_some() && options.log_start_offset < segments[0].base_offset {
-            // It may be that retention took what is missing there, or that the disk has lost that, too.
+            // The first segments are gone too. Retention may have deleted them, but this disk is known to lose data.
             report.hole_from.get_or_insert(options.log_start_offset);
         }
 
         epochs.truncate_from_end(log_end_offset);
         epochs.truncate_from_start(log_start_offset);
-        let known_epochs = forget_epochs_from(log_end_offset, checkpointed_epochs, &epoch_checkpoint)?;
+        let known_epochs = truncate_checkpointed_epochs(log_end_offset, checkpointed_epochs, &epoch_checkpoint)?;
         let last = |epochs: &EpochCache| epochs.epoch_of(log_end_offset.plus(-1));
-        let doubted_epoch = known_epochs.as_ref().and_then(last).filter(|known| Some(*known) < last(&epochs));
+        let checkpointed_last_epoch = known_epochs.as_ref().and_then(last).filter(|known| Some(*known) < last(&epochs));
         let epochs_written = if known_epochs.as_ref() == Some(&epochs) { EPOCHS_FOUND } else { EPOCHS_CHECKPOINTED };
         let mut snapshots = contents.snapshots;
         let offsets = log_start_offset..log_end_offset;
@@ -126,22 +150,24 @@ impl Log {
         let mut loaded = load_producers(directory, &mut snapshots, &segments, active.size(), offsets.clone())?;
         let transaction_indexes =
             load_aborted(directory, &contents.transaction_indexes, &segments, offsets, &mut loaded)?;
-        report.hole_from = report.hole_from.or(loaded.damaged_from);
-        report.is_hole_known = is_noted_as_damaged(directory, log_start_offset)?;
+        report.hole_from = report.hole_from.or(loaded.corrupt_from);
+        report.is_hole_known = has_corruption_marker(directory, log_start_offset)?;
         if report.hole_from.is_some() {
-            // The next start may find nothing wrong: the indexes are built anew, and the checkpoints miss nothing by then.
-            unless_full(note_damage(directory, log_end_offset))?;
+            // The next start may find nothing wrong, because the indexes are rebuilt and the checkpoints will match the
+            // log.
+            ignore_if_full(write_corruption_marker(directory, log_end_offset))?;
         } else if report.is_hole_known {
             report.hole_from = Some(log_start_offset);
         }
         remove_stray_snapshots(directory, &mut snapshots, &segments)?;
         let is_empty = segments.len() == 1 && segments[0].size() == 0;
         let has_snapshot = snapshots.last() == Some(&log_end_offset);
-        let is_complete = is_empty || (options.clean_shutdown && has_snapshot && report == RecoveryReport::default());
+        let is_closed_cleanly =
+            is_empty || (options.clean_shutdown && has_snapshot && report == RecoveryReport::default());
 
         let active = ActiveSegment {
             bytes_since_index_entry,
-            first_timestamp: unless_corrupt(active.first_timestamp())?,
+            first_timestamp: none_if_corrupt(active.first_timestamp())?,
             ..ActiveSegment::new(&config)
         };
         let mut log = Self {
@@ -157,16 +183,16 @@ impl Log {
             epoch_checkpoint,
             epochs_version: EPOCHS_FOUND,
             epochs_written,
-            doubted_epoch,
+            checkpointed_last_epoch,
             missing_from: (options.log_start_offset < log_start_offset).then_some(options.log_start_offset),
             has_empty_epoch: false,
-            is_complete,
+            is_closed_cleanly,
             producers: loaded.producers,
             transaction_indexes,
             snapshots,
             truncations: Arc::new(AtomicU64::new(0)),
             copies: Arc::default(),
-            presence: Presence::default(),
+            deletion_guard: DeletionGuard::default(),
             unflushed: Vec::new(),
             directory_version: 1,
             directory_flushed: 0,
@@ -174,26 +200,28 @@ impl Log {
             recovery_points: options.recovery_points,
             journal_tail: JournalTail::default(),
         };
-        // Without a clean shutdown, what was just read may be in the page cache only, and so may be that something was cut off:
-        // even a log that ends where it was flushed may be longer on the disk.
-        let is_unchanged = !starts_over && !has_removed && report.bytes_cut == 0 && first_scanned.is_none();
+        // Without a clean shutdown, the batches just read may be only in the page cache. So may a truncation: even a
+        // log that ends at its recovery point may be longer on disk.
+        let is_unchanged = !is_restarted && !has_removed && report.bytes_cut == 0 && first_scanned.is_none();
         if options.clean_shutdown && is_unchanged {
             log.recovery_point = log_end_offset;
             log.directory_flushed = log.directory_version;
         } else {
-            log.note_recovered(first_scanned);
+            log.add_recovered_to_next_flush(first_scanned);
             if !options.defer_flush {
                 log.flush()?;
             }
         }
-        // Most logs rest, and start-up opens all of them.
+        // Start-up opens every log, and most of them stay idle.
         log.close_files();
         Ok((log, report))
     }
 
-    /// What was just read may be in the page cache only, if it was the process that crashed and not the machine.
-    fn note_recovered(&mut self, first_scanned: Option<usize>) {
-        // The last index entry of a segment that ends at the recovery point was written when it was sealed, after that.
+    /// Adds the recovered segments to the next flush. If only the process crashed, they may exist only in the page
+    /// cache.
+    fn add_recovered_to_next_flush(&mut self, first_scanned: Option<usize>) {
+        // Includes a segment that ends exactly at the recovery point: its last index entry was written later, when it
+        // was sealed.
         let after = self.segments.partition_point(|segment| segment.base_offset < self.recovery_point);
         let first = first_scanned.unwrap_or(usize::MAX).min(after.saturating_sub(1));
         for segment in &self.segments[first..] {
@@ -212,7 +240,7 @@ struct Contents {
 }
 
 impl Contents {
-    /// Lists the directory, and removes what an interrupted deletion or write has left.
+    /// Lists the directory, and removes the leftovers of interrupted deletions and writes.
     fn read(directory: &Path) -> Result<Self, StorageError> {
         let mut segments = BTreeSet::new();
         let mut snapshots = BTreeSet::new();
@@ -248,32 +276,33 @@ impl Contents {
     }
 }
 
-/// The recovery of one log under way.
+/// The state of one log's recovery.
 struct Recovery<'a> {
     directory: &'a Path,
     interval: u32,
     clean_shutdown: bool,
     progress: LoadProgress,
     log_start_offset: Offset,
-    /// From here on, batches are checked. What lies below the log start need not be, on disk or not.
+    /// Batches are verified from here on. At least the log start offset: deleted records need no check, flushed or not.
     recovery_point: Offset,
-    /// Up to here the log was on disk.
+    /// The checkpointed recovery point: the log was on disk below it.
     flushed_below: Offset,
-    /// The checkpoint was missing or malformed, so that even trusted segments are walked for their epochs.
+    /// The epoch checkpoint is missing or malformed, so even trusted segments are scanned for their epochs.
     epochs_are_missing: bool,
     checkpointed_epochs: EpochCache,
-    /// Up to the end of what is recovered so far: from the checkpoint for what is trusted, from the batches for what is not.
+    /// The epochs of the part recovered so far: from the checkpoint for trusted batches, and from the headers of
+    /// scanned ones.
     epochs: EpochCache,
     report: RecoveryReport,
-    /// Those recovered so far.
+    /// The segments recovered so far.
     segments: Vec<Arc<Segment>>,
-    /// The first of them whose indexes were rebuilt.
+    /// The index in `segments` of the first segment that was scanned.
     first_scanned: Option<usize>,
-    /// Whether segments were removed that do not belong to the log.
+    /// Whether unreachable segments were removed.
     has_removed: bool,
-    /// Where they end.
+    /// The end offset of the part recovered so far.
     end_offset: Offset,
-    /// In the last of them.
+    /// Of the last recovered segment.
     bytes_since_index_entry: u64,
 }
 
@@ -282,7 +311,7 @@ impl Recovery<'_> {
         let mut rest = base_offsets.iter().copied().peekable();
         while let Some(base_offset) = rest.next() {
             let segment = Segment::open(self.directory, base_offset)?;
-            if self.is_torn_off(&segment)? {
+            if self.is_disconnected(&segment)? {
                 return self.remove_unreachable(std::iter::once(base_offset).chain(rest));
             }
             let next = rest.peek().copied();
@@ -292,44 +321,47 @@ impl Recovery<'_> {
                 self.first_scanned.get_or_insert(self.segments.len());
                 match (self.scan(&segment, next, is_flushed)?, next) {
                     (None, _) => {}
-                    // The rest of this segment is lost, and nothing that follows it.
+                    // Corruption in flushed data. The rest of this segment is unreadable, but the later segments are
+                    // kept.
                     (Some(_), Some(next)) if self.was_flushed(self.end_offset) => {
-                        self.note_hole(self.end_offset, next);
+                        self.report_hole(self.end_offset, next);
                         self.end_offset = next;
                     }
                     (Some(position), _) => {
                         self.remove_unreachable(rest)?;
                         self.report.bytes_cut += segment.size() - position;
-                        segment.cut(position)?;
+                        segment.truncate_file(position)?;
                         self.segments.push(Arc::new(segment));
                         return Ok(());
                     }
                 }
             }
             if next.is_some() {
-                // Without room for its last entry the index is built again at the next start.
-                unless_full(segment.seal())?;
+                // If the disk is too full for the last time index entry, the next start rebuilds the index.
+                ignore_if_full(segment.seal())?;
             }
             self.segments.push(Arc::new(segment));
         }
         Ok(())
     }
 
-    /// Whether what begins at this offset was on disk. If it is not what it was, no crash has torn it: the disk has damaged it,
-    /// perhaps in the last copy. So it stays wherever something is known to follow it, and whoever reads it is refused.
+    /// Whether the batch at this offset was flushed. If such a batch is invalid, the cause is corruption and not a torn
+    /// write. This may be the last copy, so recovery keeps the batch if anything is known to follow it, and reads of it
+    /// fail.
     fn was_flushed(&self, offset: Offset) -> bool {
         self.clean_shutdown || offset < self.flushed_below
     }
 
-    /// Something is missing or damaged from `offset` to `end`. What lies below the log start was perhaps never flushed, and is
-    /// not missed.
-    fn note_hole(&mut self, offset: Offset, end: Offset) {
+    /// Reports that the offsets from `offset` to `end` are missing or corrupt, unless they are all below the log start
+    /// offset. Deleted records may never have been flushed, and are not needed.
+    fn report_hole(&mut self, offset: Offset, end: Offset) {
         if self.log_start_offset < end {
             self.report.hole_from.get_or_insert(offset);
         }
     }
 
-    /// What follows a cut cannot be reached without a gap. Whatever of it a crash brings back is found torn off again.
+    /// Removes the segments after a truncation point, newest first. The removal need not be durable: if a crash brings
+    /// one back, it does not continue the log, and the next recovery removes it again.
     fn remove_unreachable(&mut self, base_offsets: impl Iterator<Item = Offset>) -> Result<(), StorageError> {
         let unreachable: Vec<_> = base_offsets.collect();
         for base_offset in unreachable.iter().rev() {
@@ -341,12 +373,17 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Whether a crash has torn this segment from the one before it. It begins where that one ends, unless a gap that is too
-    /// wide for a segment was appended.
+    /// Whether the log ends before this segment, because a crash disconnected it from the previous one.
     ///
-    /// If it begins later otherwise, the end of the other never reached the disk, and nothing but this tells of it; or it did,
-    /// below the recovery point, and the disk has lost it. If it begins earlier, the log was about to start over there.
-    fn is_torn_off(&mut self, segment: &Segment) -> Result<bool, StorageError> {
+    /// A segment normally begins where the previous one ends. Otherwise:
+    /// - If it begins earlier, a full truncation was about to restart the log there. The segment is dropped.
+    /// - If it follows a gap too wide for a segment's 31-bit relative offsets, a follower appended that gap. The
+    ///   segment is kept.
+    /// - If it follows any other gap and begins above the recovery point, the end of the previous segment never reached
+    ///   the disk. The gap is the only evidence of that. The segment is dropped.
+    /// - If it follows any other gap in flushed data, the disk has lost records. The segment is kept and the gap is
+    ///   reported.
+    fn is_disconnected(&mut self, segment: &Segment) -> Result<bool, StorageError> {
         if self.segments.is_empty() || segment.base_offset == self.end_offset {
             return Ok(false);
         }
@@ -361,12 +398,13 @@ impl Recovery<'_> {
             Err(error) => return Err(error),
         };
         if was_flushed && !is_appended {
-            self.note_hole(self.end_offset, segment.base_offset);
+            self.report_hole(self.end_offset, segment.base_offset);
         }
         Ok(!was_flushed && !is_appended)
     }
 
-    /// Whether a flushed segment looks right, without reading all of it. `next` is where the one after it begins.
+    /// Spot-checks a flushed segment, and accepts it if it passes. Returns false if it must be scanned. `next` is the
+    /// base offset of the following segment.
     fn trust(&mut self, segment: &Segment, next: Option<Offset>) -> Result<bool, StorageError> {
         if segment.base_offset < self.end_offset {
             return Ok(false);
@@ -377,7 +415,7 @@ impl Recovery<'_> {
             Ok(_) | Err(StorageError::Corrupt { .. }) => return Ok(false),
             Err(error) => return Err(error),
         };
-        if !self.ends_where_it_should(segment, tail.end_offset, next)? {
+        if !self.has_expected_end_offset(segment, tail.end_offset, next)? {
             return Ok(false);
         }
         if self.epochs_are_missing {
@@ -386,7 +424,7 @@ impl Recovery<'_> {
             loop {
                 match scan.next() {
                     Ok(Some(batch)) => {
-                        self.note_epoch(end_offset, batch.header.partition_leader_epoch);
+                        self.record_epoch(end_offset, batch.header.partition_leader_epoch);
                         end_offset = batch.header.next_offset();
                     }
                     Ok(None) => break,
@@ -395,14 +433,15 @@ impl Recovery<'_> {
                 }
             }
         }
-        self.trust_epochs_below(tail.end_offset);
+        self.adopt_checkpointed_epochs_below(tail.end_offset);
         self.end_offset = tail.end_offset;
         self.bytes_since_index_entry = tail.bytes_since_index_entry;
         Ok(true)
     }
 
-    /// A damaged header may say that the last batch ends elsewhere. Then what comes after would be taken for torn off.
-    fn ends_where_it_should(
+    /// Checks the segment's end offset against the next segment or the recovery point. A corrupt header can give a
+    /// wrong end offset, which would make the following segments look disconnected.
+    fn has_expected_end_offset(
         &self,
         segment: &Segment,
         end_offset: Offset,
@@ -410,9 +449,9 @@ impl Recovery<'_> {
     ) -> Result<bool, StorageError> {
         let expected = next.or((segment.base_offset < self.recovery_point).then_some(self.recovery_point));
         match expected {
-            // It may be the next segment's place that is wrong: see [`Recovery::is_torn_off`].
+            // If the last batches pass their CRC, the gap is real: see [`Recovery::is_disconnected`].
             Some(expected) if end_offset < expected && next.is_some() => {
-                match segment.check_passed_over(Offset(i64::MAX), segment.size()) {
+                match segment.verify_skipped(Offset(i64::MAX), segment.size()) {
                     Err(StorageError::Corrupt { .. }) => Ok(false),
                     checked => checked.map(|()| true),
                 }
@@ -422,8 +461,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Replaces whatever there is by an empty segment.
-    fn start_over(&mut self, base_offset: Offset) -> Result<(), StorageError> {
+    /// Replaces all segments with one empty segment at `base_offset`.
+    fn restart_at(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         while let Some(segment) = self.segments.pop() {
             self.report.bytes_cut += segment.size();
             remove_segment_files(self.directory, segment.base_offset)?;
@@ -435,8 +474,8 @@ impl Recovery<'_> {
     }
 }
 
-/// Has everything in a directory read from the disk again that is not waiting to be written to it. The lengths of files are
-/// not: they are given once more, to be flushed with what is recovered.
+/// Evicts the clean pages of a directory's files from the page cache, so that recovery reads what the disk really
+/// holds. File lengths cannot be evicted, so they are set again, and the flush after recovery makes them durable.
 fn drop_caches(directory: &Path) -> Result<(), StorageError> {
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();

@@ -1,8 +1,10 @@
-//! Whole batches where they lie in their file, to be sent without passing through our memory.
+//! Locates whole batches in a segment file, so that they can be sent with `sendfile` (ADR 9).
 //!
-//! A region is given away only if its bytes were checked by CRC in this process: they were appended by it, or read and
-//! checked before. A first read of anything else goes through memory, and checks it (trap 26).
-//! A region never holds a batch without records, so that the caller can filter those out.
+//! A broker never serves a batch whose CRC this process has not verified. A read therefore returns a region only for
+//! bytes that this process appended or has read before. The first read of other bytes goes through memory and verifies
+//! them.
+//!
+//! A region never contains an empty batch, so that the caller can filter those out.
 
 use std::io;
 use std::ops::Range;
@@ -19,8 +21,8 @@ use crate::scan::Scan;
 use crate::segment::Segment;
 use crate::{StorageError, scan::ScannedBatch};
 
-/// Whole batches in a segment's file. Holds the file open, so that deleting the segment does not disturb it; a truncation
-/// voids it.
+/// Whole batches in a segment's file. The region holds the file open, so deleting the segment does not affect it. A
+/// truncation invalidates it.
 #[derive(Clone, Debug)]
 pub struct FileRegion {
     file: Arc<File>,
@@ -42,7 +44,7 @@ impl FileRegion {
         self.position
     }
 
-    /// Bytes.
+    /// The length in bytes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.length
@@ -59,33 +61,33 @@ impl FileRegion {
         self.next_offset
     }
 
-    /// The first `count` bytes are done with.
+    /// Drops the first `count` bytes from the region.
     pub fn advance(&mut self, count: usize) {
-        assert!(count <= self.length, "no more than the region has");
+        assert!(count <= self.length, "cannot advance past the end of the region");
         self.position += count as u64;
         self.length -= count;
     }
 
-    /// Whether the log was not truncated since: only then do these bytes belong to what was read. Committed records are
-    /// truncated by an unclean election only, and by a corrupt log that begins anew.
+    /// Whether the region is still valid: the log has not been truncated since. Only an unclean election or the reset
+    /// of a corrupt log truncates committed records.
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.truncations.load(Ordering::Acquire) == self.truncations_seen
     }
 
-    /// Whether reading it is not likely to wait for the disk.
+    /// Whether the region is likely to be in the page cache.
     #[must_use]
     pub fn is_in_memory(&self) -> bool {
         fs::is_in_memory(&self.file, self.position, self.length)
     }
 }
 
-/// What of a segment's file was checked by CRC in this process.
+/// The ranges of a segment file whose CRC this process has verified.
 #[derive(Debug)]
 pub(crate) struct Checked {
     /// Everything from here on was appended by this process.
     appended_from: u64,
-    /// What was read last.
+    /// The range that was read most recently.
     read: Range<u64>,
     /// The positions of the first and the last batch without records that were appended or read.
     empty_batches: Option<(u64, u64)>,
@@ -102,7 +104,7 @@ impl Checked {
         self.appended_from = self.appended_from.min(position);
     }
 
-    /// Neighbours grow together; of others, the later one is kept: a consumer goes forward.
+    /// Merges adjacent ranges. Otherwise keeps only the new range, because consumers read forwards.
     pub fn on_read(&mut self, region: Range<u64>) {
         let touches = region.start <= self.read.end && self.read.start <= region.end;
         self.read = if touches && !self.read.is_empty() {
@@ -131,17 +133,17 @@ impl Checked {
 /// What [`LogReader::read_warm`] found.
 #[derive(Clone, Debug)]
 pub enum WarmRead {
-    /// As [`LogReader::read`] returns them.
+    /// The batches, as [`LogReader::read`] returns them.
     Bytes(Bytes),
-    /// The same batches, where they lie. Not empty.
+    /// The location of the batches in their file. Never empty.
     Region(FileRegion),
-    /// Reading would have to wait for the disk: call [`LogReader::read`] where that may block.
+    /// The read would wait for the disk. Call [`LogReader::read`] on a thread that may block.
     Cold,
 }
 
 impl LogReader {
-    /// As [`LogReader::read`], but does not wait for a disk, neither for records nor on the way to them, and leaves them in
-    /// their file if they are at least `min_region_bytes` and were checked. Of others, at most `max_copied_bytes` are read.
+    /// Like [`LogReader::read`], but never waits for the disk, not even for an index. Returns a region if the batches
+    /// have been verified and span at least `min_region_bytes`. Otherwise copies at most `max_copied_bytes`.
     pub fn read_warm(
         &self,
         offset: Offset,
@@ -199,8 +201,8 @@ impl LogReader {
     }
 }
 
-/// Where the last batch ends that lies below both `max_end` and `end_offset`, and the offset to continue from.
-/// `None` if that would take reading through the file: the index may be missing or wrong.
+/// The end position of the last batch that fits both `max_length` and `end_offset`, and the offset to continue from.
+/// `None` if finding it would take a long scan, because the index is missing or wrong.
 fn end_of_batches(
     segment: &Segment,
     first: &ScannedBatch,
@@ -217,7 +219,7 @@ fn end_of_batches(
     let entry = segment.offset_index.last_where(is_inside)?.filter(|entry| u64::from(entry.position) > first.position);
     let mut end = first.end();
     let mut scan = segment.scan(entry.map_or(end, |entry| u64::from(entry.position)), size, Scan::SHORT);
-    // A batch of the index's interval is followed by an entry, so that this ends soon.
+    // With a valid index, the scan ends within one index interval.
     const MAX_BATCHES: usize = 512;
     for step in 0..MAX_BATCHES {
         let batch = match scan.next() {
@@ -231,7 +233,7 @@ fn end_of_batches(
             return Ok(None);
         }
         if batch.end() > max_end || batch.header.next_offset() > end_offset {
-            // The entry's batch begins inside, and so a batch ends there.
+            // The indexed batch begins within the limit, so the previous batch ends there.
             return Ok(Some((end.max(batch.position), batch.header.base_offset)));
         }
         end = batch.end();

@@ -1,11 +1,13 @@
-//! Moving a log to another log directory while it is in use (AlterReplicaLogDirs): Kafka's future logs.
+//! Moves a log to another log directory while it is in use (AlterReplicaLogDirs), through a future log as in Kafka.
 //!
-//! `<topic>-<partition>.<uuid>-future` is filled beside the log, like a follower of it. Once it holds all, nothing is
-//! appended for a moment, it takes the partition's name, and the old directory is deleted.
+//! `<topic>-<partition>.<uuid>-future` copies the source log like a follower. When it has caught up, appends pause, the
+//! future log is renamed to the partition's name, and the source is deleted.
 //!
-//! A crash before the renaming leaves an unfinished future log, which is begun again. A crash after it leaves two logs
-//! with the partition's name: the new one carries a file that says whose place it has taken, until the old one is gone. If
-//! the disk fails after the renaming, the old one goes on, and carries a file that denies it.
+//! - A crash before the rename leaves an unfinished future log. The next start removes it, and the move starts again.
+//! - A crash after the rename leaves two logs with the partition's name. The new one has a `vltava-replaces` file that
+//!   names the source's directory, until the source is deleted. [`is_newer`] uses it to choose the new log.
+//! - If the target disk fails after the rename, the source stays in use. It gets a `vltava-stays` file, which overrides
+//!   a `vltava-replaces` file that may survive on the failed disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,22 +20,23 @@ use vltava_types::{DirectoryId, LeaderEpoch, Offset};
 use crate::error::AtPath;
 use crate::log_dir::{free_name, parse_unique_name, unique_name};
 use crate::segment::Segment;
-use crate::truncation::{is_noted_as_damaged, note_damage};
+use crate::truncation::{has_corruption_marker, write_corruption_marker};
 use crate::{Log, LogDir, LogOptions, LogReader, PartitionName, ReadLimits, StorageError};
 
 pub(crate) const FUTURE_SUFFIX: &str = "-future";
 
-/// In a log that has taken another one's place: the id of the directory in which that one lies.
+/// In a log that has replaced another: the id of the log directory that holds the replaced log.
 const REPLACES_FILE: &str = "vltava-replaces";
 
-/// In a log that went on when a copy of it could not be used: whoever says to have taken its place has not.
+/// In a source log that stayed in use after a failed move. It overrides the copy's [`REPLACES_FILE`].
 const STAYS_FILE: &str = "vltava-stays";
 
-/// A log that is being moved: its copy in the other directory. The source is not compacted as long as there is one.
+/// The copy of a log that is being moved to another directory. The source is not compacted while a copy exists.
 #[derive(Debug)]
 pub struct FutureLog {
     log: Log,
-    /// The source's truncations, as of the last look: after another one, what was copied may not be there any more.
+    /// The source's truncation count at the last copy. After another truncation, the source may no longer have the
+    /// copied records.
     truncations_seen: u64,
     /// See [`Log::is_being_copied`].
     _copies: Arc<()>,
@@ -43,7 +46,7 @@ pub struct FutureLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copied {
     pub bytes: u64,
-    /// The copy holds all that the source did.
+    /// The copy has caught up with the source.
     pub is_everything: bool,
 }
 
@@ -58,15 +61,15 @@ impl FutureLog {
         self.log.size_bytes()
     }
 
-    /// Whether what was copied is still the beginning of the source. If not, the next [`FutureLog::copy`] begins again.
+    /// Whether the copy is still a prefix of the source. If not, the next [`FutureLog::copy`] starts again.
     #[must_use]
     pub fn is_continued_by(&self, source: &Log) -> bool {
         self.truncations_seen == source.truncation_count() && source.log_start_offset() <= self.log_end_offset()
     }
 
-    /// Copies about so many bytes of what the source has and the copy has not. `truncations` belong to `source`: see
-    /// [`Log::truncation_count`]. Durable on return, so that little is left to be flushed by [`LogDir::take_over`], while
-    /// nobody can use the source.
+    /// Copies about `max_bytes` from the source. `truncations` is the source's [`Log::truncation_count`] when the
+    /// reader was taken. Durable on return, so that [`LogDir::take_over`] has little to flush while the source is
+    /// locked.
     pub fn copy(&mut self, source: &LogReader, truncations: u64, max_bytes: usize) -> Result<Copied, StorageError> {
         let start = source.log_start_offset();
         if self.truncations_seen != truncations {
@@ -97,7 +100,7 @@ impl FutureLog {
 }
 
 impl LogDir {
-    /// Begins a copy of a log of another directory.
+    /// Creates an empty future log here for a log of another directory.
     pub fn create_future(&self, partition: &PartitionName, source: &Log) -> Result<FutureLog, StorageError> {
         let directory = self.path().join(unique_name(&partition.to_string(), FUTURE_SUFFIX));
         let options = LogOptions { log_start_offset: source.log_start_offset(), ..LogOptions::default() };
@@ -106,16 +109,18 @@ impl LogDir {
         Ok(FutureLog { log, truncations_seen, _copies: Arc::clone(&source.copies) })
     }
 
-    /// Gives a copy up.
+    /// Abandons a move and removes its future log.
     pub fn remove_future(&self, future: FutureLog) -> Result<(), StorageError> {
         let directory = future.log.directory.clone();
         drop(future);
         fs::remove_dir_all(&directory).at(&directory)
     }
 
-    /// Puts a copy that holds everything into the place of `source`, which nobody appends to from now on. Durable on
-    /// return. The caller deletes the source, and calls [`LogDir::forget_replaced`] then. After an error the source stands,
-    /// unless it is an I/O error of the source's own directory: then the next start may take either of the two.
+    /// Replaces `source` with a future log that has caught up. Nothing may be appended to `source` from now on. Durable
+    /// on return. The caller then deletes the source and calls [`LogDir::forget_replaced`].
+    ///
+    /// After an error the source remains the partition's log. The exception is an I/O error in the source's own
+    /// directory, after which the next start may choose either log.
     pub fn take_over(
         &self,
         future: FutureLog,
@@ -124,7 +129,7 @@ impl LogDir {
         source_directory: DirectoryId,
         high_watermark: Offset,
     ) -> Result<Log, StorageError> {
-        assert_eq!(future.log_end_offset(), source.log_end_offset(), "the copy holds everything");
+        assert_eq!(future.log_end_offset(), source.log_end_offset(), "the future log has caught up");
         let (from, to) = (future.log.directory.clone(), self.path().join(partition.to_string()));
         let options = LogOptions {
             log_start_offset: source.log_start_offset(),
@@ -137,7 +142,7 @@ impl LogDir {
         free_name(&to)
             .and_then(|()| self.release_from_journal(&to))
             .and_then(|()| self.prepare(future, partition, source, source_directory, &options))
-            // The caller deletes the source, and is to lack no descriptors for that.
+            // The caller must not run out of file descriptors when it deletes the source.
             .and_then(|()| Segment::keep_all_open(&source.segments))
             .and_then(|()| fs::rename(&from, &to).at(&from))
             .inspect_err(|_| {
@@ -148,28 +153,28 @@ impl LogDir {
             log.attach_journal(self.journal(), partition);
             // Epochs without a record are not in the copy.
             log.replace_epochs(source.epochs().clone())?;
-            source.make_way()?;
-            // What is under way on the source says nothing about this log: flushes by the count that they compare with,
-            // reads and compactions by the one that they hold on to.
+            source.remove_stays_file()?;
+            // Invalidate the work in progress on the source. A flush is compared with the new log's truncation count.
+            // Reads and cleaning passes hold the source's count.
             log.truncations.store(source.truncation_count() + 1, Ordering::Release);
             source.truncations.fetch_add(1, Ordering::AcqRel);
-            // Another move may be under way, and go on with this log.
+            // Another move may be in progress, and continues with the new log.
             log.copies = Arc::clone(&source.copies);
             Ok(log)
         });
         opened.or_else(|error| {
-            // The source goes on, and what stands here now must not be taken for newer at a later start. Under its old name it is
-            // not; but a disk that has failed may keep the new one, or bring it back, whatever it says.
+            // The source stays in use, so a later start must not prefer the copy. Renaming the copy back ensures that,
+            // unless the disk has failed: it may keep or restore the new name even if the rename succeeds.
             let withdrawn = fs::rename(&to, &from).at(&to).and_then(|()| self.sync());
             if error.is_io() || withdrawn.is_err() {
-                source.stay()?;
+                source.write_stays_file()?;
             }
             let _ = fs::remove_dir_all(&from);
             Err(error)
         })
     }
 
-    /// Makes the copy such that it can be opened as if it had been shut down cleanly.
+    /// Closes the copy and writes its checkpoints and markers, so that it can be opened as after a clean shutdown.
     fn prepare(
         &self,
         future: FutureLog,
@@ -179,19 +184,20 @@ impl LogDir {
         options: &LogOptions,
     ) -> Result<(), StorageError> {
         let FutureLog { mut log, .. } = future;
-        // Producers are remembered for longer than their records, and are written where there are none, too.
+        // Producer state outlives the records, so the copied batches may not contain all of it. Force a snapshot, even
+        // of an empty log.
         *log.producers_mut() = source.producers().clone();
-        log.is_complete = false;
+        log.is_closed_cleanly = false;
         log.close()?;
         self.write_checkpoints(partition, options)?;
-        if is_noted_as_damaged(&source.directory, options.log_start_offset)? {
-            note_damage(&log.directory, log.log_end_offset)?;
+        if has_corruption_marker(&source.directory, options.log_start_offset)? {
+            write_corruption_marker(&log.directory, log.log_end_offset)?;
         }
         let marker = log.directory.join(REPLACES_FILE);
-        fs::write_atomically(&marker, source_directory.to_string().as_bytes()).unless_full(&marker)
+        fs::write_atomically(&marker, source_directory.to_string().as_bytes()).at_or_full(&marker)
     }
 
-    /// The log whose place this one has taken is gone.
+    /// Removes the log's `vltava-replaces` file. Call it after the replaced log has been deleted.
     pub fn forget_replaced(&self, partition: &PartitionName) -> Result<(), StorageError> {
         let path = self.path().join(partition.to_string()).join(REPLACES_FILE);
         fs::remove_if_present(&path).at(&path)
@@ -199,21 +205,21 @@ impl LogDir {
 }
 
 impl Log {
-    /// Whether a copy is under way. Compaction has to wait for it: the copy may hold a record already, and would never hear of
-    /// its deletion.
+    /// Whether a move is in progress. Compaction must wait for it: the copy may already hold a record, and would never
+    /// receive a tombstone that compaction removes.
     #[must_use]
     pub fn is_being_copied(&self) -> bool {
         Arc::strong_count(&self.copies) > 1
     }
 
-    /// Denies that another log has taken this one's place. Durable on return; if that fails, the log must not go on.
-    fn stay(&self) -> Result<(), StorageError> {
+    /// Writes [`STAYS_FILE`]. Durable on return. After an error the log must not be used.
+    fn write_stays_file(&self) -> Result<(), StorageError> {
         let path = self.directory.join(STAYS_FILE);
-        fs::write_atomically(&path, b"").at(&path).map_err(StorageError::or_failed)
+        fs::write_atomically(&path, b"").at(&path).map_err(StorageError::into_disk_failure)
     }
 
-    /// Denies it no more. Durable on return.
-    fn make_way(&self) -> Result<(), StorageError> {
+    /// Removes [`STAYS_FILE`]. Durable on return.
+    fn remove_stays_file(&self) -> Result<(), StorageError> {
         match fs::remove_file(self.directory.join(STAYS_FILE)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| fs::sync_dir(&self.directory)).at(&self.directory),
@@ -221,12 +227,12 @@ impl Log {
     }
 }
 
-/// Whether the log denies that another one has taken its place.
+/// Whether the log has a [`STAYS_FILE`].
 pub(crate) fn stays(directory: &Path) -> bool {
     fs::metadata(directory.join(STAYS_FILE)).is_ok()
 }
 
-/// The directory that holds the log whose place this one has taken, if that may still be there.
+/// The directory id in the log's [`REPLACES_FILE`], if it has one.
 pub(crate) fn replaces(directory: &Path) -> Option<DirectoryId> {
     let text = fs::read_to_string(directory.join(REPLACES_FILE)).ok()?;
     text.trim().parse().ok().map(DirectoryId)
@@ -237,27 +243,29 @@ pub(crate) fn future_of(directory: &Path) -> Option<PartitionName> {
     parse_unique_name(directory.file_name()?.to_str()?, FUTURE_SUFFIX)
 }
 
-/// A log found at start-up, as far as it matters when there is another one of the same partition.
+/// One of two logs of the same partition found at start-up: the facts that decide which one to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rival {
+pub struct DuplicateLog {
     pub directory_id: DirectoryId,
-    /// Whose place it has taken.
+    /// The directory of the log that this one claims to have replaced.
     pub replaces: Option<DirectoryId>,
-    /// Nobody has taken its own place, whatever another one says.
+    /// This log stayed in use after a failed move, so the other log's claim to have replaced it is false.
     pub stays: bool,
     pub latest_epoch: LeaderEpoch,
     pub log_end_offset: Offset,
 }
 
-/// Whether `rival` is to be used rather than `found`: if it has taken its place, or that one has not taken its own though it
-/// says so; or, where neither says anything, if it goes further.
+/// Whether `candidate` should be used instead of `found`. If exactly one claims to have replaced the other, it wins
+/// unless the other [stayed in use](DuplicateLog::stays). Otherwise the higher leader epoch wins, then the higher log
+/// end offset.
 #[must_use]
-pub fn is_newer(rival: &Rival, found: &Rival) -> bool {
-    let has_taken = |one: &Rival, other: &Rival| (one.replaces == Some(other.directory_id)).then_some(!other.stays);
-    match (has_taken(rival, found), has_taken(found, rival)) {
-        (Some(has_taken), None) => has_taken,
-        (None, Some(has_taken)) => !has_taken,
-        _ => (rival.latest_epoch, rival.log_end_offset) > (found.latest_epoch, found.log_end_offset),
+pub fn is_newer(candidate: &DuplicateLog, found: &DuplicateLog) -> bool {
+    let has_replaced =
+        |one: &DuplicateLog, other: &DuplicateLog| (one.replaces == Some(other.directory_id)).then_some(!other.stays);
+    match (has_replaced(candidate, found), has_replaced(found, candidate)) {
+        (Some(has_replaced), None) => has_replaced,
+        (None, Some(has_replaced)) => !has_replaced,
+        _ => (candidate.latest_epoch, candidate.log_end_offset) > (found.latest_epoch, found.log_end_offset),
     }
 }
 
@@ -267,12 +275,12 @@ mod tests {
 
     use vltava_types::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, Uuid};
 
-    use super::{Rival, future_of, is_newer};
+    use super::{DuplicateLog, future_of, is_newer};
     use crate::PartitionName;
 
-    fn rival(id: u8, replaces: Option<u8>, epoch: i32, end: i64) -> Rival {
+    fn duplicate(id: u8, replaces: Option<u8>, epoch: i32, end: i64) -> DuplicateLog {
         let directory = |id| DirectoryId(Uuid([id; 16]));
-        Rival {
+        DuplicateLog {
             directory_id: directory(id),
             replaces: replaces.map(directory),
             stays: false,
@@ -282,19 +290,19 @@ mod tests {
     }
 
     #[test]
-    fn of_two_logs_the_one_that_took_the_place_counts_and_else_the_longer_one() {
-        let check = |one: Rival, other: Rival| {
+    fn replacing_log_wins_and_otherwise_the_more_up_to_date_one() {
+        let check = |one: DuplicateLog, other: DuplicateLog| {
             assert!(is_newer(&one, &other), "{one:?} {other:?}");
             assert!(!is_newer(&other, &one), "{one:?} {other:?}");
         };
-        // It may have been truncated since.
-        check(rival(1, Some(2), 3, 10), rival(2, None, 3, 20));
-        check(rival(1, None, 3, 20), rival(2, None, 3, 10));
-        check(rival(1, None, 4, 10), rival(2, None, 3, 20));
-        check(rival(1, Some(3), 3, 20), rival(2, None, 3, 10));
-        // It may have been truncated, too, since the other was to take its place.
-        check(Rival { stays: true, ..rival(1, None, 3, 10) }, rival(2, Some(1), 3, 20));
-        assert!(!is_newer(&rival(1, None, 3, 10), &rival(2, None, 3, 10)), "the first one is as good");
+        // The replacing log wins even if it is shorter: it may have been truncated since.
+        check(duplicate(1, Some(2), 3, 10), duplicate(2, None, 3, 20));
+        check(duplicate(1, None, 3, 20), duplicate(2, None, 3, 10));
+        check(duplicate(1, None, 4, 10), duplicate(2, None, 3, 20));
+        check(duplicate(1, Some(3), 3, 20), duplicate(2, None, 3, 10));
+        // A source that stayed in use may have been truncated since, too.
+        check(DuplicateLog { stays: true, ..duplicate(1, None, 3, 10) }, duplicate(2, Some(1), 3, 20));
+        assert!(!is_newer(&duplicate(1, None, 3, 10), &duplicate(2, None, 3, 10)), "a tie keeps the log found first");
     }
 
     #[test]

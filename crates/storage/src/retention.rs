@@ -1,4 +1,4 @@
-//! Which segments go, by time, size and log start offset; and how their files are removed.
+//! Deletes segments by age, by size and below the log start offset, and removes their files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use vltava_host::fs;
 use vltava_types::{Offset, TimestampMs};
 
 use crate::error::AtPath;
-use crate::log::unless_full;
+use crate::log::ignore_if_full;
 use crate::segment::{DELETED_SUFFIX, SNAPSHOT_SUFFIX, Segment, file_path, remove_if_present};
 use crate::{Log, StorageError};
 
-/// Clocks differ a little, and that is not worth a warning.
+/// A timestamp that is less than this far in the future causes no warning.
 const CLOCK_SKEW_MS: i64 = 60 * 60 * 1000;
 
 /// What [`Log::delete_old_segments`] did.
@@ -19,7 +19,7 @@ const CLOCK_SKEW_MS: i64 = 60 * 60 * 1000;
 pub struct DeletedSegments {
     pub segments: usize,
     pub bytes: u64,
-    /// The log start offset afterwards. A leader tells its followers (trap 19).
+    /// The log start offset afterwards. A leader replicates it, so that deleted records do not return after a failover.
     pub log_start_offset: Offset,
 }
 
@@ -36,8 +36,8 @@ impl DeletedFile {
 
 impl Log {
     /// Deletes whole segments that retention (`retention.ms`, `retention.bytes`) or the log start offset no longer
-    /// protects, oldest first, and never one that reaches beyond `high_watermark`. Their files are renamed to `.deleted`
-    /// and stay for `file.delete.delay.ms`: see [`Log::remove_deleted_files`].
+    /// protects, oldest first, and never one that reaches beyond `high_watermark`. Their files are renamed to
+    /// `.deleted` and stay for `file.delete.delay.ms`: see [`Log::remove_deleted_files`].
     pub fn delete_old_segments(
         &mut self,
         now: TimestampMs,
@@ -52,8 +52,8 @@ impl Log {
         Ok(deleted)
     }
 
-    /// The same for one segment, for an owner whose lock others wait for: each waits for the disk. Returns its bytes; `None`
-    /// if the oldest one stays, and so all do.
+    /// Like [`Log::delete_old_segments`] for one segment, so that the owner can release its lock between disk
+    /// operations. Returns the segment's size, or `None` if no segment can be deleted.
     pub fn delete_oldest_segment(
         &mut self,
         now: TimestampMs,
@@ -73,10 +73,10 @@ impl Log {
             Err(error) if error.is_full() => return Ok(None),
             released => released?,
         }
-        // The start moves first: readers taken from here on do not look for what goes.
+        // Advance the log start offset first, so that new readers do not look for the deleted segment.
         self.advance_log_start_offset(self.segments[1].base_offset)?;
-        // Oldest first, and after what the log goes on with, on disk too: whatever a crash leaves has no hole and ends
-        // where the log did.
+        // Sync earlier directory changes first: the deletion of the previous segment, and the creation of the next. A
+        // crash then leaves a log without gaps and with the same end offset.
         if self.directory_flushed < self.directory_version {
             fs::sync_dir(&self.directory).at(&self.directory)?;
         }
@@ -87,7 +87,7 @@ impl Log {
         if !segment.aborted.read().is_empty() {
             // The segment must not come back after a crash without its index.
             let synced = fs::sync_dir(&self.directory).at(&self.directory);
-            unless_full(synced.and_then(|()| self.write_transaction_indexes()))?;
+            ignore_if_full(synced.and_then(|()| self.write_transaction_indexes()))?;
         }
         Ok(Some(segment.size()))
     }
@@ -98,12 +98,12 @@ impl Log {
         Ok(())
     }
 
-    /// Removes one of them: a large file takes its time. Returns whether there was one.
+    /// Removes one such file, because a large file can take long. Returns whether there was one.
     pub fn remove_deleted_file(&mut self, now: TimestampMs) -> Result<bool, StorageError> {
         self.take_deleted_file(now).map_or(Ok(false), |file| file.remove().map(|()| true))
     }
 
-    /// One of them, to be removed without the log's lock.
+    /// Takes one such file, to be removed without the log's lock.
     pub fn take_deleted_file(&mut self, now: TimestampMs) -> Option<DeletedFile> {
         let delay_ms = self.config.file_delete_delay_ms;
         let is_due =
@@ -112,8 +112,7 @@ impl Log {
         Some(DeletedFile(self.deleted.remove(index).1))
     }
 
-    /// The active segment may go too, if all of its records are too old, or if nothing is to be kept at all
-    /// (`retention.bytes=0`).
+    /// The active segment can be deleted too, if all of its records have expired or `retention.bytes` is 0.
     fn is_oldest_deletable(&self, now: TimestampMs, high_watermark: Offset) -> Result<bool, StorageError> {
         let segment = &self.segments[0];
         let next_base_offset = self.segments.get(1).map(|next| next.base_offset);
@@ -135,7 +134,7 @@ impl Log {
         Ok(is_excess || self.is_older_than_retention(segment, now)?)
     }
 
-    /// By its largest timestamp; if its records have none, by when the file was last written.
+    /// Uses the segment's largest timestamp, or the file's modification time if its records have no timestamps.
     fn is_older_than_retention(&self, segment: &Segment, now: TimestampMs) -> Result<bool, StorageError> {
         if self.config.retention_ms < 0 {
             return Ok(false);
@@ -159,13 +158,13 @@ impl Log {
             || vltava_types::mutation::is_off("retention"))
     }
 
-    /// Renames a segment's files to `.deleted`. Readers may look it up for a while yet.
+    /// Renames a segment's files to `.deleted`. They are opened first, because existing readers may still use them.
     pub(crate) fn rename_deleted(&mut self, segment: &Segment, now: TimestampMs) -> Result<(), StorageError> {
         segment.keep_open()?;
         segment.paths().into_iter().try_for_each(|path| self.rename_deleted_file(path, now))
     }
 
-    /// The same for the producer snapshot at a segment's start, if there is one.
+    /// Renames the producer snapshot at `offset` to `.deleted`, if there is one.
     pub(crate) fn rename_deleted_snapshot(&mut self, offset: Offset, now: TimestampMs) -> Result<(), StorageError> {
         if self.snapshots.remove(&offset) {
             self.rename_deleted_file(&file_path(&self.directory, offset, SNAPSHOT_SUFFIX), now)?;
@@ -178,13 +177,13 @@ impl Log {
         renamed.push(".");
         renamed.push(DELETED_SUFFIX);
         let renamed = PathBuf::from(renamed);
-        match fs::rename(path, &renamed).unless_full(path) {
+        match fs::rename(path, &renamed).at_or_full(path) {
             Ok(()) => {
                 // Compaction may have deleted a file of this name before, which the rename has replaced.
                 self.deleted.retain(|(_, deleted)| *deleted != renamed);
                 self.deleted.push((now, renamed));
             }
-            // The directory has no room for another name. Readers have the file open.
+            // There is no space for the new name, so remove the file at once. Readers have it open.
             Err(error) if error.is_full() => fs::remove_file(path).at(path)?,
             Err(error) => return Err(error),
         }

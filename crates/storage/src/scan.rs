@@ -1,4 +1,4 @@
-//! Walking the batches of a segment file by their headers.
+//! Iterates over the batches of a segment file by their headers.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ const CRC_COVERS_FROM: u64 = 21;
 /// claims.
 pub(crate) struct Scan<'a> {
     file: &'a LazyFile,
-    /// From the first read on: what is walked stays there, whatever happens to its name.
+    /// Held from the first read on, so that the scan survives a rename or removal of the file.
     handle: Option<Arc<File>>,
     position: u64,
     end: u64,
-    /// The next batch begins here or later. `None` if that is not to be checked.
+    /// The lowest valid base offset of the next batch. `None` if the order is not checked.
     next_offset: Option<Offset>,
     buffer: Vec<u8>,
     buffer_position: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Scan<'a> {
     skipping: bool,
 }
 
-/// A batch's place in the file.
+/// A batch's header and its position in the file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScannedBatch {
     pub position: u64,
@@ -67,14 +67,14 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// A batch that begins below `base_offset`, or below the end of the one before, counts as corrupt: no CRC covers where a
-    /// batch begins.
+    /// Reports a batch as corrupt if it begins below `base_offset` or below the end of the previous batch. The CRC does
+    /// not cover the base offset.
     pub const fn in_order_from(mut self, base_offset: Offset) -> Self {
         self.next_offset = Some(base_offset);
         self
     }
 
-    /// The next batch; `None` at the end. An error of kind [`StorageError::Corrupt`] tells where valid batches end.
+    /// The next batch, or `None` at the end. [`StorageError::Corrupt`] gives the position where the valid batches end.
     pub fn next(&mut self) -> Result<Option<ScannedBatch>, StorageError> {
         let position = self.position;
         let left = self.end - position;
@@ -87,7 +87,7 @@ impl<'a> Scan<'a> {
             .map_err(|error| StorageError::corrupt(self.file.path(), position, error.to_string()))?;
         let batch = ScannedBatch { position, header };
         if batch.size() > left {
-            let reason = format!("the batch needs {} bytes and {left} are there", batch.size());
+            let reason = format!("the batch needs {} bytes, but only {left} remain", batch.size());
             return Err(StorageError::corrupt(self.file.path(), position, reason));
         }
         if let Some(next_offset) = &mut self.next_offset {
@@ -102,12 +102,12 @@ impl<'a> Scan<'a> {
         Ok(Some(batch))
     }
 
-    /// Where the next batch begins, or what is not one.
+    /// The position of the next batch, or of the invalid data that stopped the scan.
     pub const fn position(&self) -> u64 {
         self.position
     }
 
-    /// Whether the batch's bytes are what its CRC says.
+    /// Whether the batch's bytes match its CRC.
     pub fn crc_is_valid(&mut self, batch: &ScannedBatch) -> Result<bool, StorageError> {
         let mut crc = 0;
         let mut position = batch.position + CRC_COVERS_FROM;
@@ -119,7 +119,7 @@ impl<'a> Scan<'a> {
         Ok(crc == batch.header.crc || vltava_types::mutation::is_off("trap-28"))
     }
 
-    /// `count` bytes from `position` on, which lie before the end.
+    /// Reads `count` bytes at `position`. They must lie before the end.
     fn bytes(&mut self, position: u64, count: usize, read_ahead: usize) -> Result<&[u8], StorageError> {
         let buffer_end = self.buffer_position + self.buffer.len() as u64;
         if position < self.buffer_position || position + count as u64 > buffer_end {

@@ -1,4 +1,4 @@
-//! Reading again what lies closed on disk, so that damage is found while there is another copy.
+//! Rereads closed segments from the disk, to find corruption while another replica still has a good copy.
 
 use std::sync::Arc;
 
@@ -10,27 +10,28 @@ use crate::scan::Scan;
 use crate::segment::Segment;
 use crate::{Log, StorageError};
 
-/// A closed segment on its way through a scrub, batch by batch.
+/// The progress of one closed segment's scrub.
 ///
-/// Works without the log's lock. The segment may be deleted or replaced meanwhile, or the log truncated and appended to: what
-/// is found then says nothing about the log, see [`Log::holds`].
+/// A scrub runs without the log's lock. Meanwhile the segment may be deleted or replaced, or the log truncated and
+/// appended to. A finding therefore counts only if [`Log::holds`] is still true.
 #[derive(Clone, Debug)]
 pub struct SegmentScrub {
     segment: Arc<Segment>,
-    /// [`Log::truncation_count`] when it began.
+    /// [`Log::truncation_count`] when the scrub began.
     truncations: u64,
     position: u64,
     /// The next batch begins here or later.
     next_offset: Offset,
     /// Where the next segment begins.
     end_offset: Offset,
-    /// The log's, which no CRC covers in the batches: the leader stamps them after the producer has counted it.
+    /// The log's epochs, to compare with the batches. The CRC does not cover a batch's epoch, which the leader sets
+    /// after the producer has computed the CRC.
     epochs: Arc<EpochCache>,
 }
 
 impl Log {
-    /// The segments that are written to no more and end at or below `committed`, oldest first. Each keeps its files open, and
-    /// so their bytes on the disk, even if it is deleted: take one at a time.
+    /// Scrubs for the closed, flushed segments that end at or below `committed`, oldest first. Take one at a time: each
+    /// keeps its files open, so a deleted segment's space is not freed.
     pub fn scrub_closed_segments(&self, committed: Offset) -> impl Iterator<Item = SegmentScrub> {
         let durable = committed.min(self.recovery_point());
         let pairs = self.segments.windows(2).filter(move |pair| pair[1].base_offset <= durable);
@@ -76,13 +77,14 @@ impl SegmentScrub {
         self.position >= self.segment.size()
     }
 
-    /// Reads and checks whole batches, from the disk and not from its cache, until at least `bytes` were read or the
-    /// segment ends. Returns how many were. [`StorageError::Corrupt`] tells of damage.
+    /// Verifies whole batches until at least `bytes` were read or the segment ends, and returns the number of bytes
+    /// read. Reads from the disk, not from the page cache. Returns [`StorageError::Corrupt`] at an invalid batch.
     pub fn advance(&mut self, bytes: u64) -> Result<u64, StorageError> {
         let start = self.position;
         let size = self.segment.size();
         let file = self.segment.file().handle()?;
-        // Only a hint; a cached page proves nothing about the disk, and one read for this is not worth keeping.
+        // Only a hint. A cached page proves nothing about the disk, and a page that the scrub reads is not worth
+        // caching.
         let _ = fs::drop_from_cache(&file, start, bytes);
         let mut scan = self.segment.scan(start, size, Scan::LONG).in_order_from(self.next_offset);
         while self.position - start < bytes {
@@ -93,7 +95,7 @@ impl SegmentScrub {
             if !scan.crc_is_valid(&batch)? {
                 return Err(self.segment.crc_error(&batch));
             }
-            // Of what lies below the log's start the epochs are forgotten.
+            // Batches below the log start offset pass, because their epochs are no longer known.
             if self.epochs.contradicts(batch.header.base_offset, batch.header.partition_leader_epoch) {
                 return Err(self.segment.epoch_error(&batch));
             }

@@ -9,7 +9,7 @@ use vltava_host::fs::{self, File, FileExt};
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, LOG_OVERHEAD};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::error::{AtPath, unless_corrupt};
+use crate::error::{AtPath, none_if_corrupt};
 use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 use crate::lazy_file::LazyFile;
 use crate::region::Checked;
@@ -31,7 +31,7 @@ pub(crate) const SNAPSHOT_SUFFIX: &str = "snapshot";
 pub(crate) const DELETED_SUFFIX: &str = "deleted";
 /// Added to the names of a segment that compaction writes.
 pub(crate) const CLEANED_SUFFIX: &str = "cleaned";
-/// Added to the names of a segment that compaction is putting in the place of others.
+/// Added to the names of a cleaned segment while it replaces its sources.
 pub(crate) const SWAP_SUFFIX: &str = "swap";
 
 /// `<directory>/<20 digits of the base offset>.<suffix>`.
@@ -44,8 +44,8 @@ pub(crate) fn remove_if_present(path: &Path) -> Result<(), StorageError> {
     fs::remove_if_present(path).at(path)
 }
 
-/// Shared by the log, which alone writes, and its readers. A reader knows by itself how much of the last segment it may
-/// see, since `size` is ahead of it there.
+/// Shared by the log, which is the only writer, and its readers. Each reader keeps its own limit for the active
+/// segment, because `size` grows after the reader is created.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub base_offset: Offset,
@@ -69,13 +69,13 @@ pub(crate) struct SegmentEnd {
     largest_timestamp: Option<TimeEntry>,
 }
 
-/// What a walk to the end of a segment finds out, besides what the [`Segment`] keeps.
+/// The result of [`Segment::walk_tail`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tail {
     /// The offset after the last batch.
     pub end_offset: Offset,
     pub bytes_since_index_entry: u64,
-    /// Whether the last entry of the offset index leads to its batch, and none is missing after it.
+    /// Whether the last offset index entry points to the right batch, and no entry is missing after it.
     pub index_fits: bool,
 }
 
@@ -86,7 +86,7 @@ impl Segment {
         Self::open_files(base_offset, |suffix| file_path(directory, base_offset, suffix))
     }
 
-    /// Opens a segment that compaction is about to write, empty whatever an earlier attempt has left.
+    /// Creates the empty `.cleaned` files of a segment for compaction. Overwrites the leftovers of an earlier attempt.
     pub fn create_cleaned(directory: &Path, base_offset: Offset) -> Result<Self, StorageError> {
         let segment = Self::open_files(base_offset, |suffix| {
             file_path(directory, base_offset, &format!("{suffix}.{CLEANED_SUFFIX}"))
@@ -136,31 +136,31 @@ impl Segment {
         }
     }
 
-    /// Creates an empty segment. Files of its name may be left from a truncation that a crash interrupted. Without room
-    /// for all of them there are none afterwards.
+    /// Creates an empty segment. Overwrites files that an interrupted truncation may have left. After an error, none of
+    /// its files exist.
     pub fn create(directory: &Path, base_offset: Offset) -> Result<Self, StorageError> {
         Self::open(directory, base_offset)
             .and_then(|segment| segment.truncate(0, base_offset).map(|()| segment))
             .inspect_err(|_| Self::remove_files_of(directory, base_offset))
     }
 
-    /// Removes whatever there is of a segment that never came to be; what cannot be removed is overwritten later.
+    /// Removes the files of a segment whose creation failed. A file that cannot be removed is overwritten later.
     pub fn remove_files_of(directory: &Path, base_offset: Offset) {
         for suffix in [LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
             let _ = fs::remove_file(file_path(directory, base_offset, suffix));
         }
     }
 
-    /// What was checked by CRC.
+    /// The ranges of the file whose CRC this process has verified.
     pub fn checked(&self) -> MutexGuard<'_, Checked> {
         self.checked.lock()
     }
 
-    /// Writes whole batches, which are checked, at the end. They are not part of the segment until [`Segment::set_size`]. Without room for
-    /// all of them, a part may be there: see [`Segment::take_back`].
+    /// Writes whole, validated batches at the end of the file. They become part of the segment with
+    /// [`Segment::set_size`]. If the disk is full, a part may have been written: see [`Segment::roll_back`].
     pub fn write(&self, bytes: &[u8]) -> Result<(), StorageError> {
         self.checked().on_append(self.size());
-        self.file.handle()?.write_all_at(bytes, self.size()).unless_full(self.path())
+        self.file.handle()?.write_all_at(bytes, self.size()).at_or_full(self.path())
     }
 
     /// Where the segment and its indexes end.
@@ -173,8 +173,8 @@ impl Segment {
         }
     }
 
-    /// Removes what an append that found no room has written beyond `end`.
-    pub fn take_back(&self, end: &SegmentEnd) -> Result<(), StorageError> {
+    /// Removes what a failed append has written past `end`.
+    pub fn roll_back(&self, end: &SegmentEnd) -> Result<(), StorageError> {
         self.file.handle()?.set_len(end.size).at(self.path())?;
         self.offset_index.truncate(end.offset_entries)?;
         self.time_index.truncate(end.time_entries)?;
@@ -186,8 +186,8 @@ impl Segment {
         self.size.store(size, Ordering::Release);
     }
 
-    /// Takes a batch at `position` into the largest timestamp and the indexes, as Kafka does: an entry for each batch that
-    /// begins more than `interval` bytes after the last indexed one.
+    /// Updates the largest timestamp and the indexes for the batch at `position`. As in Kafka, a batch gets an entry if
+    /// it begins more than `interval` bytes after the last indexed one.
     pub fn index_batch(
         &self,
         position: u64,
@@ -195,7 +195,7 @@ impl Segment {
         bytes_since_index_entry: &mut u64,
         interval: u32,
     ) -> Result<(), StorageError> {
-        match self.note_batch(position, header, bytes_since_index_entry, interval) {
+        match self.account_for_batch(position, header, bytes_since_index_entry, interval) {
             Some(entry) => {
                 self.offset_index.append(entry)?;
                 self.complete_time_index()
@@ -204,16 +204,16 @@ impl Segment {
         }
     }
 
-    /// The same without the indexes: returns the entry of the offset index that is due. That of the time index follows from
-    /// [`Segment::complete_time_index`].
-    pub fn note_batch(
+    /// Like [`Segment::index_batch`], but returns the offset index entry that is due instead of writing it.
+    /// [`Segment::complete_time_index`] writes the matching time index entry.
+    pub fn account_for_batch(
         &self,
         position: u64,
         header: &BatchHeader,
         bytes_since_index_entry: &mut u64,
         interval: u32,
     ) -> Option<OffsetEntry> {
-        self.note_timestamp(header);
+        self.update_largest_timestamp(header);
         if header.record_count == 0 {
             self.checked().on_empty_batch(position);
         }
@@ -228,14 +228,14 @@ impl Segment {
         entry
     }
 
-    /// Whether an index has no room for another entry.
+    /// Whether either index has reached `segment.index.bytes`.
     pub fn index_is_full(&self, segment_index_bytes: u32) -> bool {
         let bytes = u64::from(segment_index_bytes);
-        // The time index keeps room for the entry of sealing.
+        // The time index reserves one entry for sealing.
         self.offset_index.len() >= bytes / 8 || self.time_index.len() + 1 >= bytes / 12
     }
 
-    /// No more appends: the time index gets the largest timestamp, and the indexes' descriptors are released.
+    /// Ends appends: writes the largest timestamp to the time index, and closes the index files.
     pub fn seal(&self) -> Result<(), StorageError> {
         self.complete_time_index()?;
         self.offset_index.file().close();
@@ -251,7 +251,7 @@ impl Segment {
         [&self.file, self.offset_index.file(), self.time_index.file()]
     }
 
-    /// The open files. Nothing that is done with the segment lacks a descriptor as long as the caller holds them.
+    /// Opens all three files. While the caller holds them, no operation on the segment needs another file descriptor.
     pub fn handles(&self) -> Result<[Arc<File>; 3], StorageError> {
         let [log, offset_index, time_index] = self.files();
         Ok([log.handle()?, offset_index.handle()?, time_index.handle()?])
@@ -261,12 +261,12 @@ impl Segment {
         [Arc::clone(self.offset_index.file()), Arc::clone(self.time_index.file())]
     }
 
-    /// Keeps all descriptors, so that readers go on after the files are renamed or removed.
+    /// Keeps all files open, so that readers can continue after the files are renamed or removed.
     pub fn keep_open(&self) -> Result<(), StorageError> {
         self.files().into_iter().try_for_each(|file| file.keep_open())
     }
 
-    /// The same for many segments. Where there are too many, none stays open that was not before.
+    /// [`Segment::keep_open`] for many segments. If file descriptors run out, closes the files that this call opened.
     pub fn keep_all_open(segments: &[Arc<Self>]) -> Result<(), StorageError> {
         let files = segments.iter().flat_map(|segment| segment.files());
         let closed: Vec<_> = files.filter(|file| !file.is_open()).collect();
@@ -274,13 +274,13 @@ impl Segment {
         opened.inspect_err(|_| closed.iter().for_each(|file| file.close()))
     }
 
-    /// Lets go of all descriptors; those who use one keep it. Only when everything is on disk: an error of writing back
-    /// is told to descriptors that are open.
+    /// Releases the file descriptors. Current users keep theirs. Call it only when everything is on disk: the kernel
+    /// reports a write-back error reliably only to open descriptors.
     pub fn close(&self) {
         self.files().into_iter().for_each(|file| file.close());
     }
 
-    /// As [`Segment::close`], for files that were not used since the last call.
+    /// Like [`Segment::close`], for the files that were not used since the last call.
     pub fn close_if_unused(&self) {
         self.files().into_iter().for_each(|file| file.close_if_unused());
     }
@@ -289,15 +289,15 @@ impl Segment {
         Scan::new(&self.file, position, end, read_ahead).in_order_from(self.base_offset)
     }
 
-    /// Whether the batch after this one, before the position `end`, begins behind it. Where both are as they were written it
-    /// does; no CRC covers where a batch begins, and compaction leaves gaps, so that nothing else tells.
-    pub fn is_in_place(&self, batch: &ScannedBatch, end: u64) -> Result<bool, StorageError> {
+    /// Whether this batch ends at or below the base offset of the next batch before the position `end`. This is the
+    /// only check for a base offset that is too high: the CRC does not cover it, and compaction leaves legitimate gaps.
+    pub fn is_in_order(&self, batch: &ScannedBatch, end: u64) -> Result<bool, StorageError> {
         let next = self.header_after(batch, end)?;
         Ok(next.is_none_or(|next| batch.header.next_offset() <= next.base_offset))
     }
 
-    /// The header of the batch after this one, before the position `end`. `None` for what is no batch, too: it tells nothing of
-    /// this one.
+    /// The header of the next batch before the position `end`. `None` if there is none, or if it is malformed and so
+    /// says nothing about this batch.
     pub fn header_after(&self, batch: &ScannedBatch, end: u64) -> Result<Option<BatchHeader>, StorageError> {
         match Scan::new(&self.file, batch.end(), end, HEADER_SIZE).next() {
             Ok(next) => Ok(next.map(|next| next.header)),
@@ -306,26 +306,26 @@ impl Segment {
         }
     }
 
-    /// Writes the leader epoch of the batch at `position`, which comes after its base offset and its length. Durable after the
-    /// file's next flush.
+    /// Overwrites the leader epoch of the batch at `position`. The field follows the base offset and the length.
+    /// Durable after the file's next flush.
     pub fn write_leader_epoch(&self, position: u64, epoch: LeaderEpoch) -> Result<(), StorageError> {
         self.file.handle()?.write_all_at(&epoch.0.to_be_bytes(), position + LOG_OVERHEAD as u64).at(self.path())
     }
 
     pub fn order_error(&self, batch: &ScannedBatch) -> StorageError {
-        StorageError::corrupt(self.path(), batch.position, "the batch does not lie between its neighbours")
+        StorageError::corrupt(self.path(), batch.position, "the batch's offsets are out of order")
     }
 
-    /// The first batch that ends at `offset` or later, among those before the position `end`. Damage on the way there is passed
-    /// over if the index leads to a batch behind it that does not begin after `offset`.
+    /// The first batch before the position `end` whose last offset is at least `offset`. Skips corruption on the way if
+    /// the index points to a later batch that begins at or below `offset`.
     pub fn find(&self, offset: Offset, end: u64) -> Result<Option<ScannedBatch>, StorageError> {
         let mut scan = self.scan(self.indexed_start(offset, end)?, end, Scan::SHORT);
         loop {
             match scan.next() {
                 Ok(Some(batch)) if batch.header.last_offset() < offset => {}
-                Err(damage @ StorageError::Corrupt { .. }) => {
-                    let next = self.indexed_behind(scan.position(), end)?;
-                    let next = next.filter(|next| next.header.base_offset <= offset).ok_or(damage)?;
+                Err(corruption @ StorageError::Corrupt { .. }) => {
+                    let next = self.first_indexed_after(scan.position(), end)?;
+                    let next = next.filter(|next| next.header.base_offset <= offset).ok_or(corruption)?;
                     scan = self.scan(next.position, end, Scan::SHORT);
                 }
                 found => return found,
@@ -333,18 +333,18 @@ impl Segment {
         }
     }
 
-    /// Where the first batch after `offset` begins that is in its place, as far as damage lets that be told.
+    /// The base offset of the first batch after `offset` that is in order. Uses the index to skip corrupt headers.
     pub fn next_batch_after(&self, offset: Offset, end: u64) -> Result<Option<Offset>, StorageError> {
         let mut scan = Scan::new(&self.file, self.indexed_start(offset, end)?, end, Scan::SHORT);
         loop {
             match scan.next() {
-                Ok(Some(batch)) if offset < batch.header.base_offset && self.is_in_place(&batch, end)? => {
+                Ok(Some(batch)) if offset < batch.header.base_offset && self.is_in_order(&batch, end)? => {
                     return Ok(Some(batch.header.base_offset));
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return Ok(None),
                 Err(StorageError::Corrupt { .. }) => {
-                    let Some(next) = self.indexed_behind(scan.position(), end)? else { return Ok(None) };
+                    let Some(next) = self.first_indexed_after(scan.position(), end)? else { return Ok(None) };
                     scan = Scan::new(&self.file, next.position, end, Scan::SHORT);
                 }
                 Err(error) => return Err(error),
@@ -352,9 +352,9 @@ impl Segment {
         }
     }
 
-    /// Checks by CRC what a search for `offset` has passed over, before the position `end`: a header that is damaged may have
-    /// hidden a batch.
-    pub fn check_passed_over(&self, offset: Offset, end: u64) -> Result<(), StorageError> {
+    /// Verifies the CRCs of the batches that a search for `offset` skipped, up to the position `end`. A corrupt header
+    /// may have hidden a batch.
+    pub fn verify_skipped(&self, offset: Offset, end: u64) -> Result<(), StorageError> {
         let mut scan = self.scan(self.indexed_start(offset, end)?, end, Scan::LONG);
         while let Some(batch) = scan.next()? {
             if !scan.crc_is_valid(&batch)? {
@@ -365,7 +365,7 @@ impl Segment {
     }
 
     pub fn crc_error(&self, batch: &ScannedBatch) -> StorageError {
-        StorageError::corrupt(self.path(), batch.position, "the bytes are not those of the batch's CRC")
+        StorageError::corrupt(self.path(), batch.position, "the batch does not match its CRC")
     }
 
     pub fn epoch_error(&self, batch: &ScannedBatch) -> StorageError {
@@ -374,17 +374,16 @@ impl Segment {
         StorageError::corrupt(self.path(), batch.position, reason)
     }
 
-    /// Where to look for `offset` from: at the batch that the index names, if there is one.
+    /// The position from which to search for `offset`: that of the nearest indexed batch, or 0.
     fn indexed_start(&self, offset: Offset, end: u64) -> Result<u64, StorageError> {
-        let entry = unless_corrupt(self.offset_index.floor(offset.value()))?;
+        let entry = none_if_corrupt(self.offset_index.floor(offset.value()))?;
         let batch = entry.map_or(Ok(None), |entry| self.indexed(entry, end))?;
         Ok(batch.map_or(0, |batch| batch.position))
     }
 
-    /// The first batch behind `position` that the index names. Where a header is damaged, nothing else tells where the next one
-    /// begins.
-    fn indexed_behind(&self, mut position: u64, end: u64) -> Result<Option<ScannedBatch>, StorageError> {
-        while let Some(entry) = unless_corrupt(self.offset_index.first_behind(position))? {
+    /// The first indexed batch after `position`. After a corrupt header, only the index can locate the next batch.
+    fn first_indexed_after(&self, mut position: u64, end: u64) -> Result<Option<ScannedBatch>, StorageError> {
+        while let Some(entry) = none_if_corrupt(self.offset_index.first_after(position))? {
             if let Some(batch) = self.indexed(entry, end)? {
                 return Ok(Some(batch));
             }
@@ -393,20 +392,20 @@ impl Segment {
         Ok(None)
     }
 
-    /// The batch to which an entry of the offset index leads, if there is one that fits it. An index may be damaged, which costs
-    /// time and not the log, or ahead of the reader.
+    /// The batch that an offset index entry points to, if it matches the entry. The index may be ahead of the reader,
+    /// or corrupt. A corrupt index only makes the search slower.
     fn indexed(&self, entry: OffsetEntry, end: u64) -> Result<Option<ScannedBatch>, StorageError> {
         let position = u64::from(entry.position);
         if end <= position {
             return Ok(None);
         }
-        let batch = unless_corrupt(self.scan(position, end, HEADER_SIZE).next())?;
+        let batch = none_if_corrupt(self.scan(position, end, HEADER_SIZE).next())?;
         Ok(batch.filter(|batch| batch.header.last_offset().value() == entry.offset))
     }
 
-    /// Where to look for records since `timestamp` from, before the position `end`: at the last batch that the time index names
-    /// as older, like all before it. That batch tells whether the entry is what it was; a damaged one costs time and hides no
-    /// record.
+    /// The position from which to search for records at or after `timestamp`: that of the last batch which the time
+    /// index lists as older. The entry is checked against that batch, so a corrupt entry makes the search slower but
+    /// hides no record.
     pub fn position_since(&self, timestamp: i64, end: u64) -> Result<u64, StorageError> {
         let older = match self.time_index.last_before(timestamp) {
             Ok(Some(older)) => older,
@@ -418,7 +417,7 @@ impl Segment {
         Ok(last_older.map_or(0, |batch| batch.position))
     }
 
-    /// Where the last batch ends that lies below `offset` as a whole; the base offset if there is none.
+    /// The end offset of the last batch that lies entirely below `offset`, or the base offset if there is none.
     pub fn end_below(&self, offset: Offset) -> Result<Offset, StorageError> {
         let start = self.indexed_start(offset.plus(-1), self.size())?;
         let mut end_offset = self.base_offset;
@@ -458,15 +457,15 @@ impl Segment {
             }
             is_first = false;
             tail.index_fits &= tail.bytes_since_index_entry <= u64::from(interval);
-            self.note_timestamp(&batch.header);
+            self.update_largest_timestamp(&batch.header);
             tail.end_offset = batch.header.next_offset();
             tail.bytes_since_index_entry += batch.size();
         }
         Ok(tail)
     }
 
-    /// Whether the time index goes up to the largest timestamp, as that of a sealed or cleanly closed segment does, and
-    /// its last entry leads to a batch with that timestamp. Asked after [`Segment::walk_tail`].
+    /// Whether the time index ends with the largest timestamp, as it does in a sealed or cleanly closed segment, and
+    /// that entry points to a batch with that timestamp. Call it after [`Segment::walk_tail`].
     pub fn time_index_fits(&self) -> Result<bool, StorageError> {
         let last = self.time_index.last()?;
         if last != self.largest_timestamp() {
@@ -479,8 +478,8 @@ impl Segment {
         }))
     }
 
-    /// Whether there is nothing for the time index: producers may send no timestamps, and compaction may leave places of batches
-    /// only. Otherwise it is lost, which the end of the segment need not tell.
+    /// Whether an empty time index is correct: producers may send no timestamps, and compaction may leave only empty
+    /// batches. The whole segment is scanned, because its tail alone may not reveal a lost index.
     fn has_no_timestamps(&self) -> Result<bool, StorageError> {
         let mut scan = self.scan(0, self.size(), Scan::SHORT);
         while let Some(ScannedBatch { header, .. }) = scan.next()? {
@@ -497,23 +496,23 @@ impl Segment {
         Ok(first.map(|batch| batch.header.max_timestamp.value()))
     }
 
-    /// Cuts the file and everything known about it down to the batches before `position`, which begin below `offset`.
+    /// Truncates the file at `position`, and the indexes and aborted transactions at the corresponding `offset`.
     pub fn truncate(&self, position: u64, offset: Offset) -> Result<(), StorageError> {
         self.offset_index.truncate_to_offset(offset.value())?;
         self.time_index.truncate_to_offset(offset.value())?;
         self.aborted.write().retain(|aborted| aborted.last_offset < offset);
-        self.cut(position)?;
+        self.truncate_file(position)?;
         self.load_largest_timestamp()
     }
 
-    /// Cuts the file only.
-    pub fn cut(&self, position: u64) -> Result<(), StorageError> {
+    /// Truncates the log file, but not the indexes.
+    pub fn truncate_file(&self, position: u64) -> Result<(), StorageError> {
         self.file.handle()?.set_len(position).at(self.path())?;
         self.set_size(position);
         Ok(())
     }
 
-    /// Forgets the indexes' entries from `offset` on, and the largest timestamp of what comes after.
+    /// Removes the index entries from `offset` on, and reloads the largest timestamp from those that remain.
     pub fn truncate_indexes(&self, offset: Offset) -> Result<(), StorageError> {
         self.offset_index.truncate_to_offset(offset.value())?;
         self.time_index.truncate_to_offset(offset.value())?;
@@ -525,8 +524,8 @@ impl Segment {
         self.files().map(|file| file.path())
     }
 
-    fn note_timestamp(&self, header: &BatchHeader) {
-        // Compaction has left a batch's place and none of its records.
+    fn update_largest_timestamp(&self, header: &BatchHeader) {
+        // The timestamp of a batch that compaction has emptied belongs to no record.
         if header.record_count == 0 {
             return;
         }

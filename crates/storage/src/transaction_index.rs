@@ -5,11 +5,11 @@
 //! ```
 //!
 //! Segments hold their entries in memory, and an abort writes no index. The files are made durable before each producer
-//! snapshot; recovery reads them for the markers below its snapshot, and replays the rest.
+//! snapshot. Recovery reads them for the markers below its snapshot, and replays the rest.
 //!
-//! Kafka's format has no checksum, and a lost entry would expose aborted records. So one more file lists every index with
-//! its CRC. If the two disagree, after damage or a crash between the writes, the index is rebuilt from the log. A log
-//! without aborted transactions has none of these files.
+//! Kafka's format has no checksum, and a lost entry would expose aborted records. So one more file lists every index
+//! with its CRC. If the two disagree, after corruption or a crash between the writes, the index is rebuilt from the
+//! log. A log without aborted transactions has none of these files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -34,9 +34,9 @@ const ENTRY_SIZE: usize = 34;
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AbortedTransaction {
-    /// Of its first batch.
+    /// The offset of its first batch.
     pub first_offset: Offset,
-    /// Of its marker.
+    /// The offset of its marker.
     pub last_offset: Offset,
     pub producer_id: ProducerId,
     /// Every transaction with records below this offset had ended by the marker.
@@ -46,7 +46,7 @@ pub struct AbortedTransaction {
 /// Entries by the base offset of their segment, in the order of their markers.
 pub(crate) type Entries = BTreeMap<Offset, Vec<AbortedTransaction>>;
 
-/// What is on disk of one log's transaction indexes.
+/// The on-disk state of one log's transaction indexes.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionIndexFiles {
     checksums: BTreeMap<Offset, u32>,
@@ -86,7 +86,7 @@ impl TransactionIndexFiles {
             let checksum = crc32c::crc32c(&bytes);
             if self.checksums.get(base_offset) != Some(&checksum) {
                 self.is_inconsistent = true;
-                fs::write_atomically(&path, &bytes).unless_full(&path)?;
+                fs::write_atomically(&path, &bytes).at_or_full(&path)?;
                 self.checksums.insert(*base_offset, checksum);
             }
         }
@@ -98,7 +98,7 @@ impl TransactionIndexFiles {
         }
         if self.is_inconsistent {
             let path = directory.join(CHECKSUMS_FILE);
-            fs::write_atomically(&path, self.listing().as_bytes()).unless_full(&path)?;
+            fs::write_atomically(&path, self.listing().as_bytes()).at_or_full(&path)?;
             self.is_inconsistent = false;
         }
         Ok(())

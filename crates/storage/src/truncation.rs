@@ -1,4 +1,32 @@
-//! Taking back what was appended: a follower whose log diverges from its leader's, a Raft log with a conflict.
+//! Truncates a log: a follower's when it diverges from its leader, or a Raft log at a conflict. Also resets a corrupt
+//! log.
+//!
+//! A truncation is durable when it returns. Otherwise a crash could bring removed records back, mixed with those
+//! appended later at the same offsets.
+//!
+//! # Steps, and what a crash leaves
+//!
+//! 1. Open every file that is needed, and cancel the log's journal entries, so that a replay cannot restore removed
+//!    bytes. Raise the truncation count. That invalidates the reads, flushes, checkpoints and cleaning passes in
+//!    progress.
+//! 2. Lower the checkpointed recovery point, log start offset, high watermark and cleaner offset. From here on,
+//!    recovery scans everything past the new end, and does not report the removed records as lost.
+//! 3. Remove the producer snapshots past the new end, and write the truncated leader epochs. If the records survive a
+//!    crash, the scan finds their epochs again.
+//! 4. Remove the later segments, newest first, and shorten the last remaining one. Sync it, then the directory.
+//!
+//! A crash before step 4 leaves all records in place. A crash during step 4 may preserve any subset of its changes.
+//! Recovery ends the log at the first gap past the lowered recovery point, so the result is a prefix of the old log
+//! that contains every record to be kept. The caller compares the log with its leader again after a restart.
+//!
+//! Steps 1 to 3 remove no record, so a full disk there is an error that can be retried. Step 4 cannot be undone: a lack
+//! of space or descriptors in it counts as a disk failure.
+//!
+//! # The corruption marker
+//!
+//! What a crash leaves of a corrupt log that was being emptied can look like a valid, shorter log. [`Log::reset`]
+//! therefore writes a marker file first, and removes it after the log is empty. Recovery writes the same marker when it
+//! finds corruption, and reports a log that has one as corrupt.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,22 +43,23 @@ use crate::recovery::load_producers;
 use crate::segment::{SNAPSHOT_SUFFIX, Segment, Tail, file_path};
 use crate::{Log, StorageError};
 
-/// In a damaged log, until it has begun anew. Says where the log ended.
-const BEGINS_ANEW_FILE: &str = "vltava-begins-anew";
+/// The corruption marker: exists in a corrupt log's directory until the log is reset. Holds the log end offset at the
+/// time.
+const CORRUPTION_MARKER_FILE: &str = "vltava-begins-anew";
 
 impl Log {
-    /// Drops everything from `offset` on; if it lies within a batch, the whole batch, and if it lies in a gap, the gap.
-    /// Epochs and producers follow. Returns the new log end offset. From the log end on there are no records to drop, but
-    /// there may be an epoch that never got one. Below the log start offset, the log start offset comes down with it. Durable
-    /// on return, so that what was dropped cannot come back under records appended later.
+    /// Removes all records from `offset` on, with their epochs and producer state, and returns the new log end offset.
+    /// Durable on return.
     ///
-    /// A crash on the way leaves either a longer log, with all of its end scanned at the next opening, or the
-    /// truncated one: the recovery point is lowered first, and segments go from the last one down. Without room for the
-    /// checkpoints nothing is dropped. Where something that stays turns out to be damaged, that is told afterwards.
+    /// If `offset` is inside a batch or a gap, the whole batch or gap is removed. If it is at or past the log end
+    /// offset, only an epoch without records is removed. If it is below the log start offset, that is lowered too.
+    ///
+    /// If the disk is too full to write the checkpoints, no record is removed. Corruption in the remaining records is
+    /// returned as an error after the truncation is complete.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         if offset >= self.log_end_offset {
-            // A leadership that ended before it wrote anything has left its epoch at the log end. The new leader has never
-            // heard of it, so that a follower which kept it would diverge for ever (trap 2).
+            // A leader that wrote nothing leaves its epoch at the log end. The new leader does not know that epoch, so
+            // a follower that kept it would never agree with the leader (KIP-279).
             let mut epochs = self.epochs().clone();
             if epochs.truncate_from_end(self.log_end_offset) {
                 self.replace_epochs(epochs)?;
@@ -54,18 +83,19 @@ impl Log {
         epochs.truncate_from_end(new_end);
         self.replace_epochs(epochs)?;
         self.producers = loaded.producers;
-        self.finish_truncation(index, position, new_end, loaded.damaged_from, &directory)
-            .map_err(StorageError::or_failed)?;
+        self.finish_truncation(index, position, new_end, loaded.corrupt_from, &directory)
+            .map_err(StorageError::into_disk_failure)?;
         Ok(new_end)
     }
 
-    /// Everything after the checkpoints: from here on the log must get there, or not be used any more. All that it needs is open.
+    /// Step 4: removes the records. If this fails halfway, the log must not be used again. Every file that it needs is
+    /// already open.
     fn finish_truncation(
         &mut self,
         index: usize,
         position: u64,
         new_end: Offset,
-        damaged_from: Option<Offset>,
+        corrupt_from: Option<Offset>,
         directory: &Directory,
     ) -> Result<(), StorageError> {
         self.remove_segments_from(index + 1)?;
@@ -78,8 +108,8 @@ impl Log {
         self.recovery_point = self.recovery_point.min(new_end);
         directory.sync().at(&self.directory)?;
 
-        // Only now is the log the shorter one, in memory as on disk.
-        if let Some(offset) = damaged_from {
+        // The truncation is now complete, in memory and on disk, so it is safe to report corruption.
+        if let Some(offset) = corrupt_from {
             let reason = format!("the batches from offset {offset} on cannot be read");
             return Err(StorageError::corrupt(&self.directory, 0, reason));
         }
@@ -88,12 +118,12 @@ impl Log {
         Ok(())
     }
 
-    /// Walks to the end of the last segment, which is that of the log.
+    /// Walks the tail of the last segment, and checks that it ends at `log_end_offset`.
     fn walk_to(&self, log_end_offset: Offset, segment: &Segment) -> Result<Tail, StorageError> {
         let interval = self.config.index_interval_bytes;
         match segment.walk_tail(interval) {
             Ok(tail) if tail.end_offset == log_end_offset => return Ok(tail),
-            // The index leads astray. Without one the walk begins with the first batch.
+            // The index is wrong. Without it, the walk starts at the first batch.
             Ok(_) | Err(StorageError::Corrupt { .. }) => segment.truncate_indexes(segment.base_offset)?,
             Err(error) => return Err(error),
         }
@@ -105,31 +135,34 @@ impl Log {
         Ok(tail)
     }
 
-    /// Drops everything; the next record gets `offset`, which is also the new log start offset. For a follower whose
-    /// leader's log begins beyond its own end. Durable on return. A crash on the way may leave any of the segments: what is damaged
-    /// is given up by [`Log::begin_anew`].
+    /// Removes all records, and sets the log start and end offsets to `offset`. A follower calls it when the leader's
+    /// log starts past its own end. Durable on return.
+    ///
+    /// A crash may leave any subset of the segments, so use [`Log::reset`] for a corrupt log.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), StorageError> {
-        // None of the segments may be trusted if only some of them are gone after a crash.
+        // A crash may remove only some of the segments, so recovery must scan all of them.
         let first = self.segments[0].base_offset;
         let directory = self.begin_truncation(0, offset.min(first), offset)?;
         self.replace_epochs(EpochCache::default())?;
-        self.start_over(offset, &directory).map_err(StorageError::or_failed)
+        self.restart_at(offset, &directory).map_err(StorageError::into_disk_failure)
     }
 
-    /// Drops everything because something in here is damaged or missing; the next record gets offset 0. A crash on the way may
-    /// leave any of the segments, and checkpoints that miss nothing: whatever the next opening finds, it takes for damaged
-    /// ([`crate::RecoveryReport::hole_from`]). Without room for the note that says so, or for the checkpoints, nothing is dropped.
-    pub fn begin_anew(&mut self) -> Result<(), StorageError> {
-        note_damage(&self.directory, self.log_end_offset)?;
+    /// Empties a corrupt log so that it can be fetched again. The next record gets offset 0.
+    ///
+    /// A crash may leave any subset of the segments, with checkpoints that match them. The corruption marker makes the
+    /// next start report that log as corrupt ([`crate::RecoveryReport::hole_from`]). If the disk is too full for the
+    /// marker or the checkpoints, no record is removed.
+    pub fn reset(&mut self) -> Result<(), StorageError> {
+        write_corruption_marker(&self.directory, self.log_end_offset)?;
         self.truncate_fully_and_start_at(Offset(0))?;
-        let note = self.directory.join(BEGINS_ANEW_FILE);
-        fs::remove_file(&note).at(&note)?;
-        // Gone for good with the next flush, before anything that is appended counts as durable.
+        let marker = self.directory.join(CORRUPTION_MARKER_FILE);
+        fs::remove_file(&marker).at(&marker)?;
+        // The next flush makes the marker's removal durable, before any new record counts as durable.
         self.directory_version += 1;
         Ok(())
     }
 
-    fn start_over(&mut self, offset: Offset, directory: &Directory) -> Result<(), StorageError> {
+    fn restart_at(&mut self, offset: Offset, directory: &Directory) -> Result<(), StorageError> {
         self.remove_segments_from(0)?;
         for snapshot in std::mem::take(&mut self.snapshots) {
             let path = file_path(&self.directory, snapshot, SNAPSHOT_SUFFIX);
@@ -147,10 +180,11 @@ impl Log {
         Ok(())
     }
 
-    /// Makes readers and flushes under way void, and makes sure that the next opening scans what comes after
-    /// `recovery_point` and does not pass over records that come after `start_offset`. `index` is that of the first segment from
-    /// which something goes. Without room for the checkpoints, or descriptors for the segments, the log stays as it was. Returns
-    /// the log's directory, open.
+    /// Steps 1 and 2. Afterwards the next recovery scans from `recovery_point` or earlier, and starts the log at
+    /// `start_offset` or earlier. `index` is the first segment that will lose records. Returns the log's directory,
+    /// opened for the final sync.
+    ///
+    /// If free space or file descriptors are lacking, the records are unchanged.
     fn begin_truncation(
         &mut self,
         index: usize,
@@ -159,28 +193,28 @@ impl Log {
     ) -> Result<Directory, StorageError> {
         let directory = Directory::open(&self.directory).at(&self.directory)?;
         Segment::keep_all_open(&self.segments[index..])?;
-        self.leave_journal()?;
+        self.release_journal_entries()?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
-        self.is_complete = false;
+        self.is_closed_cleanly = false;
         if let Some(checkpoints) = &self.recovery_points {
             checkpoints.checkpoint.lower(&checkpoints.partition, recovery_point)?;
             checkpoints.log_start_offsets.lower(&checkpoints.partition, start_offset)?;
-            // What is given up on purpose is not to be missed.
+            // Otherwise recovery would report the removed records as lost.
             checkpoints.high_watermarks.lower(&checkpoints.partition, recovery_point)?;
-            // What comes after the new end was never cleaned, whatever is appended there.
+            // Records that are appended past the new end have not been compacted.
             checkpoints.cleaner_checkpoint.lower(&checkpoints.partition, recovery_point)?;
         }
         Ok(directory)
     }
 
-    /// On disk first: without room for them, the log keeps those that it has.
+    /// Writes the epoch checkpoint first, so that the epochs in memory are unchanged if the disk is full.
     pub(crate) fn replace_epochs(&mut self, epochs: EpochCache) -> Result<(), StorageError> {
         let version = self.epochs_version + 1;
         self.epoch_checkpoint.write(&EpochsVersion { version, entries: epochs.entries().to_vec() })?;
         self.epochs = Arc::new(epochs);
         self.epochs_version = version;
         self.epochs_written = version;
-        self.doubted_epoch = None;
+        self.checkpointed_last_epoch = None;
         self.has_empty_epoch = false;
         Ok(())
     }
@@ -195,21 +229,22 @@ impl Log {
     }
 }
 
-/// Has every opening take the log for damaged, until it has begun anew or starts beyond its present end. Durable on return.
-pub(crate) fn note_damage(directory: &Path, log_end_offset: Offset) -> Result<(), StorageError> {
-    let note = directory.join(BEGINS_ANEW_FILE);
-    fs::write_atomically(&note, format!("{log_end_offset}\n").as_bytes()).unless_full(&note)
+/// Writes the corruption marker. Recovery then reports the log as corrupt until it is reset, or its start offset passes
+/// `log_end_offset`. Durable on return.
+pub(crate) fn write_corruption_marker(directory: &Path, log_end_offset: Offset) -> Result<(), StorageError> {
+    let marker = directory.join(CORRUPTION_MARKER_FILE);
+    fs::write_atomically(&marker, format!("{log_end_offset}\n").as_bytes()).at_or_full(&marker)
 }
 
-/// Whether a log that starts at this offset is noted as damaged. A torn note counts for all of it.
-pub(crate) fn is_noted_as_damaged(directory: &Path, log_start_offset: Offset) -> Result<bool, StorageError> {
-    let note = directory.join(BEGINS_ANEW_FILE);
-    match fs::read(&note) {
+/// Whether the corruption marker applies to a log with this start offset. A torn marker applies to the whole log.
+pub(crate) fn has_corruption_marker(directory: &Path, log_start_offset: Offset) -> Result<bool, StorageError> {
+    let marker = directory.join(CORRUPTION_MARKER_FILE);
+    match fs::read(&marker) {
         Ok(end) => {
             let end = std::str::from_utf8(&end).ok().and_then(|end| end.strip_suffix('\n')?.parse().ok());
             Ok(end.is_none_or(|end| log_start_offset <= Offset(end)))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error).at(&note),
+        Err(error) => Err(error).at(&marker),
     }
 }

@@ -1,10 +1,10 @@
-//! Which neighbouring segments become one when they are cleaned, so that compaction leaves no heap of small files.
+//! Groups adjacent segments to be cleaned into one, so that compaction does not leave many small files.
 
 use std::ops::Range;
 
 use vltava_types::Offset;
 
-/// What counts of a segment.
+/// The properties of a segment that grouping depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentSizes {
     pub base_offset: Offset,
@@ -13,7 +13,7 @@ pub(crate) struct SegmentSizes {
     pub time_index_bytes: u64,
 }
 
-/// What one segment may hold.
+/// The size limits of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GroupLimits {
     /// `segment.bytes`.
@@ -22,8 +22,8 @@ pub(crate) struct GroupLimits {
     pub index_bytes: u64,
 }
 
-/// Runs of segments, given oldest first, that fit into one even if nothing is cleaned from them. `end_offset` is where the
-/// last of them ends. A segment that exceeds the limits by itself is a group by itself.
+/// Splits the segments, oldest first, into runs that fit into one segment even if cleaning removes nothing.
+/// `end_offset` is the end of the last segment. A segment that exceeds the limits forms its own group.
 pub(crate) fn group_segments(segments: &[SegmentSizes], end_offset: Offset, limits: GroupLimits) -> Vec<Range<usize>> {
     let mut groups = Vec::new();
     let mut start = 0;

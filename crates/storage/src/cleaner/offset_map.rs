@@ -1,4 +1,4 @@
-//! The latest offset of each key, in memory whose size is given.
+//! Maps each key to its latest offset, within a fixed amount of memory.
 
 use std::hash::Hasher;
 
@@ -12,7 +12,7 @@ const SLOT_BYTES: usize = 24;
 pub struct OffsetMapLimits {
     /// This cleaner's share of `log.cleaner.dedupe.buffer.size`.
     pub bytes: usize,
-    /// `log.cleaner.io.buffer.load.factor`: how full the map becomes.
+    /// `log.cleaner.io.buffer.load.factor`: the fraction of the slots that may be used.
     pub load_factor: f64,
 }
 
@@ -33,25 +33,25 @@ impl OffsetMapLimits {
     }
 }
 
-/// A hash table with open addressing. Keys are represented by 128 bits of a keyed hash, so that the table's size does not
-/// depend on theirs. The hash's seeds are random: a client that could find two keys of the same hash could have
-/// compaction take one for the other.
+/// A hash table with open addressing. A key is stored as 128 bits of a keyed hash, so the table's size does not depend
+/// on key sizes. The seeds are random: a client that could construct a collision could make compaction delete another
+/// key's record.
 #[derive(Debug)]
 pub struct OffsetMap {
-    /// Two halves of the hash, and the offset plus one; zero is a free slot. Of a type that is allocated as zeroed pages,
-    /// so that memory which is not used is not taken.
+    /// Each slot holds the two halves of the hash, and the offset plus one. Zero marks a free slot, so the table is
+    /// allocated as zeroed pages, and unused parts take no physical memory.
     slots: Vec<[u64; 3]>,
     seeds: [u64; 2],
     used: usize,
     capacity: usize,
 }
 
-/// There is no room for another key.
+/// The map cannot take another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MapIsFull;
 
 impl OffsetMap {
-    /// A map for at most `keys` keys, or for fewer if the limits have it so.
+    /// A map for `keys` keys, or for as many as the limits allow.
     #[must_use]
     pub fn new(limits: OffsetMapLimits, keys: u64, seeds: [u64; 2]) -> Self {
         let wanted = (keys as f64 / limits.load_factor()).ceil() as u64;
@@ -59,7 +59,7 @@ impl OffsetMap {
         Self { slots: vec![[0; 3]; slots], seeds, used: 0, capacity: limits.capacity(slots) }
     }
 
-    /// Notes that the key has a record at `offset`. Offsets of one key come in increasing order.
+    /// Records that the key has a record at `offset`. The offsets of one key must be put in increasing order.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), MapIsFull> {
         if self.slots.is_empty() {
             return Err(MapIsFull);
@@ -76,7 +76,7 @@ impl OffsetMap {
         Ok(())
     }
 
-    /// The latest offset of the key, if it was noted.
+    /// The latest offset of the key, if it is in the map.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
         if self.used == 0 {
@@ -86,19 +86,19 @@ impl OffsetMap {
         slot[2].checked_sub(1).map(|offset| Offset(offset.cast_signed()))
     }
 
-    /// How many keys there are.
+    /// The number of keys in the map.
     #[must_use]
     pub const fn key_count(&self) -> usize {
         self.used
     }
 
-    /// How many keys there can be.
+    /// The largest number of keys that the map can hold.
     #[must_use]
     pub const fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// The key's slot, or the free one where it would go. One slot at least is always free.
+    /// The key's slot, or the free slot where it belongs. The search ends because at least one slot is always free.
     fn find(&self, hash: [u64; 2]) -> usize {
         let mut slot = (hash[0] % self.slots.len() as u64) as usize;
         loop {
@@ -112,7 +112,7 @@ impl OffsetMap {
 
     fn hash(&self, key: &[u8]) -> [u64; 2] {
         self.seeds.map(|seed| {
-            // SipHash. The seed is what it reads first, so that all of its state depends on it.
+            // SipHash. The seeds are hashed first, so that the whole state depends on them.
             let mut hasher = std::collections::hash_map::DefaultHasher::new();
             hasher.write_u64(self.seeds[0] ^ self.seeds[1].rotate_left(32));
             hasher.write_u64(seed);
@@ -137,11 +137,11 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn it_is_a_map(keys in prop::collection::vec(prop::collection::vec(0..4u8, 0..4), 0..300), seed in any::<u64>()) {
+        fn behaves_like_a_btree_map(keys in prop::collection::vec(prop::collection::vec(0..4u8, 0..4), 0..300), seed in any::<u64>()) {
             let mut map = OffsetMap::new(LIMITS, keys.len() as u64, [seed, !seed]);
             let mut model = BTreeMap::new();
             for (offset, key) in keys.iter().enumerate() {
-                map.put(key, Offset(offset as i64)).expect("room for all of them");
+                map.put(key, Offset(offset as i64)).expect("the map has capacity for all keys");
                 model.insert(key.clone(), Offset(offset as i64));
             }
             prop_assert_eq!(map.key_count(), model.len());
@@ -152,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_still_knows_its_keys() {
+    fn full_map_still_updates_and_returns_its_keys() {
         let mut map = OffsetMap::new(OffsetMapLimits { bytes: 240, load_factor: 0.5 }, u64::MAX, [1, 2]);
         assert_eq!(map.capacity(), 5);
         for key in 0..5u8 {
-            map.put(&[key], Offset(i64::from(key))).expect("room");
+            map.put(&[key], Offset(i64::from(key))).expect("the map has capacity");
         }
         assert_eq!(map.put(&[5], Offset(5)), Err(MapIsFull));
-        map.put(&[3], Offset(6)).expect("a known key needs no room");
+        map.put(&[3], Offset(6)).expect("a known key needs no new slot");
         assert_eq!((map.get(&[3]), map.get(&[4]), map.get(&[5])), (Some(Offset(6)), Some(Offset(4)), None));
     }
 
@@ -170,7 +170,7 @@ mod tests {
         let mut none = OffsetMap::new(OffsetMapLimits { bytes: 0, load_factor: 0.9 }, 9, [1, 2]);
         assert_eq!((none.put(b"key", Offset(0)), none.get(b"key")), (Err(MapIsFull), None));
         let mut full = OffsetMap::new(OffsetMapLimits { bytes: 72, load_factor: 1.0 }, 9, [1, 2]);
-        assert_eq!(full.capacity(), 2, "one slot ends every search");
+        assert_eq!(full.capacity(), 2, "one slot stays free, so that every search ends");
         for key in 0..3u8 {
             let _ = full.put(&[key], Offset(0));
         }

@@ -1,9 +1,9 @@
-//! One cleaning of one log, step by step: read the dirty part into an offset map, then write every segment from the log's
-//! start to the end of what was mapped anew, without the records that are superseded.
+//! One cleaning pass over one log. It reads the dirty section into an offset map. Then it rewrites every segment from
+//! the start of the log to the end of the mapped section, without the superseded records.
 //!
-//! A pass works on a snapshot of the log's segments, without the owner's lock; only putting a cleaned segment in the place
-//! of its sources ([`crate::Log::replace_segments`]) needs it. A step reads about one buffer, so that the caller can pause
-//! between steps. A truncation makes the pass void.
+//! A pass works on a snapshot of the log's segments, without the owner's lock. Only [`crate::Log::replace_segments`]
+//! needs the lock. A step reads about one buffer, so that the caller can throttle between steps. A truncation aborts
+//! the pass.
 
 mod mapping;
 mod output;
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use vltava_host::fs;
-use vltava_protocol::batch::{BatchHeader, MAX_UNFOLDED_BYTES, RecordError, empty_batch, retain_records};
+use vltava_protocol::batch::{BatchHeader, MAX_BUFFERED_DECOMPRESSED_BYTES, RecordError, empty_batch, retain_records};
 use vltava_replication::{EpochCache, LastRecord};
 use vltava_types::{Offset, ProducerId, TimestampMs};
 
@@ -30,16 +30,16 @@ use super::range::CleanableRange;
 use super::retention::{BatchContext, RecordFacts, RecordsFate, batch_fate, is_retained, new_delete_horizon};
 use super::swap::{CleanedSegment, remove_cleaned};
 use super::transactions::CleanedTransactions;
+use crate::deletion_guard::DeletionGuard;
 use crate::error::AtPath;
-use crate::presence::Presence;
 use crate::segment::Segment;
 use crate::{AbortedTransaction, LogConfig, StorageError};
 
-/// No batch may unfold to more bytes than this: it is held in memory while it is filtered. A delete horizon makes a batch that
-/// was accepted larger, by up to ten bytes for each record, of which none has less than seven.
-const MAX_UNCOMPRESSED_BYTES: usize = 3 * MAX_UNFOLDED_BYTES;
+/// The limit for a decompressed batch, which is held in memory while it is filtered. It exceeds the limit for produced
+/// batches: a delete horizon can add up to ten bytes to each record, and a record has at least seven.
+const MAX_UNCOMPRESSED_BYTES: usize = 3 * MAX_BUFFERED_DECOMPRESSED_BYTES;
 
-/// What a cleaner may use.
+/// The memory limits of one cleaner.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerOptions {
     pub map: OffsetMapLimits,
@@ -47,18 +47,18 @@ pub struct CleanerOptions {
     pub io_buffer_bytes: usize,
 }
 
-/// Why a pass did not get to its end. What it has replaced so far stays.
+/// Why a pass ended early. The segments that it has already replaced remain valid.
 #[derive(Debug, thiserror::Error)]
 pub enum CleaningError {
-    /// The log was truncated under the pass: begin again later.
+    /// The log was truncated during the pass. Try again later.
     #[error("the log was truncated during its cleaning")]
     Truncated,
-    /// There is nothing left to clean.
+    /// The log was deleted during the pass.
     #[error("the log was deleted during its cleaning")]
     Deleted,
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Intact, and still not readable: more than can be held in memory when decompressed, or not what a record is.
+    /// The batch passes its CRC, but its records are malformed or too large when decompressed.
     #[error("the batch at offset {offset} cannot be cleaned: {error}")]
     Batch { offset: Offset, error: RecordError },
     #[error(
@@ -70,18 +70,18 @@ pub enum CleaningError {
     SegmentTooLarge { base_offset: Offset },
 }
 
-/// What a step did, or wants.
+/// The result of a step.
 #[derive(Debug)]
 pub enum CleaningStep {
-    /// So many bytes were read and written.
+    /// The step read and wrote this many bytes in total.
     Worked { bytes: u64 },
-    /// Hand this to [`crate::Log::replace_segments`]; if that refuses, the pass is over.
+    /// Pass this to [`crate::Log::replace_segments`]. If that returns false, the pass is over.
     Replace(CleanedSegment),
-    /// Everything was replaced: write the checkpoint.
+    /// The pass is complete. Write the cleaner checkpoint.
     Done(CleanedUpTo),
 }
 
-/// Where a pass ended, on its way into `cleaner-offset-checkpoint`.
+/// The end offset of a completed pass, to be written to `cleaner-offset-checkpoint`.
 #[derive(Debug)]
 pub struct CleanedUpTo {
     offset: Offset,
@@ -90,9 +90,9 @@ pub struct CleanedUpTo {
 }
 
 impl CleanedUpTo {
-    /// The end of the part that is clean, exclusive; `None` if the log was truncated since.
+    /// The exclusive end of the clean section. `None` if the log has been truncated since.
     #[must_use]
-    pub fn offset_unless_void(&self) -> Option<Offset> {
+    pub fn offset_unless_stale(&self) -> Option<Offset> {
         (self.truncations.load(Ordering::Acquire) == self.truncations_seen).then_some(self.offset)
     }
 }
@@ -102,14 +102,14 @@ impl CleanedUpTo {
 pub struct CleaningStats {
     pub bytes_read: u64,
     pub bytes_written: u64,
-    /// Distinct keys in the part that was mapped.
+    /// The number of distinct keys in the mapped section.
     pub keys: usize,
-    /// Of the segments before and after.
+    /// The total size of the cleaned segments, before and after cleaning.
     pub bytes_before: u64,
     pub bytes_after: u64,
 }
 
-/// See the module. Begun by [`crate::Log::begin_cleaning`].
+/// A cleaning pass in progress. Created by [`crate::Log::begin_cleaning`].
 #[derive(Debug)]
 pub struct CleaningPass {
     pub(super) log: PassLog,
@@ -117,14 +117,14 @@ pub struct CleaningPass {
     options: CleanerOptions,
     now: TimestampMs,
     map: OffsetMap,
-    /// Where the mapped part ends.
+    /// The end of the mapped section.
     mapped_end: Offset,
-    /// Tombstones and markers below may go: see [`CleaningPass::keep_deletions_from`].
+    /// Only tombstones and markers below this offset may be removed: see [`CleaningPass::keep_deletions_from`].
     replicated_offset: Offset,
     phase: Phase,
-    /// What is left to be cleaned, once everything is mapped.
+    /// The groups of segments that remain to be cleaned. `None` until mapping is complete.
     groups: Option<VecDeque<Range<usize>>>,
-    /// The cleaned segment that is being written, for whoever gives the pass up.
+    /// The base offset of the cleaned segment being written, so that [`CleaningPass::abandon`] can remove it.
     writing: Option<Offset>,
     /// A segment was replaced, and the directory has not been flushed since.
     has_replaced: bool,
@@ -136,15 +136,15 @@ pub struct CleaningPass {
 pub(super) struct PassLog {
     pub directory: PathBuf,
     pub config: Arc<LogConfig>,
-    /// Without those that were cleaned: see [`CleaningPass::take_first_group`].
+    /// Cleaned segments are removed from this list: see [`CleaningPass::take_first_group`].
     pub segments: Vec<Arc<Segment>>,
-    /// Those with records below the last stable offset. Their markers may lie beyond it.
+    /// The aborted transactions with records below the last stable offset. Their markers may lie above it.
     pub aborted: Vec<AbortedTransaction>,
     pub producers: BTreeMap<ProducerId, LastRecord>,
     pub epochs: Arc<EpochCache>,
     pub truncations: Arc<AtomicU64>,
     pub truncations_seen: u64,
-    pub presence: Presence,
+    pub deletion_guard: DeletionGuard,
 }
 
 #[derive(Debug)]
@@ -153,7 +153,7 @@ enum Phase {
         cursor: Cursor,
         transactions: CleanedTransactions,
     },
-    /// The first of the groups that are left.
+    /// Cleans the first remaining group.
     Clean {
         cursor: Cursor,
         transactions: CleanedTransactions,
@@ -190,8 +190,8 @@ impl CleaningPass {
         pass
     }
 
-    /// Keeps tombstones and transaction markers from `replicated_offset` on, however old they are: there is a replica that has
-    /// not stored them, and would keep for ever what they delete or end.
+    /// Keeps tombstones and transaction markers from `replicated_offset` on, however old they are. Some replica has not
+    /// stored them yet. If it missed them, it would keep the deleted records or the open transaction forever.
     #[must_use]
     pub const fn keep_deletions_from(mut self, replicated_offset: Offset) -> Self {
         self.replicated_offset = replicated_offset;
@@ -203,35 +203,35 @@ impl CleaningPass {
         self.stats
     }
 
-    /// How many bytes may yet be written to the segment at hand, or to the next one, until its sources can be deleted.
+    /// An estimate of the bytes still to be written for the current group, before its sources can be deleted.
     #[must_use]
-    pub fn room_needed(&self) -> u64 {
+    pub fn free_space_needed(&self) -> u64 {
         let (Phase::Clean { cursor, .. }, Some(group)) = (&self.phase, self.first_group()) else { return 0 };
         let sources = &self.log.segments[cursor.segment..group.end];
         sources.iter().map(|segment| segment.size()).sum::<u64>().saturating_sub(cursor.position)
     }
 
-    /// Goes on. Blocks on the disk.
+    /// Performs the next step. Blocks on the disk.
     pub fn step(&mut self) -> Result<CleaningStep, CleaningError> {
         let before = self.stats.bytes_read + self.stats.bytes_written;
-        let presence = self.log.presence.clone();
-        let step = presence.hold(|| self.try_step()).ok_or(CleaningError::Deleted)?;
-        // What was read while the log was truncated proves nothing, be it bytes or an error.
+        let deletion_guard = self.log.deletion_guard.clone();
+        let step = deletion_guard.unless_deleted(|| self.try_step()).ok_or(CleaningError::Deleted)?;
+        // Discard the result, even an error, if the log was truncated during the step.
         if self.log.truncations.load(Ordering::Acquire) != self.log.truncations_seen {
             return Err(CleaningError::Truncated);
         }
         Ok(step?.unwrap_or(CleaningStep::Worked { bytes: self.stats.bytes_read + self.stats.bytes_written - before }))
     }
 
-    /// Ends a pass early, and removes what it has not put in place.
+    /// Ends a pass early, and removes its unfinished segment.
     pub fn abandon(self) -> Result<(), StorageError> {
         let Some(base_offset) = self.writing else { return Ok(()) };
-        self.log.presence.hold(|| remove_cleaned(&self.log.directory, base_offset)).unwrap_or(Ok(()))
+        self.log.deletion_guard.unless_deleted(|| remove_cleaned(&self.log.directory, base_offset)).unwrap_or(Ok(()))
     }
 
     fn try_step(&mut self) -> Result<Option<CleaningStep>, CleaningError> {
         if std::mem::take(&mut self.has_replaced) {
-            // Until here, a crash leaves the files under their names of the swap, and recovery finishes it.
+            // Until this sync, a crash can restore the `.swap` names, and recovery completes the swap.
             fs::sync_dir(&self.log.directory).at(&self.log.directory)?;
         }
         match std::mem::replace(&mut self.phase, Phase::Done) {
@@ -264,7 +264,7 @@ impl CleaningPass {
             index_bytes: u64::from(self.log.config.segment_index_bytes),
         };
         let mut groups: VecDeque<_> = group_segments(&sizes, end_offset, limits).into();
-        // Without a batch there is nothing to tell by which segments the cleaned one replaces.
+        // Skip groups without batches: recovery identifies the sources of a cleaned segment by its last batch.
         groups.retain(|group| sizes[group.clone()].iter().any(|segment| segment.bytes > 0));
         self.groups = Some(groups);
         self.clean_first_group(self.transactions_from(self.log.segments[0].base_offset))
@@ -283,7 +283,7 @@ impl CleaningPass {
         CleanedTransactions::new(&self.log.aborted, offset)
     }
 
-    /// How many segments begin below the offset. Never the active one, where cleaning does not get.
+    /// The number of segments that begin below the offset, excluding the active segment, which is never cleaned.
     fn segments_below(&self, offset: Offset) -> usize {
         let below = self.log.segments.partition_point(|segment| segment.base_offset < offset);
         below.min(self.log.segments.len() - 1)
@@ -333,11 +333,11 @@ impl CleaningPass {
         Ok(None)
     }
 
-    /// The bytes that a batch is replaced by; `None` if it goes.
+    /// The cleaned batch, or `None` if the batch is removed.
     fn clean_batch(&self, batch: &ReadBatch, context: BatchContext) -> Result<Option<Bytes>, CleaningError> {
         let header = &batch.header;
         if header.base_offset >= self.mapped_end {
-            // It shares a segment with what was mapped.
+            // The batch is past the mapped section, in a segment that is only partly mapped.
             return Ok(Some(batch.bytes.clone()));
         }
         let fate = batch_fate(header, context, &self.log.producers);
@@ -369,8 +369,8 @@ impl CleaningPass {
         })
     }
 
-    /// The segments that were cleaned last, which the pass has done with. Their files are deleted when they are replaced, and
-    /// take room for as long as somebody has them open: a pass that held them all would need as much again as the log has.
+    /// Removes the group just cleaned from the snapshot, and returns its segments. A deleted file takes up space while
+    /// it is open, so a pass that held all its sources would need free space for a second copy of the log.
     fn take_first_group(&mut self) -> Vec<Arc<Segment>> {
         let groups = self.groups.as_mut().expect("everything is mapped");
         let group = groups.pop_front().expect("a group was cleaned");
@@ -390,7 +390,7 @@ impl CleaningPass {
         let after = output.segment.size();
         self.stats.bytes_before += before;
         self.stats.bytes_after += after;
-        // From here on the files are removed here, or belong to whoever puts them in place.
+        // From here on, this function or `Log::replace_segments` is responsible for the cleaned files.
         self.writing = None;
         if sources.len() == 1 && !output.is_changed {
             remove_cleaned(&self.log.directory, output.segment.base_offset)?;

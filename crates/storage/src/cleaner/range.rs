@@ -1,13 +1,13 @@
-//! Which part of a compacted log may be cleaned now, and which log needs it most. Values in, values out.
+//! Decides which part of a compacted log may be cleaned, and which log to clean next. Performs no I/O.
 
 use vltava_types::{Offset, TimestampMs};
 
-/// A compacted log at one moment, as far as the decision needs it.
+/// The state of a compacted log that these decisions depend on.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogFacts {
     pub log_start_offset: Offset,
     pub log_end_offset: Offset,
-    /// Nothing from here on is cleaned: it may not be committed, or belong to a transaction under way.
+    /// Nothing from here on is cleaned: it may be uncommitted, or belong to an open transaction.
     pub last_stable_offset: Offset,
     /// Oldest first, never empty; the last one is the active segment.
     pub segments: Vec<SegmentFacts>,
@@ -24,16 +24,16 @@ pub struct SegmentFacts {
     pub base_offset: Offset,
     pub size_bytes: u64,
     pub largest_timestamp: TimestampMs,
-    /// Of its first batch; `None` for an empty segment, and where `max.compaction.lag.ms` has no need of it.
+    /// The timestamp of its first batch. `None` if the segment is empty, or `max.compaction.lag.ms` does not need it.
     pub first_timestamp: Option<TimestampMs>,
 }
 
-/// What may be cleaned of a log.
+/// The part of a log that may be cleaned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanableRange {
     /// Everything below was cleaned before.
     pub first_dirty_offset: Offset,
-    /// Where the first segment begins that must not be touched.
+    /// The base offset of the first segment that must not be cleaned.
     pub end_offset: Offset,
     /// Bytes of the segments below the first dirty offset.
     pub clean_bytes: u64,
@@ -41,12 +41,12 @@ pub struct CleanableRange {
     pub dirty_bytes: u64,
     /// A record in the range has waited for longer than `max.compaction.lag.ms`.
     pub is_overdue: bool,
-    /// The checkpoint lies outside of the log, so that it was passed over: all of the log counts as dirty.
+    /// The checkpointed offset lies outside the log and was ignored, so the whole log counts as dirty.
     pub checkpoint_is_void: bool,
 }
 
 impl CleanableRange {
-    /// The share of what would be read that was never cleaned.
+    /// The dirty bytes as a fraction of all bytes that a pass would read.
     #[must_use]
     pub fn dirty_ratio(&self) -> f64 {
         let total = self.clean_bytes + self.dirty_bytes;
@@ -60,10 +60,10 @@ impl CleanableRange {
     }
 }
 
-/// The cleanable range, as Kafka's `LogCleanerManager.cleanableOffsets` has it. `cleaned_up_to` is from the checkpoint.
+/// The cleanable range, as in Kafka's `LogCleanerManager.cleanableOffsets`. `cleaned_up_to` comes from the checkpoint.
 ///
-/// Cleaning ends before the active segment, before the segment that holds the last stable offset, and before the first
-/// dirty segment with a record younger than `min.compaction.lag.ms`.
+/// The range ends before the active segment, before the segment that holds the last stable offset, and before the first
+/// dirty segment with a record newer than `min.compaction.lag.ms`.
 #[must_use]
 pub fn cleanable_range(log: &LogFacts, cleaned_up_to: Option<Offset>, now: TimestampMs) -> CleanableRange {
     let checkpoint_is_void =
@@ -75,15 +75,15 @@ pub fn cleanable_range(log: &LogFacts, cleaned_up_to: Option<Offset>, now: Times
     let segment_of = |offset: Offset| sealed.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);
     let dirty = sealed.get(segment_of(first_dirty_offset)..).unwrap_or_default();
     let lags = |segment: &&SegmentFacts| {
-        let youngest_cleanable = now.value().saturating_sub(log.min_compaction_lag_ms);
-        log.min_compaction_lag_ms > 0 && segment.largest_timestamp.value() > youngest_cleanable
+        let newest_cleanable = now.value().saturating_sub(log.min_compaction_lag_ms);
+        log.min_compaction_lag_ms > 0 && segment.largest_timestamp.value() > newest_cleanable
     };
     let limit = [Some(log.last_stable_offset), Some(active.base_offset)]
         .into_iter()
         .chain([dirty.iter().find(lags).map(|segment| segment.base_offset)])
         .flatten()
         .min()
-        .expect("there are two limits at least")
+        .expect("there are at least two limits")
         .max(first_dirty_offset);
     let end_offset = match sealed.get(segment_of(limit)) {
         Some(segment) if limit < active.base_offset => segment.base_offset,
@@ -108,14 +108,14 @@ pub fn cleanable_range(log: &LogFacts, cleaned_up_to: Option<Offset>, now: Times
         } else if segment.base_offset < end_offset {
             range.dirty_bytes += segment.size_bytes;
         }
-        // As in Kafka, also what may not be cleaned yet counts as waiting.
+        // As in Kafka, a segment can be overdue even if it is not cleanable yet.
         let first_timestamp = segment.first_timestamp.map_or(-1, TimestampMs::value);
         range.is_overdue |= next > first_dirty_offset && first_timestamp > 0 && first_timestamp < overdue_before;
     }
     range
 }
 
-/// The log to clean next: among those that are due, the one with the largest dirty ratio; the first of equals.
+/// The log to clean next: of those that are due, the one with the largest dirty ratio. The first one wins a tie.
 pub fn dirtiest<T>(candidates: impl IntoIterator<Item = (T, CleanableRange, f64)>) -> Option<(T, CleanableRange)> {
     let due = candidates.into_iter().filter(|(_, range, min_ratio)| range.is_due(*min_ratio));
     let best = due.reduce(|best, next| if next.1.dirty_ratio() > best.1.dirty_ratio() { next } else { best });
@@ -163,7 +163,7 @@ mod tests {
 
     fn check(log: &LogFacts, cleaned_up_to: Option<i64>, expected: Expect) {
         let range = cleanable_range(log, cleaned_up_to.map(Offset), NOW);
-        let mut told = format!(
+        let mut text = format!(
             "[{}, {}) clean {} dirty {} ratio {:.2}",
             range.first_dirty_offset,
             range.end_offset,
@@ -172,12 +172,12 @@ mod tests {
             range.dirty_ratio()
         );
         if range.is_due(log.min_cleanable_dirty_ratio) {
-            told.push_str(" due");
+            text.push_str(" due");
         }
         if range.checkpoint_is_void {
-            told.push_str(", checkpoint void");
+            text.push_str(", checkpoint ignored");
         }
-        expected.assert_eq(&told);
+        expected.assert_eq(&text);
     }
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cleaned_counts_against_cleaning_again() {
+    fn clean_bytes_lower_the_dirty_ratio() {
         check(&log(FOUR), Some(10), expect!["[10, 30) clean 40 dirty 50 ratio 0.56 due"]);
         check(&log(FOUR), Some(20), expect!["[20, 30) clean 70 dirty 20 ratio 0.22"]);
         check(&log(FOUR), Some(30), expect!["[30, 30) clean 90 dirty 0 ratio 0.00"]);
@@ -215,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn young_records_wait_for_the_minimum_lag() {
+    fn recent_records_wait_for_the_minimum_lag() {
         let log = |lag| LogFacts { min_compaction_lag_ms: lag, ..log(FOUR) };
         check(&log(96_000), None, expect!["[0, 30) clean 0 dirty 90 ratio 1.00 due"]);
         check(&log(96_001), None, expect!["[0, 20) clean 0 dirty 70 ratio 1.00 due"]);
         check(&log(99_000), None, expect!["[0, 0) clean 0 dirty 0 ratio 0.00"]);
         check(&log(i64::MAX), None, expect!["[0, 0) clean 0 dirty 0 ratio 0.00"]);
-        // What was cleaned before may be read again.
+        // The lag does not apply to segments that are already clean.
         check(&log(99_000), Some(10), expect!["[10, 10) clean 40 dirty 0 ratio 0.00"]);
     }
 
@@ -234,11 +234,11 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_outside_of_the_log_is_passed_over() {
+    fn checkpoint_outside_the_log_is_ignored() {
         let started = LogFacts { log_start_offset: Offset(12), ..log(FOUR) };
-        check(&started, Some(5), expect!["[12, 30) clean 40 dirty 50 ratio 0.56 due, checkpoint void"]);
-        let cut = LogFacts { log_end_offset: Offset(35), ..log(FOUR) };
-        check(&cut, Some(36), expect!["[0, 30) clean 0 dirty 90 ratio 1.00 due, checkpoint void"]);
+        check(&started, Some(5), expect!["[12, 30) clean 40 dirty 50 ratio 0.56 due, checkpoint ignored"]);
+        let truncated = LogFacts { log_end_offset: Offset(35), ..log(FOUR) };
+        check(&truncated, Some(36), expect!["[0, 30) clean 0 dirty 90 ratio 1.00 due, checkpoint ignored"]);
     }
 
     #[test]
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dirtiest_log_that_is_due_goes_first() {
+    fn dirtiest_due_log_is_chosen() {
         let candidate = |name, cleaned_up_to, min_ratio| {
             (name, cleanable_range(&log(FOUR), Some(Offset(cleaned_up_to)), NOW), min_ratio)
         };

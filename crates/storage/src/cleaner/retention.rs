@@ -1,4 +1,4 @@
-//! What becomes of each batch and record of a compacted log. Values in, values out.
+//! Decides which batches and records of a compacted log are retained. Performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,37 +6,38 @@ use vltava_protocol::batch::BatchHeader;
 use vltava_replication::LastRecord;
 use vltava_types::{Offset, ProducerId, TimestampMs, mutation};
 
-/// What becomes of a batch's records.
+/// What to do with a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordsFate {
-    /// Those that are still the latest of their key stay: see [`is_retained`].
+    /// Keep the records that are the latest of their key: see [`is_retained`].
     ByKey,
-    /// A marker stays as it is.
+    /// Keep a marker unchanged.
     KeepAll,
-    /// Aborted data, or a marker that has done its work.
+    /// Remove aborted data, or a marker that is no longer needed.
     DropAll,
 }
 
-/// What becomes of a batch.
+/// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchFate {
     pub records: RecordsFate,
-    /// Whether the batch stays without records when none is left.
+    /// Whether to keep the batch as an empty batch if all its records are removed.
     pub stays_empty: bool,
     /// A marker without data gets a delete horizon (KIP-534), as a batch with tombstones does.
     pub needs_horizon: bool,
 }
 
-/// Where a batch stands.
+/// The facts about a batch that its header does not contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchContext {
-    /// Aborted data, or a marker without data left: what [`super::CleanedTransactions`] says.
+    /// Aborted data, or a marker without data left, according to [`super::transactions::CleanedTransactions`].
     pub is_discardable: bool,
-    /// It stays, if need be without records, because it is the last one
-    /// - of the segments that are made into one: recovery tells by it which segments the new one replaces, and a reader that
-    ///   it gets there (Kafka keeps the last batch of a pass so);
-    /// - or of its leader epoch: a replica that fetches the log later learns by it that there was such an epoch, and where it
-    ///   ended. As a leader it would else have others cut off what they hold of it (trap 1).
+    /// The batch is kept, empty if necessary, because it is the last one:
+    /// - of a group of segments. Recovery uses it to find the segments that the cleaned one replaces, and readers use
+    ///   it to advance to the end of the group. Kafka keeps the last batch of a pass in the same way.
+    /// - or of its leader epoch. A replica that fetches the log later learns from it that the epoch existed, and where
+    ///   it ended. Otherwise that replica, once elected, would make its followers truncate their records of that epoch
+    ///   (KIP-101).
     pub is_last: bool,
     /// Every replica has stored it.
     pub is_replicated: bool,
@@ -44,8 +45,8 @@ pub struct BatchContext {
 }
 
 impl BatchContext {
-    /// Whether nobody needs the batch's tombstones, or its marker, any more: each reader had `delete.retention.ms` to see them,
-    /// and no replica can miss them.
+    /// Whether the batch's tombstones or marker may be removed: consumers have had `delete.retention.ms` to read them,
+    /// and every replica has stored them.
     #[must_use]
     pub fn is_past_horizon(&self, batch: &BatchHeader) -> bool {
         let is_over = |horizon| horizon <= self.now || mutation::is_off("tombstone-time");
@@ -53,8 +54,8 @@ impl BatchContext {
     }
 }
 
-/// Decides on a batch before its records are looked at. `producers` are the last records of the producers that are
-/// still known: sequence numbers and epochs are read back from the batches that hold them (KIP-98).
+/// Decides what to do with a batch, from its header alone. `producers` holds the last record of each known producer.
+/// Those batches are kept, because sequence numbers and producer epochs are rebuilt from them (KIP-98).
 #[must_use]
 pub fn batch_fate(
     batch: &BatchHeader,
@@ -70,7 +71,7 @@ pub fn batch_fate(
     };
     let is_last_of_producer = producers.get(&batch.producer_id).is_some_and(|last| match last.last_data_offset {
         Some(offset) => batch.last_offset() == offset,
-        // Only a marker was written under the present epoch, which fences older ones.
+        // The producer has written only a marker in its current epoch. That marker fences older epochs.
         None => batch.is_control() && batch.producer_epoch == last.producer_epoch,
     });
     BatchFate {
@@ -80,33 +81,34 @@ pub fn batch_fate(
     }
 }
 
-/// A record, as far as the decision needs it.
+/// The properties of a record that [`is_retained`] depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFacts {
     pub offset: Offset,
     pub has_key: bool,
     /// False for a tombstone.
     pub has_value: bool,
-    /// The latest offset of its key in the dirty part, as far as that was mapped.
+    /// The latest offset of its key in the mapped section.
     pub latest_of_key: Option<Offset>,
 }
 
-/// Whether a record stays. `mapped_end` is where the mapped part of the log ends; `is_past_horizon` is said of its batch.
+/// Whether a record is retained. `mapped_end` is the end of the mapped section. `is_past_horizon` refers to the
+/// record's batch.
 #[must_use]
 pub fn is_retained(record: &RecordFacts, mapped_end: Offset, is_past_horizon: bool) -> bool {
     if record.offset >= mapped_end {
         return true;
     }
     if !record.has_key {
-        // Written before the topic was compacted: there is nothing that it could be the latest of.
+        // A record without a key was written before the topic became compacted.
         return false;
     }
     let is_latest = record.latest_of_key.is_none_or(|latest| latest <= record.offset);
     is_latest && (record.has_value || !is_past_horizon)
 }
 
-/// The delete horizon that a batch gets when it is written again: its tombstones, or its marker, may go once
-/// `delete.retention.ms` has passed since their first cleaning. `None` if it needs none or has one.
+/// The delete horizon to set on a rewritten batch. Its tombstones or marker may be removed `delete.retention.ms` after
+/// their first cleaning. `None` if the batch needs no horizon, or already has one.
 #[must_use]
 pub fn new_delete_horizon(
     batch: &BatchHeader,
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn data_stays_by_key_unless_it_was_aborted() {
+    fn data_is_retained_by_key_unless_aborted() {
         assert_eq!(fate_of(None, None, PLAIN), RecordsFate::ByKey);
         assert_eq!(fate_of(None, None, BatchContext { is_discardable: true, ..PLAIN }), RecordsFate::DropAll);
     }
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_horizon_passes_when_its_time_has_come_and_every_replica_has_the_batch() {
+    fn horizon_passes_only_after_its_time_and_full_replication() {
         let is_past =
             |horizon, is_replicated| BatchContext { is_replicated, ..PLAIN }.is_past_horizon(&batch(None, horizon));
         assert!(!is_past(None, true));
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_batch_that_a_producer_is_known_by_stays() {
+    fn last_batch_of_a_known_producer_is_kept() {
         let stays = |kind, last: Option<LastRecord>, context| {
             let producers = last.map(|last| (ProducerId(7), last)).into_iter().collect();
             batch_fate(&batch(kind, None), context, &producers).stays_empty
@@ -223,7 +225,7 @@ mod tests {
         assert!(stays(None, last(Some(20), 3), PLAIN));
         assert!(!stays(None, last(Some(21), 3), PLAIN), "a later batch has the sequence");
         assert!(!stays(None, last(None, 3), PLAIN), "the marker has the epoch");
-        assert!(!stays(None, None, PLAIN), "the producer is forgotten");
+        assert!(!stays(None, None, PLAIN), "the producer has expired");
         assert!(stays(Some(ControlKind::Abort), last(None, 3), PLAIN));
         assert!(!stays(Some(ControlKind::Abort), last(None, 4), PLAIN), "another marker has the epoch");
         assert!(stays(None, None, BatchContext { is_last: true, ..PLAIN }));
@@ -235,9 +237,9 @@ mod tests {
             let record = RecordFacts { offset: Offset(20), has_key, has_value, latest_of_key: latest.map(Offset) };
             is_retained(&record, Offset(100), is_past_horizon)
         };
-        assert!(is_retained(true, true, None, false), "the key is not in the dirty part");
+        assert!(is_retained(true, true, None, false), "the key is not in the dirty section");
         assert!(is_retained(true, true, Some(20), true));
-        assert!(is_retained(true, true, Some(19), false), "what was mapped last was below");
+        assert!(is_retained(true, true, Some(19), false), "the latest mapped offset is lower");
         assert!(!is_retained(true, true, Some(21), false));
         assert!(!is_retained(false, true, None, false));
         // Tombstones.
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_mapped_stays_whatever_it_is() {
+    fn records_past_the_mapped_section_are_always_retained() {
         let record = RecordFacts { offset: Offset(20), has_key: false, has_value: false, latest_of_key: None };
         assert!(is_retained(&record, Offset(20), true));
         assert!(!is_retained(&record, Offset(21), true));

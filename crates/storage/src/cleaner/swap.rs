@@ -1,15 +1,22 @@
-//! Putting a cleaned segment in the place of its sources, so that a crash at any point leaves all of the old or all of
-//! the new.
+//! Replaces a run of segments (the sources) with their cleaned segment. After a crash at any point, recovery ends with
+//! either all the sources or the cleaned segment.
 //!
-//! 1. The pass has written `<base>.log.cleaned` (and indexes) and flushed them. A crash: they are removed.
-//! 2. They are renamed to `.swap`, and the directory is flushed. `<base>.log.swap` on disk is the decision: from here on,
-//!    recovery goes forward.
-//! 3. The sources are renamed to `.deleted`, and the directory is flushed, so that never a source stands beside the
-//!    segment that replaces it.
-//! 4. The `.swap` files get their final names. The directory is flushed later; until then recovery may do this again.
+//! 1. The pass has written and synced `<base>.log.cleaned` and its indexes. After a crash, recovery removes `.cleaned`
+//!    files.
+//! 2. Cancel the journal entries of the sources, so that a replay cannot write old bytes into the new segment. Rewrite
+//!    the transaction indexes, and delete the producer snapshots that depend on a dropped marker. These changes are
+//!    also valid for the sources.
+//! 3. Rename the files to `.swap`, the log file last, and sync the directory. **A durable `<base>.log.swap` commits the
+//!    swap.** Without that file, recovery discards `.swap` indexes and keeps the sources. With it, recovery completes
+//!    the swap.
+//! 4. Rename the sources to `.deleted`, and sync the directory. The sync precedes step 5 because a source must not
+//!    reappear beside the new segment once the `.swap` file is gone.
+//! 5. Rename the `.swap` files to their final names. The directory is synced later. A crash before that makes recovery
+//!    complete the swap again.
 //!
-//! Which sources recovery removes, the new segment tells by itself: those that begin within its offsets. The last batch
-//! of the last source stays for that, if need be without records, so that the range always covers all of them.
+//! Recovery needs no list of the sources: it removes every segment whose base offset lies within the offsets of the
+//! `.swap` file. The pass always keeps the last batch of the last source, empty if necessary, so that this range covers
+//! them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,24 +34,26 @@ use crate::segment::{
 use crate::transaction_index::entries_of;
 use crate::{AbortedTransaction, Log, StorageError};
 
-/// The files of a segment; the log last, since its name decides.
+/// The files of a segment. The log file comes last, because its rename commits the swap.
 const SUFFIXES: [&str; 3] = [TIME_INDEX_SUFFIX, OFFSET_INDEX_SUFFIX, LOG_SUFFIX];
 
-/// A segment that was written and flushed as `.cleaned`, and what it replaces.
+/// A segment that was written and flushed as `.cleaned`, with the segments that it replaces.
 #[derive(Debug)]
 pub struct CleanedSegment {
-    /// Neighbours, oldest first.
+    /// Adjacent segments, oldest first.
     pub(super) sources: Vec<Arc<Segment>>,
-    /// Its transaction index.
+    /// The entries of its transaction index.
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) drops_marker: bool,
     pub(super) truncations_seen: u64,
 }
 
 impl Log {
-    /// Puts a cleaned segment in the place of its sources. Readers that began before go on with the old ones, whose files
-    /// stay for `file.delete.delay.ms`. Returns false, and removes the cleaned files, if the log was truncated meanwhile, has
-    /// lost one of the sources to retention, or is being copied.
+    /// Replaces the sources with the cleaned segment. Existing readers keep using the sources, whose files remain for
+    /// `file.delete.delay.ms`.
+    ///
+    /// Returns false, and removes the cleaned files, if the log was truncated during the pass, retention has deleted a
+    /// source, or the log is being moved.
     pub fn replace_segments(&mut self, cleaned: &CleanedSegment, now: TimestampMs) -> Result<bool, StorageError> {
         let base_offset = cleaned.sources[0].base_offset;
         let Some(first) = self.position_of(cleaned) else {
@@ -56,16 +65,16 @@ impl Log {
             .release(cleaned.sources[cleaned.sources.len() - 1].base_offset)
             .and_then(|()| self.index_transactions_of(cleaned))
             .and_then(|()| self.delete_stale_snapshots(cleaned, first, now));
-        // Readers go on with the sources, of which there may be many. From the renaming on there is no way back.
+        // Open the sources for existing readers before the rename. There may be many, and the rename cannot be undone.
         let rename = |()| {
-            // The sources may have taken the last descriptors, and the new segment needs some.
+            // The sources may have used up the file descriptors. Check that enough are left for the new segment.
             let spare: Result<Vec<_>, _> = SUFFIXES.iter().map(|_| fs::Directory::open(&self.directory)).collect();
             let _spare = spare.at(&self.directory)?;
             rename_all(&self.directory, base_offset, CLEANED_SUFFIX, Some(SWAP_SUFFIX))
         };
         if let Err(error) = indexed.and_then(|()| Segment::keep_all_open(&cleaned.sources)).and_then(rename) {
             if error.is_full() {
-                // The log comes last, so that nothing is decided: what there is counts for nothing.
+                // The log file is renamed last, so the swap is not committed and its files can be discarded.
                 for suffix in [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
                     remove_if_present(&named(&self.directory, base_offset, suffix, SWAP_SUFFIX))?;
                 }
@@ -73,7 +82,7 @@ impl Log {
             }
             return Err(error);
         }
-        self.swap(cleaned, first, now).map_err(StorageError::or_failed)?;
+        self.swap(cleaned, first, now).map_err(StorageError::into_disk_failure)?;
         Ok(true)
     }
 
@@ -88,8 +97,9 @@ impl Log {
         self.transaction_indexes.write(&self.directory, &entries)
     }
 
-    /// An earlier producer snapshot may have a transaction open whose marker is about to go: a replay from it would never
-    /// end that transaction. Durable on return.
+    /// Deletes the producer snapshots below the end of the cleaned segment if it drops a transaction marker. Such a
+    /// snapshot may have that transaction open, and a replay from it would never end the transaction. Durable on
+    /// return.
     fn delete_stale_snapshots(
         &mut self,
         cleaned: &CleanedSegment,
@@ -106,7 +116,7 @@ impl Log {
         fs::sync_dir(&self.directory).at(&self.directory)
     }
 
-    /// Goes forward from the decision.
+    /// Commits the swap by syncing the `.swap` names, then performs steps 4 and 5.
     fn swap(&mut self, cleaned: &CleanedSegment, first: usize, now: TimestampMs) -> Result<(), StorageError> {
         let base_offset = cleaned.sources[0].base_offset;
         let directory = self.directory.clone();
@@ -132,7 +142,8 @@ impl Log {
         Ok(())
     }
 
-    /// Where the sources stand in the log, if they all still do and none of them is the active segment.
+    /// The index of the first source in the log. `None` if the swap is no longer valid, or a source is the active
+    /// segment.
     fn position_of(&self, cleaned: &CleanedSegment) -> Option<usize> {
         if self.truncation_count() != cleaned.truncations_seen || self.is_being_copied() {
             return None;
@@ -144,16 +155,16 @@ impl Log {
     }
 }
 
-/// Removes what a pass has written and not put in place.
+/// Removes the `.cleaned` files of a segment that will not be swapped in.
 pub(super) fn remove_cleaned(directory: &Path, base_offset: Offset) -> Result<(), StorageError> {
     SUFFIXES.iter().try_for_each(|suffix| remove_if_present(&named(directory, base_offset, suffix, CLEANED_SUFFIX)))
 }
 
-/// Finishes what a crash has interrupted, before the log's segments are listed: replacements that were decided go
-/// forward, others are forgotten. Returns how many segments were put in place.
+/// Completes the committed swaps that a crash interrupted, and discards the others. Recovery calls it before it lists
+/// the segments. Returns the number of completed swaps.
 pub(crate) fn finish_interrupted_swaps(directory: &Path) -> Result<usize, StorageError> {
     let mut segments = Vec::new();
-    let mut decided = Vec::new();
+    let mut committed = Vec::new();
     let mut leftovers = Vec::new();
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();
@@ -161,24 +172,24 @@ pub(crate) fn finish_interrupted_swaps(directory: &Path) -> Result<usize, Storag
         let Ok(base_offset) = stem.parse().map(Offset) else { continue };
         match suffix.rsplit_once('.') {
             None if suffix == LOG_SUFFIX => segments.push(base_offset),
-            Some((LOG_SUFFIX, SWAP_SUFFIX)) => decided.push(base_offset),
+            Some((LOG_SUFFIX, SWAP_SUFFIX)) => committed.push(base_offset),
             Some((_, SWAP_SUFFIX)) => leftovers.push((base_offset, path)),
             Some((_, CLEANED_SUFFIX)) => remove_if_present(&path)?,
             _ => {}
         }
     }
     segments.sort_unstable();
-    decided.sort_unstable();
-    for base_offset in &decided {
+    committed.sort_unstable();
+    for base_offset in &committed {
         finish(directory, *base_offset, &segments)?;
     }
     for (base_offset, path) in leftovers {
-        if !decided.contains(&base_offset) {
-            // The index of a segment that is in place already; it is built anew.
+        if !committed.contains(&base_offset) {
+            // The swap was not committed, or its log file is already in place. Recovery rebuilds a missing index.
             remove_if_present(&path)?;
         }
     }
-    Ok(decided.len())
+    Ok(committed.len())
 }
 
 fn finish(directory: &Path, base_offset: Offset, segments: &[Offset]) -> Result<(), StorageError> {
@@ -189,7 +200,8 @@ fn finish(directory: &Path, base_offset: Offset, segments: &[Offset]) -> Result<
             remove_if_present(&file_path(directory, *replaced, suffix))?;
         }
     }
-    // An index may be the old one or the new: neither is worth finding out.
+    // An index under the final name may belong to either segment. Recovery rebuilds it, which is simpler than finding
+    // out.
     for suffix in [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
         remove_if_present(&file_path(directory, base_offset, suffix))?;
     }
@@ -207,7 +219,7 @@ fn end_of(path: &Path) -> Result<Offset, StorageError> {
     while let Some(batch) = scan.next()? {
         end_offset = Some(batch.header.next_offset());
     }
-    end_offset.ok_or_else(|| StorageError::corrupt(path, 0, "a cleaned segment has a batch at least"))
+    end_offset.ok_or_else(|| StorageError::corrupt(path, 0, "the cleaned segment has no batch"))
 }
 
 fn rename_all(directory: &Path, base_offset: Offset, from: &str, to: Option<&str>) -> Result<(), StorageError> {
@@ -218,9 +230,9 @@ fn rename_all(directory: &Path, base_offset: Offset, from: &str, to: Option<&str
             None => file_path(directory, base_offset, suffix),
         };
         match fs::rename(&from, &to) {
-            // An interrupted swap may have only some of the indexes left.
+            // An interrupted swap may have renamed some of the indexes already.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && suffix != LOG_SUFFIX => {}
-            renamed => renamed.unless_full(&from)?,
+            renamed => renamed.at_or_full(&from)?,
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use super::{Flushable, address_of};
 /// A log whose files are to be synced.
 pub(super) struct Request {
     pub log: Arc<dyn Flushable>,
-    /// Whether the log goes back to the journal if a commit suffices by the time its turn comes.
+    /// Whether the log may use the journal instead, if a commit suffices when the request is started.
     pub may_use_journal: bool,
 }
 

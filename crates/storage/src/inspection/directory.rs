@@ -1,11 +1,11 @@
-//! A log directory: whose it is, how it was left, and whether its checkpoints fit its logs.
+//! Inspects a log directory: its identity, how it was shut down, and whether its checkpoints match its logs.
 
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
 use vltava_types::Offset;
 
-use super::{Depth, Inspection, Known, partition};
+use super::{CheckpointedState, Depth, Inspection, partition};
 use crate::error::AtPath;
 use crate::journal::JournalContents;
 use crate::log_dir::{
@@ -14,7 +14,7 @@ use crate::log_dir::{
 };
 use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
-/// The checkpoint files of a log directory, and how it was left.
+/// The checkpoints, the journal and the clean-shutdown marker of a log directory.
 pub(super) struct Checkpoints {
     recovery_points: Option<OffsetCheckpoint>,
     high_watermarks: Option<OffsetCheckpoint>,
@@ -31,7 +31,7 @@ impl Checkpoints {
             Err(StorageError::Corrupt { path, reason, .. }) => {
                 let what = format!("the checkpoint cannot be read: {reason}");
                 if is_needed {
-                    inspection.damage(&path, what)
+                    inspection.corruption(&path, what)
                 } else {
                     inspection.note(&path, what)
                 }
@@ -51,7 +51,7 @@ impl Checkpoints {
                     true
                 }
                 None => {
-                    inspection.note(&path, "the marker of a clean shutdown cannot be read, and counts as none");
+                    inspection.note(&path, "the clean-shutdown marker cannot be read; the shutdown counts as unclean");
                     false
                 }
             },
@@ -62,17 +62,17 @@ impl Checkpoints {
             Err(error) => return Err(error).at(&path),
         };
         let journal = JournalContents::read(log_dir)?;
-        for path in &journal.damaged_files {
+        for path in &journal.corrupt_files {
             inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
         }
         Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown, journal })
     }
 
-    pub fn known(&self, partition: &PartitionName) -> Result<Known, StorageError> {
+    pub fn state(&self, partition: &PartitionName) -> Result<CheckpointedState, StorageError> {
         let offset = |checkpoint: &Option<OffsetCheckpoint>| checkpoint.as_ref()?.get(partition);
         let recovery_point = offset(&self.recovery_points).unwrap_or_default();
         let journaled = self.journal.missing_from_segments(&partition.to_string())?;
-        Ok(Known {
+        Ok(CheckpointedState {
             recovery_point: journaled.as_ref().map_or(recovery_point, |offsets| offsets.start.min(recovery_point)),
             journaled_end: journaled.map(|offsets| offsets.end),
             log_start_offset: offset(&self.log_starts).unwrap_or_default(),
@@ -84,20 +84,24 @@ impl Checkpoints {
 pub(super) fn inspect(log_dir: &Path, depth: Depth, inspection: &mut Inspection) -> Result<(), StorageError> {
     match read_meta_properties(log_dir) {
         Ok(Some(_)) => {}
-        Ok(None) => inspection.note(&log_dir.join("meta.properties"), "it is missing: this belongs to no node yet"),
-        Err(StorageError::Foreign { path, reason }) => inspection.damage(&path, format!("it cannot be read: {reason}")),
+        Ok(None) => inspection
+            .note(&log_dir.join("meta.properties"), "the file is missing: the directory belongs to no node yet"),
+        Err(StorageError::Foreign { path, reason }) => {
+            inspection.corruption(&path, format!("the file cannot be read: {reason}"))
+        }
         Err(error) => return Err(error),
     }
     let failed = log_dir.join(FAILED_FILE);
     if fs::metadata(&failed).is_ok() {
-        inspection.damage(&failed, "a write or flush has failed here; what is in memory may not be on the disk");
+        inspection
+            .corruption(&failed, "a write or flush failed in this directory; the page cache may differ from the disk");
     }
     let checkpoints = Checkpoints::read(log_dir, inspection)?;
     let mut found = vec![];
     for (name, path) in partitions(log_dir, inspection)? {
-        let known = checkpoints.known(&name)?;
-        let mut end_offset = partition::inspect(&path, known, depth, inspection)?;
-        if let Some(journaled_end) = known.journaled_end {
+        let state = checkpoints.state(&name)?;
+        let mut end_offset = partition::inspect(&path, state, depth, inspection)?;
+        if let Some(journaled_end) = state.journaled_end {
             let what =
                 format!("records below offset {journaled_end} are only in the journal; the next start restores them");
             inspection.note(&path, what);
@@ -116,10 +120,10 @@ pub(super) fn inspect(log_dir: &Path, depth: Depth, inspection: &mut Inspection)
     for (checkpoint, is_proof) in files {
         let Some(checkpoint) = checkpoint else { continue };
         for name in checkpoint.partitions().into_iter().filter(|name| !is_here(name)) {
-            let what = format!("it names {name}, whose directory is not here");
-            // A deletion has the files forget a partition: the directory went otherwise.
+            let what = format!("the checkpoint lists {name}, but its directory is missing");
+            // Deleting a log removes it from the checkpoints, so the broker did not delete this one.
             if is_proof {
-                inspection.damage(checkpoint.path(), what);
+                inspection.corruption(checkpoint.path(), what);
             } else {
                 inspection.note(checkpoint.path(), what);
             }
@@ -135,9 +139,13 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
         match Entry::at(&path)? {
             Entry::Log(name) | Entry::Unfinished(name) => found.push((name, path)),
             Entry::Deleted => inspection.note(&path, "deleted; the next start removes it"),
-            Entry::Stray => inspection.note(&path, "set aside because it could not be opened; nobody uses it"),
-            Entry::Future(_) => inspection.note(&path, "on its way from another directory; the next start begins anew"),
-            Entry::Empty | Entry::Foreign => inspection.note(&path, "not a partition's directory; left alone"),
+            Entry::Stray => inspection
+                .note(&path, "a log that was set aside because it could not be opened; the broker does not use it"),
+            Entry::Future(_) => inspection
+                .note(&path, "an unfinished copy from another log directory; the next start restarts the move"),
+            Entry::Empty | Entry::Foreign => {
+                inspection.note(&path, "not a partition's directory; the broker ignores it")
+            }
             Entry::MetadataLog | Entry::NoDirectory => {}
         }
     }
@@ -145,27 +153,24 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
     Ok(found)
 }
 
-/// What the checkpoints know was there must be there.
+/// Checks that the log reaches every checkpointed offset.
 fn check_offsets(checkpoints: &Checkpoints, name: &PartitionName, end_offset: Offset, inspection: &mut Inspection) {
     let lost = [
-        (&checkpoints.recovery_points, "was on disk"),
-        (&checkpoints.high_watermarks, "was committed"),
-        (&checkpoints.log_starts, "was passed by the log start"),
+        (&checkpoints.recovery_points, "the recovery point"),
+        (&checkpoints.high_watermarks, "the high watermark"),
+        (&checkpoints.log_starts, "the log start offset"),
     ];
     for (checkpoint, what) in lost {
         let Some(checkpoint) = checkpoint else { continue };
         if let Some(offset) = checkpoint.get(name).filter(|offset| *offset > end_offset) {
-            let what =
-                format!("{name} ends at offset {end_offset}, and everything below {offset} {what}: records are lost");
-            inspection.damage(checkpoint.path(), what);
+            let what = format!("{name} ends at offset {end_offset}, below {what} {offset}: records are lost");
+            inspection.corruption(checkpoint.path(), what);
         }
     }
     if let Some(checkpoint) = &checkpoints.cleaned
         && let Some(offset) = checkpoint.get(name).filter(|offset| *offset > end_offset)
     {
-        inspection.note(
-            checkpoint.path(),
-            format!("{name} ends at offset {end_offset}, below {offset}, up to where it was compacted"),
-        );
+        inspection
+            .note(checkpoint.path(), format!("{name} ends at offset {end_offset}, below the cleaner offset {offset}"));
     }
 }

@@ -1,4 +1,4 @@
-//! One segment: its batches, and whether its indexes agree with them.
+//! Inspects one segment: its batches, and whether its indexes agree with them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,7 +7,7 @@ use vltava_host::fs;
 use vltava_protocol::batch::BatchHeader;
 use vltava_types::{LeaderEpoch, Offset};
 
-use super::{Depth, Inspection, Known, SegmentSummary};
+use super::{CheckpointedState, Depth, Inspection, SegmentSummary};
 use crate::StorageError;
 use crate::error::AtPath;
 use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
@@ -15,19 +15,19 @@ use crate::lazy_file::LazyFile;
 use crate::scan::{Scan, ScannedBatch};
 use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 
-/// What a partition wants to know of its segment's batches.
+/// The results of a segment's inspection that the partition's checks need.
 pub(super) struct Walked {
     pub end_offset: Offset,
-    /// Whether there are bytes behind the last whole batch.
+    /// Whether there are bytes after the last whole batch.
     pub has_torn_tail: bool,
     /// Where each epoch begins, in order.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-/// A `.log` file by itself.
+/// Inspects a single `.log` file, without its neighbours.
 pub(super) fn inspect_alone(
     path: &Path,
-    known: Known,
+    state: CheckpointedState,
     depth: Depth,
     inspection: &mut Inspection,
 ) -> Result<(), StorageError> {
@@ -37,7 +37,7 @@ pub(super) fn inspect_alone(
             .map(Offset)
             .ok_or_else(|| StorageError::corrupt(path, 0, "a segment is named by its base offset and ends in .log"))?;
     let directory = path.parent().unwrap_or(Path::new("."));
-    inspect(directory, base_offset, None, known, depth, inspection).map(drop)
+    inspect(directory, base_offset, None, state, depth, inspection).map(drop)
 }
 
 /// `next_base_offset` is where the segment after it begins.
@@ -45,7 +45,7 @@ pub(super) fn inspect(
     directory: &Path,
     base_offset: Offset,
     next_base_offset: Option<Offset>,
-    known: Known,
+    state: CheckpointedState,
     depth: Depth,
     inspection: &mut Inspection,
 ) -> Result<Walked, StorageError> {
@@ -62,8 +62,8 @@ pub(super) fn inspect(
         records: 0,
         codecs: BTreeSet::new(),
     };
-    let is_covered = next_base_offset.is_some_and(|next| known.covers(next));
-    let mut indexes = Indexes::open(directory, base_offset, bytes, is_covered || known.clean_shutdown, inspection)?;
+    let is_covered = next_base_offset.is_some_and(|next| state.covers(next));
+    let mut indexes = Indexes::open(directory, base_offset, bytes, is_covered || state.clean_shutdown, inspection)?;
     let mut scan = Scan::new(&file, 0, bytes, Scan::LONG);
     loop {
         let batch = match scan.next() {
@@ -71,9 +71,9 @@ pub(super) fn inspect(
             Ok(None) => break,
             Err(StorageError::Corrupt { position, reason, .. }) => {
                 walked.has_torn_tail = true;
-                let severity = known.severity(next_base_offset.unwrap_or(walked.end_offset.plus(1)));
+                let severity = state.severity(next_base_offset.unwrap_or(walked.end_offset.plus(1)));
                 let what = format!(
-                    "after offset {} no whole batch follows at position {position}, where {} bytes are left ({reason})",
+                    "no whole batch follows offset {}: at position {position}, {} bytes remain ({reason})",
                     walked.end_offset.plus(-1),
                     bytes - position
                 );
@@ -83,13 +83,13 @@ pub(super) fn inspect(
             Err(error) => return Err(error),
         };
         let header = &batch.header;
-        let severity = known.severity(header.next_offset());
-        if let Some(what) = out_of_place(&batch, walked.end_offset, next_base_offset) {
+        let severity = state.severity(header.next_offset());
+        if let Some(what) = order_problem(&batch, walked.end_offset, next_base_offset) {
             inspection.find(severity, &path, what);
         }
         if depth == Depth::Everything && !scan.crc_is_valid(&batch)? {
             let what = format!(
-                "the batch of offsets {} to {} at position {} is not what its CRC says",
+                "the batch of offsets {} to {} at position {} does not match its CRC",
                 header.base_offset,
                 header.last_offset(),
                 batch.position
@@ -97,7 +97,7 @@ pub(super) fn inspect(
             inspection.find(severity, &path, what);
         }
         indexes.check(&batch)?;
-        note_epoch(&mut walked.epochs, header);
+        record_epoch(&mut walked.epochs, header);
         walked.end_offset = walked.end_offset.max(header.next_offset());
         summary.batches += 1;
         summary.records += u64::try_from(header.record_count).unwrap_or(0);
@@ -109,27 +109,29 @@ pub(super) fn inspect(
     Ok(walked)
 }
 
-fn out_of_place(batch: &ScannedBatch, end_offset: Offset, next_base_offset: Option<Offset>) -> Option<String> {
+fn order_problem(batch: &ScannedBatch, end_offset: Offset, next_base_offset: Option<Offset>) -> Option<String> {
     let header = &batch.header;
     let (base, position) = (header.base_offset, batch.position);
     if header.last_offset_delta < 0 || base < end_offset {
-        return Some(format!("the batch at position {position} begins at offset {base}, below {end_offset} before it"));
+        return Some(format!(
+            "the batch at position {position} begins at offset {base}, below the expected offset {end_offset}"
+        ));
     }
     let next = next_base_offset.filter(|next| header.next_offset() > *next)?;
     Some(format!(
-        "the batch at position {position} reaches to offset {}, into the next segment at {next}",
+        "the batch at position {position} ends at offset {}, inside the next segment, which begins at {next}",
         header.last_offset()
     ))
 }
 
-fn note_epoch(epochs: &mut Vec<(LeaderEpoch, Offset)>, header: &BatchHeader) {
+fn record_epoch(epochs: &mut Vec<(LeaderEpoch, Offset)>, header: &BatchHeader) {
     let epoch = header.partition_leader_epoch;
     if epoch > LeaderEpoch::NONE && epochs.last().is_none_or(|(last, _)| *last < epoch) {
         epochs.push((epoch, header.base_offset));
     }
 }
 
-/// Both indexes on a walk along the batches that they lead to. The first disagreement of each is told.
+/// Compares both indexes with the batches during a scan. Reports the first mismatch of each index.
 struct Indexes {
     offset_index: Option<OffsetIndex>,
     time_index: Option<TimeIndex>,
@@ -151,22 +153,22 @@ impl Indexes {
         is_covered: bool,
         inspection: &mut Inspection,
     ) -> Result<Self, StorageError> {
-        let mut path_if_there = |suffix, entry_bytes: u64| {
+        let mut path_if_exists = |suffix, entry_bytes: u64| {
             let path = file_path(directory, base_offset, suffix);
             match fs::metadata(&path) {
                 Ok(metadata) => {
                     if metadata.len() % entry_bytes != 0 {
-                        inspection.note(&path, "it ends with a part of an entry");
+                        inspection.note(&path, "the index ends with a partial entry");
                     }
                     Some(path)
                 }
                 Err(_) => {
-                    inspection.note(&path, "the index is missing, and will be built anew");
+                    inspection.note(&path, "the index is missing, and will be rebuilt");
                     None
                 }
             }
         };
-        let (offset_path, time_path) = (path_if_there(OFFSET_INDEX_SUFFIX, 8), path_if_there(TIME_INDEX_SUFFIX, 12));
+        let (offset_path, time_path) = (path_if_exists(OFFSET_INDEX_SUFFIX, 8), path_if_exists(TIME_INDEX_SUFFIX, 12));
         let base = base_offset.value();
         let offset_index = offset_path.map(|path| OffsetIndex::for_reading(path, base)).transpose()?;
         let time_index = time_path.map(|path| TimeIndex::for_reading(path, base)).transpose()?;
@@ -185,7 +187,7 @@ impl Indexes {
         if let Some(index) = &indexes.offset_index
             && !index.is_sane(segment_bytes)?
         {
-            indexes.offset_problem = Some("its entries do not increase, or lead out of the segment".to_owned());
+            indexes.offset_problem = Some("its entries do not increase, or point outside the segment".to_owned());
         }
         if let Some(index) = &indexes.time_index
             && !index.is_sane()?
@@ -203,13 +205,13 @@ impl Indexes {
         {
             if u64::from(entry.position) != batch.position || entry.offset != header.last_offset().value() {
                 self.offset_problem = Some(format!(
-                    "its entry for offset {} leads to position {}, where no batch ends with it",
+                    "its entry for offset {} points to position {}, but no batch there ends with that offset",
                     entry.offset, entry.position
                 ));
             }
             self.next_offset_entry += 1;
         }
-        // A batch without records keeps its timestamps, which count no more.
+        // An empty batch keeps its timestamps, but they belong to no record.
         if header.record_count > 0 {
             self.largest_timestamp = self.largest_timestamp.max(header.max_timestamp.value());
         }
@@ -219,7 +221,7 @@ impl Indexes {
         {
             if self.largest_timestamp > entry.timestamp {
                 self.time_problem = Some(format!(
-                    "it says that nothing up to offset {} is younger than {}, and {} is",
+                    "its largest timestamp up to offset {} is {}, but a batch has {}",
                     entry.offset, entry.timestamp, self.largest_timestamp
                 ));
             }
@@ -229,26 +231,25 @@ impl Indexes {
     }
 
     fn finish(mut self, has_torn_tail: bool, inspection: &mut Inspection) -> Result<(), StorageError> {
-        let leads_beyond = |entry: String| format!("its entry for {entry} lies beyond the last batch");
+        let past_the_end = |entry: String| format!("its entry for {entry} lies beyond the last batch");
         if self.offset_problem.is_none()
             && let Some(entry) = self.offset_entry()?
         {
-            self.offset_problem = Some(leads_beyond(format!("offset {}", entry.offset)));
+            self.offset_problem = Some(past_the_end(format!("offset {}", entry.offset)));
         }
         if self.time_problem.is_none()
             && let Some(entry) = self.time_entry()?
         {
-            self.time_problem = Some(leads_beyond(format!("timestamp {}", entry.timestamp)));
+            self.time_problem = Some(past_the_end(format!("timestamp {}", entry.timestamp)));
         }
         let problems = [(OFFSET_INDEX_SUFFIX, self.offset_problem), (TIME_INDEX_SUFFIX, self.time_problem)];
         for (suffix, problem) in problems {
             let Some(problem) = problem else { continue };
             let path = file_path(&self.directory, self.base_offset, suffix);
             if self.is_covered && !has_torn_tail {
-                inspection.damage(&path, format!("the index disagrees with its segment: {problem}"));
+                inspection.corruption(&path, format!("the index disagrees with its segment: {problem}"));
             } else {
-                inspection
-                    .note(&path, format!("the index disagrees with its segment and will be built anew: {problem}"));
+                inspection.note(&path, format!("the index disagrees with its segment and will be rebuilt: {problem}"));
             }
         }
         Ok(())

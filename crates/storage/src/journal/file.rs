@@ -1,5 +1,5 @@
-//! One of a journal's two files. It is filled with zeros in advance, so that a commit overwrites allocated blocks and its
-//! `fdatasync` writes no metadata.
+//! One of a journal's two files. It is filled with zeros in advance, so that a commit overwrites allocated blocks and
+//! its `fdatasync` writes no metadata.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -68,9 +68,9 @@ impl JournalFile {
         self.logs.lock().contains_key(log)
     }
 
-    /// Writes and syncs all appends, or none. A file that they do not fit is sealed.
+    /// Writes and syncs all appends, or none. Seals the file if they do not fit.
     pub fn commit(&self, appends: &[&JournalAppend], is_current: impl Fn() -> bool) -> Result<Commit, StorageError> {
-        // A sealed file's lock may be held for a recycling.
+        // Checked before taking the lock, which may be held for a long time while a sealed file is recycled.
         if !self.takes_commits() {
             return Ok(Commit::NoSpace);
         }
@@ -81,7 +81,8 @@ impl JournalFile {
             Vec::with_capacity(chunks.map(|chunk| chunk.bytes.len()).sum::<usize>() + 128 * appends.len());
         appends.iter().for_each(|append| format::put_append(&mut entries, writer.salt, append));
         {
-            // A release either finds the log in here, or has made the appends stale.
+            // Under this lock, a concurrent release has either made the appends stale already, or will find their log
+            // in `logs`.
             let mut logs = self.logs.lock();
             if !is_current() {
                 return Ok(Commit::Stale);
@@ -101,7 +102,7 @@ impl JournalFile {
             }
         }
         let written = writer.write_at(&entries, writer.position);
-        // After a failure too: some of the entries may be there, and a cancel entry must come after them.
+        // Advance after a failure too: some entries may have been written, and a cancel entry must come after them.
         writer.position += entries.len() as u64;
         match written {
             Ok(()) => writer.file.sync_data().map(|()| Commit::Durable),
@@ -114,7 +115,8 @@ impl JournalFile {
         }
     }
 
-    /// Syncs the log's segments and cancels its entries, if any is for a segment that begins at `last_base_offset` or earlier.
+    /// Syncs the log's segments and cancels its entries, if any is for a segment that begins at `last_base_offset` or
+    /// earlier.
     pub fn release(&self, log: &str, last_base_offset: Offset) -> Result<(), StorageError> {
         let segments = self.logs.lock().get(log).cloned().unwrap_or_default();
         if segments.range(..=last_base_offset).next().is_none() {
@@ -136,7 +138,7 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Returns whether the file has entries, and was sealed.
+    /// Seals the file if it has entries. Returns whether it has.
     pub fn seal_unless_empty(&self) -> bool {
         let writer = self.writer.lock();
         let has_entries = writer.as_ref().is_some_and(|writer| writer.position > FIRST_ENTRY_POSITION as u64);
@@ -144,7 +146,7 @@ impl JournalFile {
         has_entries
     }
 
-    /// Returns the segments that have live entries.
+    /// Seals the file, and returns the segments that have live entries.
     pub fn seal(&self) -> Vec<Arc<LazyFile>> {
         let _writer = self.writer.lock();
         self.is_sealed.store(true, Ordering::Release);
@@ -170,7 +172,7 @@ impl JournalFile {
         let mut writer = match self.empty()? {
             Some(writer) => writer,
             None if has_space_for(&SIZES[0]) => Writer::create(&self.path, log_dir).inspect_err(|_| {
-                // If it stays, it holds no entry, and the next start removes it.
+                // If the removal fails, the file holds no entry, and the next start removes it.
                 let _ = fs::remove_file(&self.path);
             })?,
             None => return Err(StorageError::Full { path: self.path.clone() }),
@@ -190,7 +192,8 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Invalidates all entries, durably, and takes the writer out: nobody needs it for a sealed file without entries.
+    /// Durably invalidates all entries, and takes the writer out of its lock. A sealed file without entries has no
+    /// other user.
     fn empty(&self) -> Result<Option<Writer>, StorageError> {
         let mut slot = self.writer.lock();
         if let Some(writer) = slot.as_mut() {
@@ -200,7 +203,7 @@ impl JournalFile {
         Ok(slot.take())
     }
 
-    /// The file must be sealed, and its segments synced.
+    /// Deletes the file. It must be sealed, and its segments synced.
     pub fn remove(&self) -> Result<(), StorageError> {
         let mut writer = self.writer.lock();
         if writer.is_some() {
@@ -225,7 +228,7 @@ impl Writer {
     }
 
     fn write_new_header(&mut self) -> Result<(), StorageError> {
-        // Never zero, which unused space is.
+        // Never zero, so that unused space does not match the salt.
         let salt = random::u64() | 1;
         self.write_at(&format::header(salt), 0)?;
         self.file.sync_data()?;
@@ -249,6 +252,6 @@ impl Writer {
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        self.file.handle()?.write_all_at(bytes, position).unless_full(self.file.path())
+        self.file.handle()?.write_all_at(bytes, position).at_or_full(self.file.path())
     }
 }

@@ -43,8 +43,8 @@ pub(super) struct Entry {
 pub(super) struct Decoded {
     /// By the name of the log's directory.
     pub entries: BTreeMap<String, Vec<Entry>>,
-    /// Something was unreadable. A torn commit cannot be told from corruption.
-    pub is_damaged: bool,
+    /// Part of the file was unreadable. A torn commit cannot be distinguished from corruption.
+    pub is_corrupt: bool,
 }
 
 pub(super) fn header(salt: u64) -> Vec<u8> {
@@ -90,13 +90,13 @@ fn put_entry(buffer: &mut Vec<u8>, salt: u64, kind: u8, log: &str, put_rest: imp
     buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
 }
 
-/// Reads on after damage: a later entry may cancel an earlier one.
+/// Decodes a file. Continues past an unreadable part, because a later entry may cancel an earlier one.
 pub(super) fn decode(file: &Bytes) -> Decoded {
     let mut decoded = Decoded::default();
     let salt = file.get(MAGIC.len()..).and_then(|rest| rest.first_chunk::<8>());
     let Some(salt) = salt.filter(|salt| file.starts_with(&header(u64::from_be_bytes(**salt)))) else {
         // A crash while the file is created leaves only zeros.
-        decoded.is_damaged = file.iter().any(|byte| *byte != 0);
+        decoded.is_corrupt = file.iter().any(|byte| *byte != 0);
         return decoded;
     };
     let mut position = FIRST_ENTRY_POSITION;
@@ -104,7 +104,7 @@ pub(super) fn decode(file: &Bytes) -> Decoded {
     while let Some(skipped) = find_salt(position) {
         position += skipped * ALIGNMENT;
         let length = decode_entry(file, position, &mut decoded.entries);
-        decoded.is_damaged |= skipped > 0 || length.is_none();
+        decoded.is_corrupt |= skipped > 0 || length.is_none();
         position += length.unwrap_or(ALIGNMENT);
     }
     decoded

@@ -11,7 +11,7 @@ use vltava_types::Offset;
 
 use super::format::{self, Entry};
 use super::{FILE_NAMES, sync_together};
-use crate::error::{AtPath, unless_corrupt};
+use crate::error::{AtPath, none_if_corrupt};
 use crate::lazy_file::LazyFile;
 use crate::segment::{LOG_SUFFIX, file_path};
 use crate::{StorageError, partition_metadata};
@@ -23,7 +23,7 @@ pub(crate) struct JournalContents {
     /// By log, ordered by segment and position.
     entries: BTreeMap<String, Vec<Entry>>,
     /// The files with a torn or corrupt part.
-    pub damaged_files: Vec<PathBuf>,
+    pub corrupt_files: Vec<PathBuf>,
 }
 
 /// Consecutive entries of one segment.
@@ -32,14 +32,16 @@ struct Run<'a> {
     entries: &'a [Entry],
 }
 
-/// Restores all journaled bytes to their segments, durably, and removes the journal. The caller must sync `log_dir` before any
-/// segment changes. Returns false if a part of the journal was unreadable, so that any log may lack acknowledged records.
+/// Restores all journaled bytes to their segments, durably, and removes the journal. The caller must sync `log_dir`
+/// before any segment changes. Returns false if part of the journal was unreadable, in which case any log may be
+/// missing acknowledged records.
 pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
     let contents = JournalContents::read(log_dir)?;
     let mut segments = Vec::new();
     for log in contents.entries.keys() {
         for run in contents.runs_of(log)? {
-            // Bytes that look right are written too: after a failed sync, the page cache holds what the disk does not.
+            // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the
+            // disk does not.
             if run.write()? {
                 segments.push(run.segment);
             }
@@ -54,17 +56,17 @@ pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
             LazyFile::open_and_keep(segment)?.sync_data()?;
         }
     }
-    for path in &contents.damaged_files {
-        tracing::warn!(path = %path.display(), "a part of the journal is torn or corrupt, and was skipped");
+    for path in &contents.corrupt_files {
+        tracing::warn!(path = %path.display(), "skipped a torn or corrupt part of the journal");
     }
     for path in FILE_NAMES.map(|name| log_dir.join(name)).iter().filter(|path| fs::metadata(path).is_ok()) {
         fs::remove_file(path).at(path)?;
     }
-    Ok(contents.damaged_files.is_empty())
+    Ok(contents.corrupt_files.is_empty())
 }
 
 impl JournalContents {
-    /// Changes nothing. A directory without a journal has no entries.
+    /// Reads both files without changing anything. A directory without a journal has no entries.
     pub fn read(log_dir: &Path) -> Result<Self, StorageError> {
         let mut contents = Self { log_dir: log_dir.to_owned(), ..Self::default() };
         for path in FILE_NAMES.map(|name| log_dir.join(name)) {
@@ -76,7 +78,7 @@ impl JournalContents {
             for (log, entries) in decoded.entries {
                 contents.entries.entry(log).or_default().extend(entries);
             }
-            contents.damaged_files.extend(decoded.is_damaged.then_some(path));
+            contents.corrupt_files.extend(decoded.is_corrupt.then_some(path));
         }
         for entries in contents.entries.values_mut() {
             entries.sort_by_key(|entry| (entry.segment_base_offset, entry.position));
@@ -95,14 +97,15 @@ impl JournalContents {
         Ok(missing)
     }
 
-    /// Leaves out the entries of another topic: an operator may have replaced the log's directory.
+    /// The log's entries, grouped into runs. Omits entries with another topic id: an operator may have replaced the
+    /// log's directory.
     fn runs_of(&self, log: &str) -> Result<Vec<Run<'_>>, StorageError> {
         let Some(entries) = self.entries.get(log) else { return Ok(Vec::new()) };
         let directory = self.log_dir.join(log);
         if !fs::metadata(&directory).map_or_else(|error| error.kind() != ErrorKind::NotFound, |found| found.is_dir()) {
             return Ok(Vec::new());
         }
-        let topic_id = unless_corrupt(partition_metadata::read(&directory))?;
+        let topic_id = none_if_corrupt(partition_metadata::read(&directory))?;
         let runs = entries.chunk_by(|entry, next| {
             entry.segment_base_offset == next.segment_base_offset
                 && entry.position + entry.bytes.len() as u64 == next.position
@@ -115,15 +118,15 @@ impl JournalContents {
 }
 
 impl Run<'_> {
-    /// Returns whether the segment took the bytes.
+    /// Writes the run to its segment. Returns false if it was skipped: see [`Run::open`].
     fn write(&self) -> Result<bool, StorageError> {
         let Some(file) = self.open(true)? else { return Ok(false) };
         let bytes = self.entries.iter().map(|entry| &entry.bytes[..]).collect::<Vec<_>>().concat();
-        file.write_all_at(&bytes, self.entries[0].position).unless_full(&self.segment)?;
+        file.write_all_at(&bytes, self.entries[0].position).at_or_full(&self.segment)?;
         Ok(true)
     }
 
-    /// From the first entry that the segment lacks to the end of the run.
+    /// The offsets from the first entry that the segment lacks to the end of the run.
     fn missing(&self) -> Result<Option<Range<Offset>>, StorageError> {
         let Some(file) = self.open(false)? else { return Ok(None) };
         for entry in self.entries {
@@ -137,7 +140,8 @@ impl Run<'_> {
         Ok(None)
     }
 
-    /// `None` if the disk has lost the segment, or synced bytes before the run. The recovery of the log reports that.
+    /// Opens the segment. `None` if the disk has lost the file, or synced bytes that precede the run. The log's
+    /// recovery reports that loss.
     fn open(&self, for_writing: bool) -> Result<Option<fs::File>, StorageError> {
         let file = match fs::OpenOptions::new().read(true).write(for_writing).open(&self.segment) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -1,5 +1,5 @@
-//! Journaled segments are synced a little at a time. Otherwise a checkpoint would send a whole journal's worth of segment data
-//! to the disk at once, and commits would queue behind it. Durability never depends on these syncs.
+//! Journaled segments are synced a little at a time. Otherwise a checkpoint would send a whole journal's worth of
+//! segment data to the disk at once, and commits would queue behind it. Durability never depends on these syncs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,7 +42,8 @@ impl WriteBehind {
     }
 }
 
-/// Fails only if the disk does. A segment that cannot be opened is left to the checkpoint, or was deleted.
+/// Syncs a segment, and fails only if the disk does. A segment that cannot be opened was deleted, or is left to the
+/// checkpoint.
 pub(super) fn write_back(segment: &LazyFile) -> Result<(), StorageError> {
     segment.sync_data().or_else(|error| segment.check_no_sync_failed().map_err(|_| error))
 }

@@ -6,7 +6,7 @@ use vltava_host::task::block_in_place;
 use vltava_protocol::batch::{BatchHeader, batches};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
-use super::{Log, take_back};
+use super::{Log, roll_back};
 use crate::StorageError;
 
 /// Positions are 32-bit signed in Kafka's index files.
@@ -24,7 +24,7 @@ pub struct Appended {
     pub rolled: bool,
 }
 
-/// Whose batches are appended.
+/// The role in which this replica appends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Leader,
@@ -32,15 +32,17 @@ enum Origin {
 }
 
 impl Log {
-    /// Appends batches that were checked and stamped: base offsets (exactly from the log end on, without gaps), leader
-    /// epoch, timestamps, CRC. Readable at once, durable after the next flush. All of them or none; but if the file system
-    /// is full ([`StorageError::Full`]) those that fit into the active segment may be in the log, as its end tells.
+    /// Appends batches that the caller has validated and completed: base offsets (contiguous from the log end offset),
+    /// leader epoch, timestamps and CRC. They are readable at once, and durable after the next flush.
+    ///
+    /// Appends all batches or none, with one exception. After [`StorageError::Full`], those that fit into the active
+    /// segment may have been appended: check the log end offset.
     pub fn append_as_leader(&mut self, batches: &[u8]) -> Result<Appended, StorageError> {
         self.append(batches, Origin::Leader)
     }
 
-    /// Appends a leader's batches as they came, CRC checked by the caller. The first one may begin beyond the log end, and
-    /// gaps between them are kept: the leader's log has the same ones, from compaction.
+    /// Appends a leader's batches unchanged. The caller has verified their CRCs. There may be gaps before and between
+    /// them, where compaction has removed batches from the leader's log.
     pub fn append_as_follower(&mut self, batches: &[u8]) -> Result<Appended, StorageError> {
         self.append(batches, Origin::Follower)
     }
@@ -72,7 +74,7 @@ impl Log {
         Ok(Appended { rolled, ..appended })
     }
 
-    /// The headers of the batches with their positions, if all of them may be appended.
+    /// Validates the batches, and returns their headers and positions.
     fn check_append(&self, bytes: &[u8], origin: Origin) -> Result<Vec<(BatchHeader, usize)>, StorageError> {
         let refuse = |reason: String| Err(StorageError::InvalidAppend { log_end_offset: self.log_end_offset, reason });
         let mut headers = Vec::with_capacity(1);
@@ -91,7 +93,7 @@ impl Log {
                 return refuse(format!("a batch begins at {} where {next_offset} was expected", header.base_offset));
             }
             if header.size() > MAX_SEGMENT_BYTES as usize {
-                return refuse(format!("a batch of {} bytes fits no segment", header.size()));
+                return refuse(format!("a batch of {} bytes exceeds the largest segment size", header.size()));
             }
             if header.partition_leader_epoch > LeaderEpoch::NONE {
                 if header.partition_leader_epoch < epoch {
@@ -108,13 +110,13 @@ impl Log {
         if headers.is_empty() { refuse("there is no batch".to_owned()) } else { Ok(headers) }
     }
 
-    /// Appends batches to the active segment, where they fit. All of them or none, if only the room was lacking.
+    /// Appends batches that fit into the active segment. If the disk is full, none of them is appended.
     fn append_run(&mut self, bytes: &[u8], headers: &[(BatchHeader, usize)]) -> Result<(), StorageError> {
         let (Some((_, start)), Some((last, last_position))) = (headers.first(), headers.last()) else {
             return Ok(());
         };
         let active = Arc::clone(self.active_segment());
-        // Where a file cannot be opened, nothing can be taken back.
+        // Open all files first: a rollback must not fail for lack of a file descriptor.
         let _open = active.handles()?;
         let segment_position = active.size();
         let run = &bytes[*start..last_position + last.size()];
@@ -130,10 +132,10 @@ impl Log {
         if let Err(error) = written {
             // Until the segment is synced, a crash can bring back the bytes that are removed here.
             self.journal_tail.reset();
-            return Err(take_back(&active, &end, error));
+            return Err(roll_back(&active, &end, error));
         }
         // From here on nothing fails.
-        self.is_complete = false;
+        self.is_closed_cleanly = false;
         self.active.bytes_since_index_entry = bytes_since_index_entry;
         let mut end_offset = self.log_end_offset;
         for (header, position) in headers {
@@ -145,7 +147,7 @@ impl Log {
         self.journal_tail.on_written(segment_position, self.log_end_offset..end_offset, run);
         self.log_end_offset = end_offset;
         self.epochs_version += u64::from(std::mem::take(&mut self.has_empty_epoch));
-        self.doubted_epoch = None;
+        self.checkpointed_last_epoch = None;
         Ok(())
     }
 
@@ -165,7 +167,8 @@ impl Log {
             && (size + header.size() as u64 > limit || is_old || active.index_is_full(self.config.segment_index_bytes))
     }
 
-    /// Where the segment of a batch begins: at the log end, unless a gap before the batch is too wide for that.
+    /// The base offset of a new segment for this batch: the log end offset, unless a gap before the batch would
+    /// overflow the relative offsets.
     fn base_offset_for(&self, header: &BatchHeader) -> Offset {
         let distance = header.last_offset().value().saturating_sub(self.log_end_offset.value());
         if distance > i64::from(i32::MAX) { header.base_offset } else { self.log_end_offset }

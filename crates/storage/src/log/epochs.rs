@@ -1,4 +1,4 @@
-//! Under which leader epochs the records were written, as the log's owner learns of them.
+//! Updates the leader epochs of an open log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,20 +18,21 @@ impl Log {
         }
     }
 
-    /// Says who leads now, under the epoch `current`: no batch is newer. Where recovery found such a one at the end of the log,
-    /// a bit has turned over in its epoch, which no CRC covers, and it gets back the one that it had. Left alone, it would have
-    /// replicas cut off what is sound, and nothing could follow it.
-    pub fn settle_last_epoch(&mut self, current: LeaderEpoch) -> Result<(), StorageError> {
-        let doubted = self.doubted_epoch.take();
+    /// Checks the last epoch of the log against the partition's `current` leader epoch, which no batch can exceed.
+    ///
+    /// A higher epoch is a corrupt header field, which the CRC does not cover. This restores the batch's original
+    /// epoch. Otherwise replicas would truncate valid records, and every append would be rejected for its lower epoch.
+    pub fn repair_last_epoch(&mut self, current: LeaderEpoch) -> Result<(), StorageError> {
+        let checkpointed = self.checkpointed_last_epoch.take();
         let Some(latest) = self.epochs.latest().filter(|latest| current < latest.epoch) else { return Ok(()) };
         let before = self.epochs.epoch_of(latest.start_offset.plus(-1));
-        let written = doubted.or(before).unwrap_or(LeaderEpoch(0));
+        let written = checkpointed.or(before).unwrap_or(LeaderEpoch(0));
         tracing::warn!(
             log = %self.directory.display(), offset = %latest.start_offset, found = %latest.epoch, %written,
-            "the leader epoch of the last batch was damaged, and is mended"
+            "repaired the corrupt leader epoch of the last batch"
         );
-        block_in_place(|| self.leave_journal())?;
-        // Whoever reads meanwhile would find the epochs that it knows contradicted.
+        block_in_place(|| self.release_journal_entries())?;
+        // Invalidate existing readers: the repaired header would contradict their copy of the epochs.
         self.truncations.fetch_add(1, Ordering::AcqRel);
         if let Some(segment) = self.segments.iter().rfind(|segment| segment.base_offset <= latest.start_offset)
             && let Some(batch) = segment.find(latest.start_offset, segment.size())?
@@ -47,13 +48,13 @@ impl Log {
         Ok(())
     }
 
-    pub(crate) fn epochs_at_present(&self) -> EpochsVersion {
+    pub(crate) fn current_epochs(&self) -> EpochsVersion {
         EpochsVersion { version: self.epochs_version, entries: self.epochs.entries().to_vec() }
     }
 
     pub(crate) fn assign_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
         let is_known = self.epochs.latest().is_some_and(|latest| latest.epoch == epoch);
-        // Readers hold on to the epochs, which are copied for each change.
+        // Readers share the epoch cache, so every change copies it.
         if !is_known && Arc::make_mut(&mut self.epochs).assign(epoch, start_offset) {
             self.epochs_version += 1;
         }

@@ -1,26 +1,26 @@
-//! What is appended becomes durable, and what is durable is told to checkpoints.
+//! Flushes a log, and prepares the checkpoints of its offsets.
 
 use std::sync::Arc;
 
 use vltava_types::Offset;
 
-use super::{Log, unless_full};
+use super::{Log, ignore_if_full};
 use crate::lazy_file::LazyFile;
 use crate::segment::Segment;
 use crate::{Flush, LogCheckpoint, StorageError};
 
-/// A recovery point on its way into the checkpoint file: see [`crate::LogDir::checkpoint_recovery_points`].
+/// A recovery point that is to be checkpointed: see [`crate::LogDir::checkpoint_recovery_points`].
 #[derive(Debug)]
 pub struct RecoveryCheckpoint {
     pub(crate) checkpoint: LogCheckpoint,
-    /// Recovery trusts index entries below the recovery point, so that they are flushed before it is written. None of a log
-    /// that was closed: they are on disk.
+    /// Recovery trusts index entries below the recovery point, so these files are synced before it is written. Empty
+    /// for a closed log, whose indexes are already on disk.
     pub(crate) indexes: Vec<Arc<LazyFile>>,
 }
 
 impl Log {
-    /// The recovery point, to be checkpointed without the log's lock; `None` if that was done already, or if the epochs up to
-    /// there have yet to be written.
+    /// The recovery point, to be checkpointed without the log's lock. `None` if it is already checkpointed, or if the
+    /// epoch checkpoint is not up to date: recovery trusts that file below the recovery point.
     #[must_use]
     pub fn recovery_checkpoint(&self) -> Option<RecoveryCheckpoint> {
         let known = self.recovery_points.as_ref().and_then(|points| points.checkpoint.get(&points.partition));
@@ -28,36 +28,35 @@ impl Log {
         let indexes = || self.segments.iter().rfind(below).unwrap_or_else(|| self.active_segment()).indexes();
         (known != Some(self.recovery_point) && self.epochs_written == self.epochs_version).then(|| RecoveryCheckpoint {
             checkpoint: self.checkpoint_at(self.recovery_point),
-            // It may have been sealed since, and its last index entries with it.
-            indexes: if self.is_complete { vec![] } else { indexes().into() },
+            // The segment with the recovery point may have been sealed since, which adds index entries.
+            indexes: if self.is_closed_cleanly { vec![] } else { indexes().into() },
         })
     }
 
     /// An offset of this log (its start, a high watermark), to be checkpointed without the log's lock.
     #[must_use]
     pub fn checkpoint_at(&self, offset: Offset) -> LogCheckpoint {
-        LogCheckpoint::new(offset, &self.presence, &self.truncations)
+        LogCheckpoint::new(offset, &self.deletion_guard, &self.truncations)
     }
 
-    /// Lets go of the descriptors of files that were not used since the last call, if everything is on disk. Whoever needs
-    /// one opens it again.
+    /// Closes the files that were not used since the last call, if everything is synced. They are reopened on demand.
     pub fn close_unused_files(&self) {
         if self.begin_flush().is_none() && !self.journal_tail.has_live_entries() {
             self.segments.iter().for_each(|segment| segment.close_if_unused());
         }
     }
 
-    /// Lets go of all descriptors. Only when everything is on disk.
+    /// Closes all files. Call it only when everything is on disk.
     pub(crate) fn close_files(&self) {
         self.segments.iter().for_each(|segment| segment.close());
     }
 
-    /// What has to be flushed so that all that was appended so far is durable; `None` if everything is.
+    /// Collects the syncs that make all appends so far durable. `None` if they already are.
     #[must_use]
     pub fn begin_flush(&self) -> Option<Flush> {
         let has_new_data = self.recovery_point < self.log_end_offset;
         let has_new_entries = self.directory_flushed < self.directory_version;
-        let has_new_epochs = self.epochs_written < self.epochs_version && self.doubted_epoch.is_none();
+        let has_new_epochs = self.epochs_written < self.epochs_version && self.checkpointed_last_epoch.is_none();
         if !has_new_data && !has_new_entries && !has_new_epochs && self.unflushed.is_empty() {
             return None;
         }
@@ -71,15 +70,16 @@ impl Log {
             tail_resets: covers_active_segment.then(|| self.journal_tail.resets()),
             up_to: self.log_end_offset,
             truncations: self.truncation_count(),
-            presence: self.presence.clone(),
+            deletion_guard: self.deletion_guard.clone(),
             files,
             directory: has_new_entries.then(|| self.directory.clone()),
             directory_version: self.directory_version,
-            epochs: has_new_epochs.then(|| (Arc::clone(&self.epoch_checkpoint), self.epochs_at_present())),
+            epochs: has_new_epochs.then(|| (Arc::clone(&self.epoch_checkpoint), self.current_epochs())),
         })
     }
 
-    /// A flush has run. Returns the new recovery point. A truncation since makes it count for nothing.
+    /// Records a completed flush, and returns the new recovery point. The flush is ignored if the log was truncated
+    /// after it began.
     pub fn end_flush(&mut self, flush: &Flush) -> Offset {
         if flush.truncations == self.truncation_count() {
             self.recovery_point = self.recovery_point.max(flush.up_to);
@@ -104,21 +104,22 @@ impl Log {
         Ok(())
     }
 
-    /// Flushes everything and writes what makes the next opening quick. For a clean shutdown.
+    /// Prepares a clean shutdown: flushes everything, with the snapshot and index entries that make the next start
+    /// fast.
     pub fn close(&mut self) -> Result<(), StorageError> {
-        if self.is_complete && self.begin_flush().is_none() {
+        if self.is_closed_cleanly && self.begin_flush().is_none() {
             return Ok(());
         }
-        self.doubted_epoch = None;
-        // Both make the next opening quicker, and are not worth more room than there is.
-        unless_full(self.take_snapshot())?;
+        self.checkpointed_last_epoch = None;
+        // Both writes only speed up the next start, so they are skipped if the disk is full.
+        ignore_if_full(self.take_snapshot())?;
         let active = Arc::clone(self.active_segment());
-        unless_full(active.complete_time_index())?;
+        ignore_if_full(active.complete_time_index())?;
         for index in active.indexes() {
             index.sync_data()?;
         }
         self.flush()?;
-        self.is_complete = true;
+        self.is_closed_cleanly = true;
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! A log's side of the journal: copies of its latest appends, and when they suffice to make it durable.
+//! A log's side of the journal: keeps copies of the latest appends, and decides when committing them makes the log
+//! durable.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,14 +19,16 @@ pub(crate) struct JournalTail {
     /// Consecutive writes to the active segment, up to the log end.
     chunks: Vec<Arc<Chunk>>,
     bytes: usize,
-    /// Up to here the segments survive a crash byte for byte. The recovery point may be ahead: it skips deleted records.
+    /// The log survives a crash byte for byte up to this offset. The recovery point may be higher, because it skips
+    /// deleted records.
     durable_end: Option<Offset>,
     /// Counts the calls of [`JournalTail::reset`].
     resets: u64,
 }
 
 impl JournalTail {
-    /// Keeps a copy of a write at the end of the active segment, within the limits.
+    /// Keeps a copy of a write at the end of the active segment. If a limit is reached, drops all copies, so that the
+    /// next flush syncs the segment.
     pub fn on_written(&mut self, position: u64, offsets: Range<Offset>, bytes: &[u8]) {
         let fits = self.is_enabled && self.bytes + bytes.len() <= MAX_LOG_BYTES;
         let journal = self.journal.as_ref().filter(|_| fits);
@@ -38,7 +41,8 @@ impl JournalTail {
         }
     }
 
-    /// A flush that began after so many resets has made the segments durable up to `end_offset`.
+    /// A flush has made the log durable up to `end_offset`. `resets` is the reset count when it began: a later reset
+    /// invalidates it.
     pub fn on_flushed(&mut self, end_offset: Offset, resets: u64) {
         if resets == self.resets {
             self.durable_end = self.durable_end.max(Some(end_offset));
@@ -75,7 +79,8 @@ impl JournalTail {
 }
 
 impl Log {
-    /// Whether small appends are kept in memory for the directory's [`Journal`]. Enable it only if a flush follows each append.
+    /// Whether small appends are kept in memory for the directory's [`Journal`]. Enable it only if a flush follows each
+    /// append.
     pub fn set_journaled(&mut self, is_journaled: bool) {
         self.journal_tail.is_enabled = is_journaled;
         if !is_journaled {
@@ -90,13 +95,14 @@ impl Log {
         self.journal_tail.durable_end = is_flushed.then_some(self.log_end_offset);
     }
 
-    /// Call before segments are truncated or overwritten.
-    pub(crate) fn leave_journal(&mut self) -> Result<(), StorageError> {
+    /// Cancels the log's journal entries, and makes the next flush sync its files. Call it before segments are
+    /// truncated or overwritten.
+    pub(crate) fn release_journal_entries(&mut self) -> Result<(), StorageError> {
         self.journal_tail.reset();
         self.journal_tail.release(Offset(i64::MAX))
     }
 
-    /// The bytes whose commit makes the whole log durable, if there are such.
+    /// The bytes whose commit makes the whole log durable. `None` if the log must sync its own files.
     pub(super) fn journal_append(&self) -> Option<JournalAppend> {
         let tail = &self.journal_tail;
         let (journal, name) = tail.journal.as_ref()?;

@@ -1,12 +1,12 @@
-//! What a batch of the log says about its producer.
+//! Applies the batches of a log to its producer state.
 
 use vltava_protocol::batch::{BatchHeader, ControlKind, records};
 use vltava_replication::{ProducerBatch, ProducerStates, TransactionMarker};
 
 use crate::AbortedTransaction;
 
-/// Takes in what a batch of the log says about its producer. `batch` is the whole batch, which only control batches need.
-/// Returns the transaction that it aborts.
+/// Applies one batch to the producer state. `batch` holds its bytes, which are needed only for control batches. Returns
+/// the transaction that it aborts, if any.
 pub(crate) fn replay_producer(
     producers: &mut ProducerStates,
     header: &BatchHeader,

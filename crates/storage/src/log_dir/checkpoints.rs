@@ -1,4 +1,8 @@
-//! A directory's checkpoint files: offsets of its partitions.
+//! A log directory's checkpoint files, which hold one offset per partition.
+//!
+//! They are written without the logs' locks, so a truncation can overtake a pending offset. A truncation first raises
+//! the log's truncation count, and then lowers the checkpoint under the file's lock. A writer checks that count under
+//! the same lock. Either the writer sees that its offset is stale and skips it, or the truncation lowers it afterwards.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +15,8 @@ use crate::log::{LogOptions, RecoveryCheckpoint, RecoveryPoints};
 use crate::{CleanedUpTo, LogCheckpoint, PartitionName, StorageError};
 
 impl LogDir {
-    /// Writes `recovery-point-offset-checkpoint`, after the index entries that recovery will rely on. Partitions that are
-    /// not named keep theirs, and so do those that were truncated meanwhile: a truncation first voids checkpoints under way
-    /// and then lowers the file's offset, so that the file never claims too much.
+    /// Syncs the index entries that recovery will trust, then writes `recovery-point-offset-checkpoint`. Other
+    /// partitions keep their offsets, and so do logs that were truncated or deleted meanwhile.
     pub fn checkpoint_recovery_points(
         &self,
         checkpoints: BTreeMap<PartitionName, RecoveryCheckpoint>,
@@ -21,64 +24,59 @@ impl LogDir {
         for index in checkpoints.values().flat_map(|checkpoint| &checkpoint.indexes) {
             index.sync_data()?;
         }
-        // Filtered under the file's lock, which the truncation takes after it has made the checkpoint void.
-        self.recovery_points.update(unless_void(checkpoints.into_iter().map(|(name, point)| (name, point.checkpoint))))
+        self.recovery_points.update(skip_stale(checkpoints.into_iter().map(|(name, point)| (name, point.checkpoint))))
     }
 
-    /// Writes `replication-offset-checkpoint`: high watermarks. Partitions that are not named keep theirs, and so do those
-    /// that were truncated or deleted since.
+    /// Writes high watermarks to `replication-offset-checkpoint`. Other partitions keep their offsets, and so do logs
+    /// that were truncated or deleted meanwhile.
     pub fn checkpoint_high_watermarks<P: Borrow<PartitionName>>(
         &self,
         offsets: impl IntoIterator<Item = (P, LogCheckpoint)>,
     ) -> Result<(), StorageError> {
-        self.high_watermarks.update(unless_void(offsets))
+        self.high_watermarks.update(skip_stale(offsets))
     }
 
-    /// Writes `log-start-offset-checkpoint`, for the same partitions. A truncation that lowers a start first voids
-    /// checkpoints under way, as with [`LogDir::checkpoint_recovery_points`].
+    /// Writes `log-start-offset-checkpoint`, in the same way as [`LogDir::checkpoint_high_watermarks`].
     pub fn checkpoint_log_start_offsets<P: Borrow<PartitionName>>(
         &self,
         offsets: impl IntoIterator<Item = (P, LogCheckpoint)>,
     ) -> Result<(), StorageError> {
-        self.log_start_offsets.update(unless_void(offsets))
+        self.log_start_offsets.update(skip_stale(offsets))
     }
 
-    /// Up to where the partition's log is compacted, from `cleaner-offset-checkpoint`.
+    /// The offset up to which the partition's log is compacted, from `cleaner-offset-checkpoint`.
     #[must_use]
     pub fn cleaned_up_to(&self, partition: &PartitionName) -> Option<Offset> {
         self.cleaned.get(partition)
     }
 
-    /// Writes `cleaner-offset-checkpoint`. A truncation since then keeps the offset from being written, as with
-    /// [`LogDir::checkpoint_recovery_points`].
+    /// Writes `cleaner-offset-checkpoint`, unless the log has been truncated since the pass began.
     pub fn checkpoint_cleaned(&self, partition: &PartitionName, cleaned: &CleanedUpTo) -> Result<(), StorageError> {
-        let valid = std::iter::once_with(|| cleaned.offset_unless_void()).flatten();
+        let valid = std::iter::once_with(|| cleaned.offset_unless_stale()).flatten();
         self.cleaned.update(valid.map(|offset| (partition.clone(), offset)))
     }
 
-    /// No checkpoint tells of the partition any more, so that nobody misses it.
+    /// Removes the partition from every checkpoint, so that its absence is not reported as a loss.
     pub fn forget(&self, partition: &PartitionName) -> Result<(), StorageError> {
-        self.recovery_points.remove(partition)?;
-        self.high_watermarks.remove(partition)?;
-        self.cleaned.remove(partition)?;
-        self.doubtful.remove(partition)?;
-        self.log_start_offsets.remove(partition)
+        self.forget_all(&BTreeSet::from([partition.clone()]))
     }
 
-    /// [`LogDir::forget`] with one write of each file.
+    /// [`LogDir::forget`] for many partitions, with one write of each file.
     pub(super) fn forget_all(&self, partitions: &BTreeSet<PartitionName>) -> Result<(), StorageError> {
-        [&*self.recovery_points, &self.high_watermarks, &self.cleaned, &self.doubtful, &self.log_start_offsets]
-            .into_iter()
-            .try_for_each(|checkpoint| checkpoint.remove_all(partitions))
+        self.recovery_points.remove_all(partitions)?;
+        self.high_watermarks.remove_all(partitions)?;
+        self.cleaned.remove_all(partitions)?;
+        self.incomplete_marks.remove_all(partitions)?;
+        self.log_start_offsets.remove_all(partitions)
     }
 
-    /// For a log that comes from another directory. Durable on return.
+    /// Writes the checkpoints of a log that is moving here from another directory. Durable on return.
     pub(crate) fn write_checkpoints(
         &self,
         partition: &PartitionName,
         options: &LogOptions,
     ) -> Result<(), StorageError> {
-        // An earlier log of this name, which was set aside, may have been clean further than this one.
+        // An earlier log of this name, which was set aside, may have been compacted further than this one.
         self.cleaned.remove(partition)?;
         self.log_start_offsets.update([(partition.clone(), options.log_start_offset)])?;
         self.high_watermarks.update([(partition.clone(), options.high_watermark)])?;
@@ -96,11 +94,11 @@ impl LogDir {
     }
 }
 
-/// Looks when it is asked, which is under the lock of the file that is to be written. Nobody's else may be taken there: a
-/// truncation comes here with its own.
-fn unless_void<P>(offsets: impl IntoIterator<Item = (P, LogCheckpoint)>) -> impl Iterator<Item = (P, Offset)> {
+/// Drops stale offsets. The iterator is lazy, so the check runs under the checkpoint file's lock. It must not take a
+/// log's lock there: a truncation holds that lock while it waits for the file's.
+fn skip_stale<P>(offsets: impl IntoIterator<Item = (P, LogCheckpoint)>) -> impl Iterator<Item = (P, Offset)> {
     offsets
         .into_iter()
-        .filter(|(_, checkpoint)| !checkpoint.is_void())
+        .filter(|(_, checkpoint)| !checkpoint.is_stale())
         .map(|(name, checkpoint)| (name, checkpoint.offset))
 }

@@ -7,7 +7,7 @@ use vltava_host::{fs, random};
 use vltava_types::Uuid;
 
 use super::{DELETE_SUFFIX, STRAY_SUFFIX};
-use crate::error::{AtPath, unless_corrupt};
+use crate::error::{AtPath, none_if_corrupt};
 use crate::relocation::future_of;
 use crate::segment::LOG_SUFFIX;
 use crate::{METADATA_TOPIC_DIRECTORY, PartitionName, StorageError, partition_metadata};
@@ -15,7 +15,7 @@ use crate::{METADATA_TOPIC_DIRECTORY, PartitionName, StorageError, partition_met
 /// What an entry of a log directory is.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// A partition's log, which may be damaged.
+    /// A partition's log, which may be corrupt.
     Log(PartitionName),
     /// A log whose creation was interrupted: only our files, no topic id and no records.
     Unfinished(PartitionName),
@@ -58,7 +58,7 @@ impl Entry {
     }
 
     fn by_contents(directory: &Path, partition: PartitionName) -> Result<Self, StorageError> {
-        if unless_corrupt(partition_metadata::read(directory))?.is_some() {
+        if none_if_corrupt(partition_metadata::read(directory))?.is_some() {
             return Ok(Self::Log(partition));
         }
         let mut entry = Self::Empty;

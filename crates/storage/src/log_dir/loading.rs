@@ -1,4 +1,16 @@
-//! Opening all logs of a directory at start-up.
+//! Loads all logs of a directory at start-up.
+//!
+//! The order of the steps matters:
+//!
+//! 1. Remove the flushed marker, so that a crash during loading leaves every log possibly incomplete (see
+//!    [`super::incomplete_logs`]).
+//! 2. Replay the journal. Some acknowledged records exist only there, and recovery would take their absence for the end
+//!    of the log.
+//! 3. Sync the directory. This makes the removal of the journal durable before recovery changes a segment.
+//! 4. Remove the leftovers of interrupted creations, deletions and moves.
+//! 5. Recover each log, on several threads (see [`crate::recovery`]).
+//! 6. Flush the recovered logs. After a process crash, what recovery read may have been only in the page cache.
+//! 7. Record which logs are possibly incomplete, and write the flushed marker.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +22,7 @@ use vltava_types::{LeaderEpoch, Offset};
 use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
 use crate::log::LogOptions;
-use crate::relocation::{self, Rival};
+use crate::relocation::{self, DuplicateLog};
 use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError, journal};
 
 /// A log that was found at start-up.
@@ -18,24 +30,24 @@ pub struct LoadedLog {
     pub partition: PartitionName,
     pub log: Log,
     pub recovery: RecoveryReport,
-    /// From the checkpoint, within the log. The log start if the disk has lost records.
+    /// The checkpointed high watermark, clamped to the log. The log start offset if the disk has lost records.
     pub high_watermark: Offset,
     pub log_dir: Arc<LogDir>,
 }
 
 impl LoadedLog {
-    /// What the disk has lost or damaged within the log, if anything.
+    /// The corruption or the gap that recovery found within the log, if any.
     #[must_use]
-    pub fn damage(&self) -> Option<StorageError> {
+    pub fn corruption(&self) -> Option<StorageError> {
         let from = self.recovery.hole_from?;
-        let reason = format!("what was on disk from offset {from} on is not all there");
+        let reason = format!("flushed records are missing or corrupt from offset {from} on");
         Some(StorageError::corrupt(self.log.directory(), 0, reason))
     }
 
-    /// How it stands to another log of the same partition.
+    /// What [`crate::is_newer`] needs to compare this log with another log of the same partition.
     #[must_use]
-    pub fn rival(&self) -> Rival {
-        Rival {
+    pub fn as_duplicate(&self) -> DuplicateLog {
+        DuplicateLog {
             directory_id: self.log_dir.directory_id(),
             replaces: relocation::replaces(self.log.directory()),
             stays: relocation::stays(self.log.directory()),
@@ -45,7 +57,7 @@ impl LoadedLog {
     }
 }
 
-/// A log that could not be opened: corruption costs this replica only.
+/// A log that could not be opened. The other logs of the directory are not affected.
 #[derive(Debug)]
 pub struct LoadFailure {
     pub partition: PartitionName,
@@ -54,9 +66,9 @@ pub struct LoadFailure {
 }
 
 impl LogDir {
-    /// Opens all partitions, `threads` at a time (`num.recovery.threads.per.data.dir`), and removes what was being
-    /// deleted. `config` gives a topic's settings. Directories whose names are no partition's are left alone. An I/O error
-    /// on any log is the directory's.
+    /// Opens all partitions, `threads` at a time (`num.recovery.threads.per.data.dir`), and finishes interrupted
+    /// deletions. `config` returns a topic's settings. Directories that are not named like a partition are ignored. An
+    /// I/O error on any log fails the whole directory.
     pub async fn load(
         self: &Arc<Self>,
         threads: usize,
@@ -65,17 +77,17 @@ impl LogDir {
     ) -> Result<(Vec<LoadedLog>, Vec<LoadFailure>), StorageError> {
         let log_dir = Arc::clone(self);
         let found = task::blocking(move || {
-            let had_voucher = log_dir.take_voucher()?;
+            let had_flushed_marker = log_dir.take_flushed_marker()?;
             let is_journal_intact = journal::replay(&log_dir.path)?;
             // This syncs the directory, and with it the removal of the journal.
-            Ok((had_voucher && is_journal_intact, log_dir.find_partitions()?))
+            Ok((had_flushed_marker && is_journal_intact, log_dir.find_partitions()?))
         })
         .await;
-        let (had_voucher, found) = found?;
+        let (had_flushed_marker, found) = found?;
         if self.distrusts_cache {
             tracing::warn!(
                 log_dir = %self.path.display(),
-                "a write or flush has failed here: everything is read from the disk again"
+                "a write or flush failed in this log directory earlier; bypassing the page cache to recover its logs"
             );
         }
         self.progress.on_found(found.len());
@@ -117,7 +129,7 @@ impl LogDir {
             }
         }
         let failed = failures.iter().position(|failure| {
-            // No log is damaged because too many files are open.
+            // Running out of file descriptors must not be reported as a corrupt log.
             failure.error.is_io() || matches!(failure.error, StorageError::TooManyFiles { .. })
         });
         if let Some(failed) = failed {
@@ -126,8 +138,12 @@ impl LogDir {
         let log_dir = Arc::clone(self);
         let (mut loaded, mut failures) = task::blocking(move || {
             log_dir.flush_loaded(&mut loaded)?;
-            log_dir.forget_failure()?;
-            log_dir.vouch(&loaded, &failures, clean_shutdown || (had_voucher && !log_dir.has_lost_checkpoint))?;
+            log_dir.remove_failure_marker()?;
+            log_dir.record_recovery(
+                &loaded,
+                &failures,
+                clean_shutdown || (had_flushed_marker && !log_dir.has_lost_checkpoint),
+            )?;
             Ok::<_, StorageError>((loaded, failures))
         })
         .await?;
@@ -136,9 +152,9 @@ impl LogDir {
         Ok((loaded, failures))
     }
 
-    /// Makes durable what was recovered. Of a few logs, file by file; of many, all of the file system at once.
+    /// Makes the recovered logs durable: file by file if there are few, otherwise with one sync of the file system.
     fn flush_loaded(&self, loaded: &mut [LoadedLog]) -> Result<(), StorageError> {
-        /// The simulator's directories are small, and have to be flushed either way.
+        /// The simulator's directories are small, and both ways must be tested.
         const FEW: usize = if cfg!(vltava_sim) { 1 } else { 20 };
         let flushes: Vec<_> = loaded
             .iter_mut()
@@ -154,9 +170,9 @@ impl LogDir {
                     log.end_flush(&flush);
                     log.close_files();
                 }
-                // The next flush tries again, when there may be room.
+                // The next flush retries, when there may be free space.
                 Err(error) if error.is_full() => {
-                    tracing::warn!(log = %log.directory().display(), %error, "what was recovered is not flushed yet");
+                    tracing::warn!(log = %log.directory().display(), %error, "could not flush a recovered log yet");
                 }
                 Err(error) => return Err(error),
             }
@@ -164,8 +180,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// What was read is on the disk.
-    fn forget_failure(&self) -> Result<(), StorageError> {
+    /// Removes the failure marker. The logs have been read from the disk again and flushed.
+    fn remove_failure_marker(&self) -> Result<(), StorageError> {
         if self.distrusts_cache {
             let path = self.path.join(FAILED_FILE);
             fs::remove_file(&path).at(&path)?;
@@ -173,7 +189,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Returns whether that was possible.
+    /// Syncs the whole file system in place of these flushes. Returns false if the caller must run them one by one.
     fn flush_together<'a>(&self, flushes: impl Iterator<Item = &'a Flush>) -> Result<bool, StorageError> {
         for flush in flushes {
             match flush.write_epochs_unflushed() {
@@ -185,10 +201,10 @@ impl LogDir {
         fs::sync_file_system(&self.path).at(&self.path)
     }
 
-    /// The directories of partitions. Removes those whose creation or deletion was under way.
+    /// Lists the partition directories. Removes those whose creation, deletion or move was interrupted.
     fn find_partitions(&self) -> Result<Vec<(PartitionName, PathBuf)>, StorageError> {
-        // A directory that the last run has renamed to be deleted may get its old name back, unless that is on disk: it must
-        // not then be half empty.
+        // The last run may have renamed a log for deletion without syncing. Sync before removing its files: otherwise a
+        // power loss could restore the old name on a half-empty directory.
         fs::sync_dir(&self.path).at(&self.path)?;
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.path).at(&self.path)? {
@@ -202,7 +218,7 @@ impl LogDir {
                     self.interrupted_moves.lock().push(partition);
                 }
                 Entry::Empty | Entry::Stray | Entry::Foreign => {
-                    tracing::warn!(path = %path.display(), "not a partition's directory, left alone");
+                    tracing::warn!(path = %path.display(), "ignoring a directory that is not a partition's log");
                 }
                 Entry::MetadataLog | Entry::NoDirectory => {}
             }
@@ -261,11 +277,12 @@ impl LogDir {
         if let Some(lost_below) = recovery.lost_below {
             tracing::error!(%partition, log_end_offset = %log.log_end_offset(), %lost_below, "the disk lost records");
         }
-        // What is appended over a part that was lost was never cleaned.
+        // Records that are appended in place of lost ones have not been compacted.
         self.cleaned.lower(partition, log.log_end_offset())?;
-        // A disk that has lost records may have lost a truncation before them: what is back at the end was never committed.
-        let believed = if recovery.lost_below.is_some() { Offset(0) } else { high_watermark };
-        let high_watermark = believed.clamp(log.log_start_offset(), log.log_end_offset());
+        // A disk that lost records may also have lost an earlier truncation. The records that reappeared at the end of
+        // the log were never committed, so the checkpointed high watermark is not used.
+        let trusted = if recovery.lost_below.is_some() { Offset(0) } else { high_watermark };
+        let high_watermark = trusted.clamp(log.log_start_offset(), log.log_end_offset());
         Ok(LoadedLog { partition: partition.clone(), log, recovery, high_watermark, log_dir: Arc::clone(self) })
     }
 }

@@ -1,4 +1,4 @@
-//! One process at a time.
+//! The lock that keeps a second process out of a log directory.
 
 use std::path::Path;
 
@@ -17,7 +17,8 @@ pub(crate) struct Lock {
     file: fs::File,
 }
 
-/// Closing is not enough: a child process that another thread is starting shares the descriptor until it executes its program.
+/// Closing is not enough: a child process that another thread is starting shares the descriptor until it executes its
+/// program.
 #[cfg(not(vltava_sim))]
 impl Drop for Lock {
     fn drop(&mut self) {
@@ -34,8 +35,8 @@ impl Lock {
         Self::take_file(file, directory)
     }
 
-    /// `None` if nobody has ever locked the directory. Creates nothing.
-    pub(crate) fn take_if_there(directory: &Path) -> Result<Option<Self>, StorageError> {
+    /// Takes the lock if the lock file exists, and returns `None` otherwise. Creates no file.
+    pub(crate) fn take_if_exists(directory: &Path) -> Result<Option<Self>, StorageError> {
         match fs::OpenOptions::new().read(true).open(directory.join(LOCK_FILE)) {
             Ok(file) => Self::take_file(file, directory).map(Some),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

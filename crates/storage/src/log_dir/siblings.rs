@@ -1,9 +1,11 @@
-//! Which directories hold a broker's logs.
+//! Records, in each log directory, the ids of all directories that may hold the broker's logs.
 //!
-//! One that is replaced, not mounted or no longer configured takes its logs with it, and nothing in the others tells of them.
-//! So each directory names all that may hold some. Before a start creates any, it adds the directories that are here. Only once
-//! every replica is accounted for do the others go: the next start must not take an empty directory for the one that it stands
-//! for, and when that is back, the empty one may have been written to.
+//! When a directory is replaced, unmounted or removed from `log.dirs`, its logs disappear, and nothing else in the
+//! remaining directories refers to them. This list lets the broker notice.
+//!
+//! A start adds the directories that are present before it creates any log, because a new directory may be written to
+//! before the missing one returns. It removes a missing directory only after every replica is accounted for. Until
+//! then, the next start must not mistake an empty replacement for the original.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +16,13 @@ use super::LogDir;
 use crate::StorageError;
 use crate::error::AtPath;
 
-/// Directory ids, one a line.
+/// One directory id per line.
 pub(super) const SIBLINGS_FILE: &str = "vltava-log-directories";
 
 impl LogDir {
-    /// The directories that held the broker's logs, as far as this one knows. Empty if it is new.
+    /// The directories that may hold the broker's logs, according to this one. Empty if this directory is new.
     pub(crate) fn siblings(&self) -> BTreeSet<DirectoryId> {
-        // What cannot be read names nobody's: it has to be written again before anything is known.
+        // An unreadable file or line yields the zero id, which means that any directory may be missing.
         match fs::read_to_string(self.path.join(SIBLINGS_FILE)) {
             Ok(text) => text.lines().map(|line| line.parse().map_or(DirectoryId::ZERO, DirectoryId)).collect(),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeSet::new(),
@@ -28,13 +30,13 @@ impl LogDir {
         }
     }
 
-    /// These directories may hold logs of the broker, and no others. Durable on return.
+    /// Records that exactly these directories may hold the broker's logs. Durable on return.
     pub fn write_siblings(&self, siblings: &BTreeSet<DirectoryId>) -> Result<(), StorageError> {
         if self.siblings() == *siblings {
             return Ok(());
         }
         let path = self.path.join(SIBLINGS_FILE);
         let text: String = siblings.iter().map(|id| format!("{id}\n")).collect();
-        fs::write_atomically(&path, text.as_bytes()).unless_full(&path)
+        fs::write_atomically(&path, text.as_bytes()).at_or_full(&path)
     }
 }

@@ -1,4 +1,4 @@
-//! A read-only look at a directory, so that a node can refuse it before it changes anything.
+//! Examines a directory without writing to it, so that a node can refuse it before it changes anything.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

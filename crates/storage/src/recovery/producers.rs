@@ -1,4 +1,4 @@
-//! What each producer last wrote, from a snapshot and the batches after it.
+//! Rebuilds the producer state of a log from a snapshot and the batches after it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,12 +23,15 @@ pub(crate) struct LoadedProducers {
     pub replayed_from: Offset,
     /// The transactions that the replayed markers aborted.
     pub aborted: Vec<AbortedTransaction>,
-    pub damaged_from: Option<Offset>,
+    /// The first offset that could not be replayed because of corruption.
+    pub corrupt_from: Option<Offset>,
 }
 
-/// Newest snapshot that is whole, then the headers of everything after it. Torn snapshots and those outside of the log are
-/// removed. What is damaged is passed over: returns the first offset for which that is so, unless nobody may read it. The log
-/// ends at the position `end` of the last segment, and `offsets` are its own, from its start on.
+/// Loads the newest valid snapshot and replays the batch headers after it. On the way, removes snapshots that are torn
+/// or lie outside the log. Corrupt batches are skipped, and reported unless they are below the log start offset.
+///
+/// `offsets` runs from the log start offset to the log end offset. `end` is the position in the last segment where the
+/// log ends.
 pub(crate) fn load_producers(
     directory: &Path,
     snapshots: &mut BTreeSet<Offset>,
@@ -40,7 +43,7 @@ pub(crate) fn load_producers(
     let mut from = segments[0].base_offset;
     while let Some(newest) = snapshots.last().copied() {
         let path = file_path(directory, newest, SNAPSHOT_SUFFIX);
-        // What producers did between an older one and the first segment is not there to be replayed.
+        // A snapshot below the first segment is useless: the batches between the two are gone.
         if (segments[0].base_offset..=offsets.end).contains(&newest)
             && let Some(snapshot) = producer_snapshot::read(&path)?
         {
@@ -62,7 +65,7 @@ pub(crate) fn load_producers(
                 Err(StorageError::Corrupt { .. }) => {
                     let next = segment.next_batch_after(next_offset, end)?.unwrap_or(end_offset);
                     if offsets.start < next {
-                        loaded.damaged_from.get_or_insert(next_offset);
+                        loaded.corrupt_from.get_or_insert(next_offset);
                     }
                     next_offset = next;
                 }
@@ -76,7 +79,7 @@ pub(crate) fn load_producers(
     Ok(loaded)
 }
 
-/// Replays the batches from `next_offset` on, before the position `end`. On return `next_offset` is the end of what was replayed.
+/// Replays the batches from `next_offset` up to the position `end`, and advances `next_offset` past each one.
 fn replay_segment(
     loaded: &mut LoadedProducers,
     segment: &Segment,
@@ -87,7 +90,7 @@ fn replay_segment(
     let mut scan = segment.scan(start.position, end, Scan::LONG);
     while let Some(batch) = scan.next()? {
         if batch.header.is_control() && !scan.crc_is_valid(&batch)? {
-            // A single bit tells a commit from an abort.
+            // A commit marker and an abort marker differ in a single bit.
             return Err(segment.crc_error(&batch));
         }
         replay_stored(loaded, segment, &batch)?;

@@ -9,12 +9,12 @@ use vltava_types::Offset;
 
 use super::producers::{LoadedProducers, load_producers};
 use crate::StorageError;
-use crate::log::unless_full;
+use crate::log::ignore_if_full;
 use crate::segment::Segment;
 use crate::transaction_index::{TransactionIndexFiles, entries_of};
 
-/// Combines the indexes at `base_offsets` with what the replay of `loaded` found. If they cannot be trusted the whole log is
-/// replayed, and damage found on the way is added to `loaded`.
+/// Combines the transaction indexes at `base_offsets` with the aborts that the producer replay in `loaded` found. If
+/// the indexes do not match their checksums, replays the whole log and adds any corruption that it finds to `loaded`.
 pub(super) fn load_aborted(
     directory: &Path,
     base_offsets: &BTreeSet<Offset>,
@@ -32,7 +32,7 @@ pub(super) fn load_aborted(
         tracing::warn!(log = %directory.display(), "rebuilding transaction indexes that do not match their checksums");
         let end = segments.last().expect("a log has a segment").size();
         let replayed = load_producers(directory, &mut BTreeSet::new(), segments, end, offsets)?;
-        loaded.damaged_from = replayed.damaged_from.or(loaded.damaged_from);
+        loaded.corrupt_from = replayed.corrupt_from.or(loaded.corrupt_from);
         replayed.aborted
     };
     for entry in entries {
@@ -42,7 +42,7 @@ pub(super) fn load_aborted(
         }
     }
     if is_rebuilt {
-        unless_full(files.write(directory, &entries_of(segments)))?;
+        ignore_if_full(files.write(directory, &entries_of(segments)))?;
     }
     Ok(files)
 }

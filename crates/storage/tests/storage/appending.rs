@@ -64,7 +64,7 @@ fn a_read_begins_with_the_batch_that_contains_the_offset() {
 }
 
 #[test]
-fn reads_keep_to_their_limits() {
+fn reads_respect_their_limits() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), LogConfig::default());
     for _ in 0..4 {
@@ -86,22 +86,22 @@ fn reads_keep_to_their_limits() {
 }
 
 #[test]
-fn a_leader_refuses_gaps_and_a_follower_keeps_them() {
+fn leader_rejects_gaps_and_follower_keeps_them() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
     append(&mut log, 2, 3);
     assert!(matches!(log.append_as_leader(&batch(3, 1, 3)), Err(StorageError::InvalidAppend { .. })));
     assert!(matches!(log.append_as_follower(&batch(1, 1, 3)), Err(StorageError::InvalidAppend { .. })));
     assert!(matches!(log.append_as_follower(&batch(2, 1, 2)), Err(StorageError::InvalidAppend { .. })));
-    let cut = batch(2, 1, 3);
-    assert!(matches!(log.append_as_follower(&cut[..cut.len() - 1]), Err(StorageError::InvalidAppend { .. })));
+    let torn = batch(2, 1, 3);
+    assert!(matches!(log.append_as_follower(&torn[..torn.len() - 1]), Err(StorageError::InvalidAppend { .. })));
     assert!(matches!(log.append_as_follower(&[]), Err(StorageError::InvalidAppend { .. })));
     expect!["0..=1@3"].assert_eq(&show(&log));
     log.append_as_follower(&batch(7, 2, 3)).expect("appended");
     log.append_as_leader(&[batch(9, 1, 3), batch(10, 1, 4)].concat()).expect("appended");
     expect!["0..=1@3 7..=8@3 9..=9@3 10..=10@4"].assert_eq(&show(&log));
     let read = log.reader().read(Offset(4), everything()).expect("in range");
-    assert!(show_batches(&read).starts_with("7..=8@3"), "a read within a gap goes on after it");
+    assert!(show_batches(&read).starts_with("7..=8@3"), "a read inside a gap continues after it");
 }
 
 #[test]
@@ -130,14 +130,14 @@ fn segments_roll_by_the_time_between_batches_and_by_offset_range() {
 }
 
 #[test]
-fn a_jitter_above_the_time_of_a_segment_does_not_roll_at_each_append() {
+fn jitter_above_segment_ms_does_not_roll_on_every_append() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = LogConfig { segment_ms: 100, segment_jitter_ms: 10_000, ..LogConfig::default() };
     let mut log = create(&directory.path().join("orders-0"), config);
     for _ in 0..300 {
         append(&mut log, 1, 0);
     }
-    // Each of them spans a random time of up to 100 ms.
+    // Each segment spans a random time of up to 100 ms.
     assert!(log.segments().len() < 100, "{}", show_segments(&log));
 }
 
@@ -176,7 +176,7 @@ fn lookups_by_time_find_the_first_record_that_is_not_older() {
 }
 
 #[test]
-fn the_largest_timestamp_is_that_of_a_record_that_may_be_read() {
+fn max_timestamp_ignores_records_below_the_log_start_offset() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), LogConfig::default());
     let append = |log: &mut Log, timestamps: &[i64]| {
@@ -196,7 +196,7 @@ fn the_largest_timestamp_is_that_of_a_record_that_may_be_read() {
     check(&mut log, 1, Some((1, 90)));
     check(&mut log, 2, Some((3, 70)));
     check(&mut log, 4, Some((4, 60)));
-    // In the next segment, by itself and with what is left of the one before.
+    // A second segment competes with the readable part of the first.
     log.set_config(Arc::new(LogConfig { segment_bytes: 1, ..LogConfig::default() }));
     append(&mut log, &[55]);
     check(&mut log, 4, Some((4, 60)));
@@ -205,7 +205,7 @@ fn the_largest_timestamp_is_that_of_a_record_that_may_be_read() {
 }
 
 #[test]
-fn an_offsets_time_is_that_of_its_batchs_first_record() {
+fn timestamp_at_returns_the_first_timestamp_of_the_batch() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
     for _ in 0..30 {
@@ -215,13 +215,13 @@ fn an_offsets_time_is_that_of_its_batchs_first_record() {
     let reader = log.reader();
     let at = |offset, end| reader.timestamp_at(Offset(offset), Offset(end)).expect("readable").map(TimestampMs::value);
     assert_eq!([at(12, 90), at(13, 90), at(14, 90), at(15, 90)], [Some(1012), Some(1012), Some(1012), Some(1015)]);
-    assert_eq!(at(0, 90), Some(1009), "what was deleted waits for nobody");
+    assert_eq!(at(0, 90), Some(1009), "a deleted offset uses the first readable batch");
     assert_eq!(at(30, 30), None, "not below the end offset");
     assert_eq!(at(90, 91), None, "nothing is there yet");
 }
 
 #[test]
-fn a_reader_sees_the_log_as_it_was() {
+fn reader_does_not_see_later_appends() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
     append(&mut log, 3, 0);
@@ -234,7 +234,7 @@ fn a_reader_sees_the_log_as_it_was() {
 }
 
 #[test]
-fn trap_26_a_changed_bit_is_not_served() {
+fn batch_with_a_flipped_bit_is_not_served() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, LogConfig::default());
@@ -246,7 +246,7 @@ fn trap_26_a_changed_bit_is_not_served() {
     bytes[first_size + 70] ^= 1;
     vltava_host::fs::write(&file, bytes).expect("written");
     assert!(matches!(log.reader().read(Offset(3), everything()), Err(StorageError::Corrupt { .. })));
-    // What lies before it is sound, however much is asked for.
+    // The batch before the corrupt one is still served, whatever the read limit.
     let limits = ReadLimits { max_bytes: first_size, ..everything() };
     for limits in [limits, everything()] {
         assert_eq!(show_batches(&log.reader().read(Offset(0), limits).expect("intact")), "0..=2@0");
@@ -254,7 +254,7 @@ fn trap_26_a_changed_bit_is_not_served() {
 }
 
 #[test]
-fn a_log_of_another_kind_leaves_no_trace_in_epochs_and_producers() {
+fn batches_without_epoch_or_producer_id_leave_both_caches_empty() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("__cluster_metadata-0"), config());
     append(&mut log, 1, -1);

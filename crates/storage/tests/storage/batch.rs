@@ -1,4 +1,4 @@
-//! Batches to store, and how a log looks.
+//! Helpers that build batches and print logs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub fn create(directory: &Path, config: LogConfig) -> Log {
     Log::create(directory, TopicId::from_random([1; 16]), Arc::new(config), LogOptions::default()).expect("created")
 }
 
-/// The log of `orders-0` in a log directory, and its place in the directory's checkpoints.
+/// Creates `orders-0` in a log directory, together with the directory's checkpoints.
 pub fn create_checkpointed(log_dir: &Path, config: LogConfig) -> (Log, RecoveryPoints) {
     let checkpoint = |name: &str| Arc::new(OffsetCheckpoint::open(log_dir.join(name)).expect("empty"));
     let points = RecoveryPoints {
@@ -40,7 +40,7 @@ pub fn batch(base_offset: i64, count: i64, epoch: i32) -> Bytes {
     fill(BatchBuilder::new().base_offset(Offset(base_offset)).leader_epoch(LeaderEpoch(epoch)), base_offset, count)
 }
 
-/// The same, of an idempotent producer.
+/// Like [`batch`], from an idempotent producer.
 pub fn idempotent(base_offset: i64, count: i64, producer_id: i64, sequence: i32) -> Bytes {
     let builder = BatchBuilder::new().base_offset(Offset(base_offset)).leader_epoch(LeaderEpoch(0)).producer(
         ProducerId(producer_id),

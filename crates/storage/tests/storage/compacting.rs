@@ -1,4 +1,4 @@
-//! Compaction of logs: what stays, what goes, and what a crash or a change of the log on the way leaves.
+//! Compaction: which records are retained, and the effect of a crash, truncation, retention or move during a pass.
 
 mod transactions;
 
@@ -65,7 +65,7 @@ fn append_marker(log: &mut Log, producer_id: i64, kind: ControlKind) {
     log.append_as_leader(&builder.build()).expect("appended");
 }
 
-/// Has the next batch begin a segment, so that everything before it can be cleaned.
+/// Starts a new segment with a sentinel record, so that everything before it can be cleaned.
 pub fn roll(log: &mut Log) {
     let config = LogConfig::clone(log.config());
     log.set_config(Arc::new(LogConfig { segment_bytes: 1, ..config.clone() }));
@@ -84,7 +84,9 @@ fn run(log: &mut Log, mut pass: CleaningPass, now: TimestampMs) -> Result<Offset
         match pass.step()? {
             CleaningStep::Worked { .. } => {}
             CleaningStep::Replace(cleaned) => assert!(log.replace_segments(&cleaned, now).expect("replaced")),
-            CleaningStep::Done(cleaned) => return Ok(cleaned.offset_unless_void().expect("nobody truncated")),
+            CleaningStep::Done(cleaned) => {
+                return Ok(cleaned.offset_unless_stale().expect("the log was not truncated"));
+            }
         }
     }
 }
@@ -95,7 +97,7 @@ fn compact(log: &mut Log, cleaned_up_to: Option<Offset>, now: TimestampMs) -> Of
     run(log, pass, now).expect("cleaned")
 }
 
-/// The first segment that wants to be put in place.
+/// Runs the pass until its first cleaned segment is ready.
 pub fn first_replacement(pass: &mut CleaningPass) -> CleanedSegment {
     loop {
         match pass.step().expect("cleaned") {
@@ -150,7 +152,7 @@ fn fixture() -> Fixture {
 }
 
 #[test]
-fn the_last_record_of_each_key_stays_at_its_offset() {
+fn last_record_of_each_key_keeps_its_offset() {
     let Fixture { directory: _directory, mut log } = fixture();
     append(&mut log, "a=1 b=1 c=1");
     append(&mut log, "a=2 a=3");
@@ -162,7 +164,7 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
 }
 
 #[test]
-fn the_next_pass_reads_only_what_is_new_into_its_map() {
+fn second_pass_maps_only_the_dirty_section() {
     let Fixture { directory: _directory, mut log } = fixture();
     append(&mut log, "a=1 b=1");
     roll(&mut log);
@@ -189,7 +191,7 @@ fn a_tombstone_stays_for_delete_retention_after_its_first_cleaning() {
     assert_eq!(show(&log), "1:b=1 3:c=1 4:~=end");
 }
 
-/// Whoever has yet to store it holds what it deletes, and would keep that for ever.
+/// A replica that has not stored the tombstone would keep the deleted record forever.
 #[test]
 fn a_tombstone_stays_until_every_replica_has_it() {
     let Fixture { directory: _directory, mut log } = fixture();
@@ -207,7 +209,7 @@ fn a_tombstone_stays_until_every_replica_has_it() {
 }
 
 #[test]
-fn records_without_keys_go() {
+fn records_without_keys_are_removed() {
     let Fixture { directory: _directory, mut log } = fixture();
     let mut builder = BatchBuilder::new();
     builder.append(TimestampMs(1000), None, Some(b"from before the topic was compacted"), &[]);
@@ -235,7 +237,7 @@ fn batches_keep_their_codec() {
 }
 
 #[test]
-fn small_segments_are_made_into_one() {
+fn small_segments_are_merged() {
     let Fixture { directory: _directory, mut log } = fixture();
     for _ in 0..60 {
         append(&mut log, "a=1 b=1");
@@ -253,7 +255,7 @@ fn small_segments_are_made_into_one() {
 }
 
 #[test]
-fn the_end_of_what_was_cleaned_can_still_be_reached() {
+fn reads_reach_the_log_end_after_compaction() {
     let Fixture { directory: _directory, mut log } = fixture();
     append(&mut log, "a=1");
     append(&mut log, "a=2 b=1");
@@ -262,7 +264,7 @@ fn the_end_of_what_was_cleaned_can_still_be_reached() {
     append(&mut log, "a=3 b=3");
     roll(&mut log);
     compact(&mut log, None, NOW);
-    // The last batch of each new segment stays; what is gone leaves gaps.
+    // The last batch of each cleaned segment is kept. Removed batches leave gaps.
     assert_eq!(show(&log).split_whitespace().last(), Some("7:~=end"));
     let mut next = Offset(0);
     for batch in batches(&read_all(&log.reader(), Offset(0))) {
@@ -274,7 +276,7 @@ fn the_end_of_what_was_cleaned_can_still_be_reached() {
 }
 
 #[test]
-fn a_producer_is_known_by_the_batch_that_stays_without_records() {
+fn producer_state_is_rebuilt_from_a_retained_empty_batch() {
     let Fixture { directory, mut log } = fixture();
     let producer =
         |sequence| move |builder: BatchBuilder| builder.producer(ProducerId(7), ProducerEpoch(2), Sequence(sequence));
@@ -296,10 +298,10 @@ fn a_producer_is_known_by_the_batch_that_stays_without_records() {
     assert_eq!(last(&log)[&ProducerId(7)].last_data_offset, Some(Offset(2)));
 }
 
-/// A leader that had fetched its log when an epoch's records were gone did not know the epoch, and had those cut off who still
-/// hold some (long runs 6 and 4226).
+/// A replica that fetched the log after an epoch's records were removed would not know that epoch. As leader, it would
+/// make the replicas that still hold those records truncate them.
 #[test]
-fn trap_01_each_epoch_outlasts_compaction_for_whoever_reads_the_log_later() {
+fn every_leader_epoch_survives_compaction_for_later_followers() {
     let Fixture { directory, mut log } = fixture();
     for (epoch, words) in
         [(1, "a=1"), (1, "b=1"), (2, "a=2"), (2, "b=2"), (2, "b=3"), (4, "a=3"), (4, "b=4"), (5, "c=1")]
@@ -324,14 +326,14 @@ fn trap_01_each_epoch_outlasts_compaction_for_whoever_reads_the_log_later() {
 }
 
 #[test]
-fn aborted_data_goes_and_markers_go_after_it() {
+fn aborted_data_is_removed_before_its_markers() {
     let Fixture { directory: _directory, mut log } = fixture();
     let transaction = |id, sequence| {
         move |builder: BatchBuilder| {
             builder.producer(ProducerId(id), ProducerEpoch(0), Sequence(sequence)).transactional()
         }
     };
-    // One segment, of which one batch only is the last.
+    // Use one segment, so that only one batch is kept for being the last of its segment.
     log.set_config(Arc::new(LogConfig { segment_bytes: 1 << 20, ..config() }));
     append(&mut log, "a=committed");
     append_with(&mut log, "a=aborted x=aborted", transaction(1, 0));
@@ -349,13 +351,13 @@ fn aborted_data_goes_and_markers_go_after_it() {
     assert_eq!(show(&log), "0:a=committed 4! 5! 6:b=2 7! [8..=8] 9! 10:~=end");
     let cleaned = compact(&mut log, Some(cleaned), TimestampMs(NOW.value() + 1));
     assert_eq!(show(&log), "0:a=committed 4! 5! 6:b=2 7! [8..=8] 9! 10:~=end");
-    // From then on the markers without data have a horizon, and it passes.
+    // The markers without data now have a delete horizon, and it passes.
     compact(&mut log, Some(cleaned), TimestampMs(NOW.value() + 1 + DAY));
     assert_eq!(show(&log), "0:a=committed 6:b=2 7! [8..=8] 9! 10:~=end");
 }
 
 #[test]
-fn a_lost_time_index_is_noticed_before_a_batch_without_records() {
+fn lost_time_index_is_detected_when_a_segment_ends_with_an_empty_batch() {
     let Fixture { directory, mut log } = fixture();
     append(&mut log, &format!("x={}", "1".repeat(200)));
     for _ in 0..3 {
@@ -387,7 +389,7 @@ fn a_map_that_is_too_small_takes_more_passes() {
         cleaned = end;
         passes += 1;
     }
-    assert_eq!(passes, 4, "three new batches a pass: one key that all share, and one of each");
+    assert_eq!(passes, 4, "three batches per pass: one shared key, and one key for each batch");
     let expected: Vec<_> = (0..9).map(|i| format!("{}:k{i}=2", 3 * i + 2)).collect();
     assert_eq!(show(&log), format!("{} 27:a=9 29:k9=2 30:~=end", expected.join(" ")));
 
@@ -399,7 +401,7 @@ fn a_map_that_is_too_small_takes_more_passes() {
 }
 
 #[test]
-fn readers_go_on_with_the_segments_they_began_with() {
+fn existing_readers_keep_the_replaced_segments() {
     let Fixture { directory, mut log } = fixture();
     for i in 0..30 {
         append(&mut log, &format!("a={i} b={i}"));
@@ -420,9 +422,9 @@ fn readers_go_on_with_the_segments_they_began_with() {
     assert_eq!(stray, ["leader-epoch-checkpoint", "partition.metadata"]);
 }
 
-/// A first pass over a large log would need as much room again as the log has.
+/// Otherwise the first pass over a large log would need free space for a second copy of it.
 #[test]
-fn what_a_pass_has_replaced_takes_no_room_once_it_is_deleted() {
+fn pass_does_not_keep_replaced_segments_open() {
     let Fixture { directory, mut log } = fixture();
     for i in 0..60 {
         append(&mut log, &format!("a={i} b={i} c{i}={i}"));
@@ -432,7 +434,7 @@ fn what_a_pass_has_replaced_takes_no_room_once_it_is_deleted() {
     let mut replaced = 0;
     loop {
         match pass.step().expect("cleaned") {
-            CleaningStep::Worked { .. } => assert!(pass.room_needed() <= 400, "a segment at a time"),
+            CleaningStep::Worked { .. } => assert!(pass.free_space_needed() <= 400, "a segment at a time"),
             CleaningStep::Replace(cleaned) => {
                 assert!(log.replace_segments(&cleaned, NOW).expect("replaced"));
                 drop(cleaned);
@@ -444,10 +446,10 @@ fn what_a_pass_has_replaced_takes_no_room_once_it_is_deleted() {
         }
     }
     assert!(replaced > 3, "{}", show_segments(&log));
-    assert_eq!(pass.room_needed(), 0);
+    assert_eq!(pass.free_space_needed(), 0);
 }
 
-/// Files below a directory that this process has open though they are deleted.
+/// The number of deleted files under `directory` that this process still has open.
 fn open_deleted_files(directory: &Path) -> usize {
     let descriptors = fs::read_dir("/proc/self/fd").expect("it is Linux").flatten();
     let files = descriptors.filter_map(|descriptor| descriptor.path().read_link().ok());
@@ -470,7 +472,7 @@ fn a_compacted_segment_spans_no_more_than_the_maximum_lag() {
 }
 
 #[test]
-fn a_truncation_ends_a_pass() {
+fn truncation_aborts_a_pass() {
     let Fixture { directory, mut log } = fixture();
     for i in 0..30 {
         append(&mut log, &format!("a={i} b={i}"));
@@ -489,7 +491,7 @@ fn a_truncation_ends_a_pass() {
 }
 
 #[test]
-fn retention_under_a_pass_ends_it() {
+fn retention_of_a_source_aborts_a_pass() {
     let Fixture { directory: _directory, mut log } = fixture();
     for i in 0..30 {
         append(&mut log, &format!("a={i} b={i}"));
@@ -504,9 +506,9 @@ fn retention_under_a_pass_ends_it() {
     assert_eq!(log.segments()[0].base_offset, start);
 }
 
-/// The copy may hold a record already, and would never hear of its deletion.
+/// The copy may already hold a record, and would miss the tombstone that deletes it.
 #[test]
-fn a_copy_to_another_directory_ends_a_pass() {
+fn move_to_another_directory_aborts_a_pass() {
     let Fixture { directory, mut log } = fixture();
     for i in 0..30 {
         append(&mut log, &format!("a={i} b={i}"));
@@ -525,7 +527,7 @@ fn a_copy_to_another_directory_ends_a_pass() {
 }
 
 #[test]
-fn damage_is_found_and_not_written_anew() {
+fn corrupt_batch_fails_the_pass_and_is_not_rewritten() {
     let Fixture { directory, mut log } = fixture();
     append(&mut log, "a=1 b=1");
     append(&mut log, "a=2 b=2");
@@ -534,13 +536,14 @@ fn damage_is_found_and_not_written_anew() {
     let file = directory.path().join("orders-0/00000000000000000000.log");
     let bytes = fs::read(&file).expect("readable");
     let second = batches(&bytes).nth(1).expect("two batches").expect("whole").position;
-    // A record; then where a batch begins, which no CRC covers: into the next one, into the one before, out of the segment.
+    // Corrupt a record. Then corrupt base offsets, which the CRC does not cover, so that a batch overlaps the next
+    // batch, overlaps the previous one, or leaves the segment.
     for (position, bits) in [(70, 1), (7, 1), (second + 7, 2), (second + 7, 8)] {
-        let mut damaged = bytes.clone();
-        damaged[position] ^= bits;
-        fs::write(&file, &damaged).expect("written");
+        let mut corrupt = bytes.clone();
+        corrupt[position] ^= bits;
+        fs::write(&file, &corrupt).expect("written");
         let pass = begin(&log, None, 1000, NOW);
-        let error = run(&mut log, pass, NOW).expect_err("damaged");
+        let error = run(&mut log, pass, NOW).expect_err("the segment is corrupt");
         assert!(matches!(error, CleaningError::Storage(StorageError::Corrupt { .. })), "{error}");
     }
 }
@@ -557,8 +560,8 @@ fn a_truncation_lowers_the_cleaner_checkpoint() {
     assert_eq!(cleaned.get(&partition), Some(Offset(1)));
 }
 
-/// What [`Log::replace_segments`] renames, step by step, with a flush of the directory after each. Within a step, a
-/// machine that loses power may keep any of the renames.
+/// The renames of [`Log::replace_segments`], grouped into steps with a directory sync after each. A power loss within a
+/// step may preserve any subset of its renames.
 fn steps_of_a_swap(base_offset: i64, sources: &[i64]) -> Vec<Vec<(String, String)>> {
     let file = |offset: i64, suffix: &str| format!("{offset:020}.{suffix}");
     let all = ["timeindex", "index", "log"];
@@ -582,11 +585,11 @@ fn steps_of_a_swap(base_offset: i64, sources: &[i64]) -> Vec<Vec<(String, String
 }
 
 #[test]
-fn a_crash_anywhere_in_a_swap_leaves_the_old_or_the_new() {
+fn crash_at_any_point_of_a_swap_leaves_the_old_or_the_new_segments() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, LogConfig { segment_bytes: 300, ..config() });
-    // The last source loses all of its records to the ones before... and after it, so that its end is told by an empty batch.
+    // All records of the last source are superseded, so an empty batch marks the end of the cleaned segment.
     for i in 0..3 {
         append(&mut log, &format!("a={i} b={i}"));
         append(&mut log, &format!("c{i}=1 b={i}"));
@@ -618,7 +621,8 @@ fn a_crash_anywhere_in_a_swap_leaves_the_old_or_the_new() {
     let mut states = 0;
     for (index, step) in steps.iter().enumerate() {
         for kept in 0..1u32 << step.len() {
-            // Of the many, those that keep nearly all or nearly none, and a spread of the others.
+            // For large steps, test the subsets with nearly all or nearly none of the renames, and a sample of the
+            // others.
             let ones = kept.count_ones() as usize;
             if step.len() > 6 && ones > 2 && ones + 2 < step.len() && kept % 37 != 0 {
                 continue;
@@ -631,8 +635,8 @@ fn a_crash_anywhere_in_a_swap_leaves_the_old_or_the_new() {
                 step.iter().enumerate().filter(|(i, _)| kept & (1 << i) != 0).map(|(_, rename)| rename).collect();
             apply(&target, &part);
             let log = open(&target, log_end_offset);
-            let is_decided = index > 0 || part.iter().any(|(from, _)| from.ends_with("log.cleaned"));
-            assert_eq!(show(&log), if is_decided { new.clone() } else { old.clone() }, "{index} {part:?}");
+            let is_committed = index > 0 || part.iter().any(|(from, _)| from.ends_with("log.cleaned"));
+            assert_eq!(show(&log), if is_committed { new.clone() } else { old.clone() }, "{index} {part:?}");
             assert_eq!(log.log_end_offset(), log_end_offset);
             let timestamp = log.reader().offset_for_timestamp(TimestampMs(1000), log_end_offset);
             assert!(timestamp.expect("readable").is_some());
@@ -644,7 +648,7 @@ fn a_crash_anywhere_in_a_swap_leaves_the_old_or_the_new() {
         }
     }
     assert!(states > 60, "{states}");
-    // The list above is what the code does.
+    // Check that `steps_of_a_swap` matches the real swap.
     let target = directory.path().join("crashed");
     copy_directory(&before, &target);
     apply(&target, &steps.iter().flatten().collect::<Vec<_>>());
@@ -660,9 +664,9 @@ enum Step {
         codec: u8,
         is_idempotent: bool,
     },
-    /// Whether there is room for all keys, and how much time passes before.
+    /// Whether the offset map can hold all keys, and how much time passes before the pass.
     Compact {
-        has_room: bool,
+        all_keys_fit: bool,
         hours: i64,
     },
     Restart {
@@ -675,13 +679,13 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (prop::collection::vec((0..6u8, prop::bool::weighted(0.7)), 1..6), 0..5u8, any::<bool>())
             .prop_map(|(records, codec, is_idempotent)| Step::Append { records, codec, is_idempotent }),
-        4 => (prop::bool::weighted(0.7), 0..20i64).prop_map(|(has_room, hours)| Step::Compact { has_room, hours }),
+        4 => (prop::bool::weighted(0.7), 0..20i64).prop_map(|(all_keys_fit, hours)| Step::Compact { all_keys_fit, hours }),
         1 => any::<bool>().prop_map(|clean| Step::Restart { clean }),
         1 => (80..=100i64).prop_map(Step::Truncate),
     ]
 }
 
-/// What was ever appended, by offset.
+/// Every record that was appended, by offset.
 #[derive(Default)]
 struct Model {
     records: BTreeMap<i64, (u8, Option<String>)>,
@@ -749,10 +753,14 @@ fn check(steps: &[Step]) {
                 }
                 log.append_as_leader(&builder.build()).expect("appended");
             }
-            Step::Compact { has_room, hours } => {
+            Step::Compact { all_keys_fit, hours } => {
                 now += hours * 60 * 60 * 1000;
-                let pass =
-                    begin(&log, Some(Offset(model.cleaned_up_to)), if *has_room { 100 } else { 6 }, TimestampMs(now));
+                let pass = begin(
+                    &log,
+                    Some(Offset(model.cleaned_up_to)),
+                    if *all_keys_fit { 100 } else { 6 },
+                    TimestampMs(now),
+                );
                 let before = stored(&log);
                 let end = run(&mut log, pass, TimestampMs(now)).expect("six keys always fit").value();
                 for (offset, (_, value)) in before.range(..end) {
@@ -766,8 +774,8 @@ fn check(steps: &[Step]) {
                 assert!(after.range(..end).all(|(_, (key, _))| keys.insert(*key)), "one record of a key: {after:?}");
                 for (offset, (key, value)) in before.range(..end) {
                     let is_latest = before.range(offset + 1..end).all(|(_, (other, _))| other != key);
-                    let may_go = !is_latest || (value.is_none() && model.cleaned_at[offset] + DAY <= now);
-                    assert!(may_go || after.contains_key(offset), "{key}@{offset} is gone");
+                    let may_be_removed = !is_latest || (value.is_none() && model.cleaned_at[offset] + DAY <= now);
+                    assert!(may_be_removed || after.contains_key(offset), "{key}@{offset} is gone");
                 }
                 model.cleaned_up_to = end;
             }
@@ -796,7 +804,7 @@ fn check(steps: &[Step]) {
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(model.end)));
         let stored = stored(&log);
         assert!(stored.iter().all(|(offset, record)| model.records.get(offset) == Some(record)), "{stored:?}");
-        // A truncation may take back the record that another was compacted for, as it does in Kafka.
+        // As in Kafka, a truncation may remove the record that superseded a compacted one.
         if !steps.iter().any(|step| matches!(step, Step::Truncate(_))) {
             assert_eq!(Model::values(&stored), Model::values(&model.records));
         }
@@ -812,7 +820,7 @@ proptest! {
     }
 
     #[test]
-    fn without_truncations_values_are_those_of_a_map(
+    fn without_truncations_the_log_behaves_like_a_map(
         steps in prop::collection::vec(step().prop_filter("no truncation", |step| !matches!(step, Step::Truncate(_))), 1..40)
     ) {
         check(&steps);
@@ -820,7 +828,7 @@ proptest! {
 }
 
 #[test]
-fn headers_of_batches_that_stay_are_what_followers_expect() {
+fn cleaned_batches_keep_their_offsets_and_epoch_and_can_be_replicated() {
     let Fixture { directory: _directory, mut log } = fixture();
     append(&mut log, "a=1 b=1 c=1 d=1");
     append(&mut log, "b=2 c=2");
@@ -830,7 +838,7 @@ fn headers_of_batches_that_stay_are_what_followers_expect() {
     let after = BatchHeader::parse(&read_all(&log.reader(), Offset(0))).expect("a batch");
     assert_eq!((after.base_offset, after.last_offset()), (before.base_offset, before.last_offset()));
     assert_eq!((after.record_count, after.partition_leader_epoch), (2, before.partition_leader_epoch));
-    // A follower takes the gaps as they are.
+    // A follower accepts the gaps.
     let other = tempfile::tempdir().expect("a temporary directory");
     let mut follower = create(&other.path().join("orders-0"), config());
     follower.append_as_follower(&read_all(&log.reader(), Offset(0))).expect("appended");

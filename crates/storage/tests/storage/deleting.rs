@@ -9,7 +9,7 @@ use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId};
 use crate::batch::{append, config};
 
 #[test]
-fn a_log_that_cannot_be_renamed_keeps_no_other_from_being_deleted() {
+fn failed_rename_of_one_log_does_not_block_deleting_the_others() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = LogDir::open(directory.path()).expect("opened");
     let create = |index| {
@@ -17,7 +17,7 @@ fn a_log_that_cannot_be_renamed_keeps_no_other_from_being_deleted() {
         let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
         append(&mut log, 2, 1);
         log.close().expect("closed");
-        log_dir.doubt(&name).expect("written");
+        log_dir.mark_reset(&name).expect("written");
         log_dir.checkpoint_high_watermarks([(&name, log.checkpoint_at(Offset(2)))]).expect("written");
         log_dir.checkpoint_log_start_offsets([(&name, log.checkpoint_at(Offset(1)))]).expect("written");
         let recovery_point = log.recovery_checkpoint().expect("not checkpointed yet");

@@ -73,7 +73,7 @@ impl Flushable for Failing {
 }
 
 #[tokio::test]
-async fn trap_27_a_failed_flush_is_final() {
+async fn failed_flush_is_never_retried() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());

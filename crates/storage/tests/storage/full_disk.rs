@@ -1,5 +1,5 @@
-//! A file system that is really full: a small tmpfs. Mounting it takes root, and without it these tests fail rather
-//! than pass without having seen anything.
+//! Running out of disk space, on a small tmpfs, and out of file descriptors. Mounting needs root. Without it the tests
+//! fail, so that they cannot pass without testing anything.
 
 use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
@@ -27,8 +27,8 @@ impl SmallDisk {
         let mounted_at = tempfile::tempdir().expect("a temporary directory");
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(mounted_at.path()).output();
         let output = mount.expect("the command mount");
-        let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "NOT TESTED: a full disk needs a tmpfs, and mounting takes root: {complaint}");
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "NOT TESTED: a full disk needs a tmpfs, and mounting takes root: {stderr}");
         Self { mounted_at }
     }
 
@@ -36,13 +36,13 @@ impl SmallDisk {
         self.mounted_at.path()
     }
 
-    /// Takes all room but for `bytes`.
+    /// Fills the disk until only `bytes` are free.
     fn fill_but(&self, bytes: u64) -> PathBuf {
         let path = self.path().join("filler");
         let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).open(&path).expect("created");
         let available = fs::space(self.path()).expect("a file system").available_bytes;
         let filling = vec![7; usize::try_from(available.saturating_sub(bytes)).expect("a small disk")];
-        file.write_all(&filling).expect("there is room");
+        file.write_all(&filling).expect("there is free space");
         path
     }
 }
@@ -53,24 +53,24 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Idempotent batches of 5 records, so that producer snapshots have something to say.
+/// Idempotent batches of 5 records, so that the producer snapshots are not empty.
 fn next_batch(log: &Log) -> bytes::Bytes {
     let offset = log.log_end_offset().value();
     idempotent(offset, 5, offset % 7, 0)
 }
 
 #[test]
-fn an_append_without_room_leaves_the_log_as_it_was_wherever_the_room_ran_out() {
+fn append_on_a_full_disk_is_rolled_back_whichever_file_fails() {
     let disk = SmallDisk::mount("size=256k");
     let mut refused = Vec::new();
-    // Pages: data, either index, a new segment's files and the snapshot all run out of them at some point.
+    // Vary the free pages, so that the write that fails is to the data, an index, a new segment or the snapshot.
     for pages in 0..14 {
         let directory = disk.path().join(format!("orders-{pages}"));
         let mut log = create(&directory, LogConfig { segment_bytes: 9000, ..config() });
         let mut stored = Vec::new();
         for _ in 0..20 {
             let batch = next_batch(&log);
-            log.append_as_leader(&batch).expect("there is room");
+            log.append_as_leader(&batch).expect("there is free space");
             stored.extend_from_slice(&batch);
         }
         let filler = disk.fill_but(pages * 4096);
@@ -97,7 +97,7 @@ fn an_append_without_room_leaves_the_log_as_it_was_wherever_the_room_ran_out() {
         fs::remove_file(&filler).expect("removed");
         for _ in 0..100 {
             let batch = next_batch(&log);
-            log.append_as_leader(&batch).expect("there is room again");
+            log.append_as_leader(&batch).expect("there is free space again");
             stored.extend_from_slice(&batch);
         }
         log.flush().expect("flushed");
@@ -111,14 +111,14 @@ fn an_append_without_room_leaves_the_log_as_it_was_wherever_the_room_ran_out() {
         drop(log);
         fs::remove_dir_all(&directory).expect("removed");
     }
-    // The test reaches what it is about: more than one kind of file has run out of room.
+    // Check that more than one kind of file ran out of space.
     refused.sort();
     refused.dedup();
     assert!(refused.len() >= 2, "{refused:?}");
 }
 
 #[test]
-fn a_segment_that_no_file_can_be_created_for_is_begun_later() {
+fn roll_without_free_inodes_is_retried_later() {
     let disk = SmallDisk::mount("size=512k,nr_inodes=14");
     let mut log = create(&disk.path().join("orders-0"), config());
     let mut stored = Vec::new();
@@ -134,9 +134,9 @@ fn a_segment_that_no_file_can_be_created_for_is_begun_later() {
                 Err(error) => return error,
             }
         }
-        panic!("there were files for everything")
+        panic!("the inodes never ran out")
     };
-    // One file more at a time: the snapshot, then each of the new segment's files, is the one that is refused.
+    // Free one inode at a time, so that the snapshot and then each of the new segment's files fails in turn.
     for filler in fillers.iter().take(4) {
         assert!(append_until_refused(&mut log, &mut stored).is_full());
         assert_eq!(log.segments().len(), 1);
@@ -144,13 +144,13 @@ fn a_segment_that_no_file_can_be_created_for_is_begun_later() {
         fs::remove_file(filler).expect("removed");
     }
     let batch = next_batch(&log);
-    assert!(log.append_as_leader(&batch).expect("there are files again").rolled);
+    assert!(log.append_as_leader(&batch).expect("there are free inodes again").rolled);
     stored.extend_from_slice(&batch);
     assert_eq!(read_all(&log.reader(), Offset(0)), stored);
 }
 
 #[test]
-fn truncation_retention_and_deletion_go_on_without_room() {
+fn truncation_retention_and_deletion_work_on_a_full_disk() {
     let disk = SmallDisk::mount("size=512k");
     let log_dir = LogDir::open(disk.path()).expect("opens");
     let name = |index| PartitionName::new("orders", PartitionIndex(index));
@@ -158,15 +158,15 @@ fn truncation_retention_and_deletion_go_on_without_room() {
     let mut log = log_dir.create(&name(0), topic_id, Arc::new(config())).expect("created");
     while log.segments().len() < 4 {
         let batch = next_batch(&log);
-        log.append_as_leader(&batch).expect("there is room");
+        log.append_as_leader(&batch).expect("there is free space");
     }
     disk.fill_but(0);
-    let refused = log_dir.create(&name(1), topic_id, Arc::new(config())).expect_err("there is no room");
+    let refused = log_dir.create(&name(1), topic_id, Arc::new(config())).expect_err("the disk is full");
     assert!(refused.is_full(), "{refused}");
     assert!(fs::metadata(disk.path().join("orders-1")).is_err(), "nothing of it is left");
 
     let end = log.log_end_offset();
-    // Either it happened or nothing did.
+    // The truncation either completes or changes nothing.
     match log.truncate_to(end.plus(-5)) {
         Ok(new_end) => assert_eq!(new_end, end.plus(-5)),
         Err(error) => {
@@ -181,12 +181,12 @@ fn truncation_retention_and_deletion_go_on_without_room() {
     log_dir.delete(log, TimestampMs(0)).expect("deleted");
     log_dir.remove_deleted(TimestampMs(i64::MAX), 0).expect("removed");
     fs::remove_file(disk.path().join("filler")).expect("removed");
-    log_dir.create(&name(1), topic_id, Arc::new(config())).expect("there is room again");
+    log_dir.create(&name(1), topic_id, Arc::new(config())).expect("there is free space again");
 }
 
-/// What cannot be noted must not be forgotten, by a clean shutdown least of all.
+/// A mark that cannot be written must not be lost, even after a clean shutdown.
 #[tokio::test]
-async fn without_room_for_a_note_all_logs_stay_doubtful() {
+async fn full_disk_keeps_all_logs_possibly_incomplete() {
     let disk = SmallDisk::mount("size=512k");
     let open = async |clean_shutdown| {
         let log_dir = Arc::new(LogDir::open(disk.path()).expect("opens"));
@@ -198,29 +198,31 @@ async fn without_room_for_a_note_all_logs_stay_doubtful() {
     for name in [&first, &second] {
         log_dir.create(name, TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     }
-    assert!(!log_dir.is_doubtful(&first));
+    assert!(!log_dir.is_possibly_incomplete(&first));
     disk.fill_but(0);
-    log_dir.doubt(&first).expect("removed");
-    let all_are_doubtful = |log_dir: &LogDir| log_dir.is_doubtful(&first) && log_dir.is_doubtful(&second);
-    let are_begun_anew = |log_dir: &LogDir| [&first, &second].map(|name| log_dir.is_begun_anew(name));
-    assert!(all_are_doubtful(&log_dir));
-    assert_eq!(are_begun_anew(&log_dir), [true, false]);
-    log_dir.trust_again(&[first.clone(), second.clone()].into()).expect("nothing is written");
-    assert!(all_are_doubtful(&log_dir));
-    assert_eq!(are_begun_anew(&log_dir), [false, false]);
+    log_dir.mark_reset(&first).expect("removed");
+    let all_are_incomplete =
+        |log_dir: &LogDir| log_dir.is_possibly_incomplete(&first) && log_dir.is_possibly_incomplete(&second);
+    let are_marked_reset = |log_dir: &LogDir| [&first, &second].map(|name| log_dir.is_marked_reset(name));
+    assert!(all_are_incomplete(&log_dir));
+    assert_eq!(are_marked_reset(&log_dir), [true, false]);
+    log_dir.mark_complete(&[first.clone(), second.clone()].into()).expect("nothing is written");
+    assert!(all_are_incomplete(&log_dir));
+    assert_eq!(are_marked_reset(&log_dir), [false, false]);
     drop(log_dir);
     let log_dir = open(true).await;
-    assert!(all_are_doubtful(&log_dir), "there is no room yet");
-    assert_eq!(are_begun_anew(&log_dir), [true, true], "it is not known which");
+    assert!(all_are_incomplete(&log_dir), "the disk is still full");
+    assert_eq!(are_marked_reset(&log_dir), [true, true], "it is unknown which log was reset");
     drop(log_dir);
     fs::remove_file(disk.path().join("filler")).expect("removed");
     let log_dir = open(true).await;
-    assert!(all_are_doubtful(&log_dir));
-    log_dir.trust_again(&[first.clone()].into()).expect("written");
-    assert!(!log_dir.is_doubtful(&first) && log_dir.is_doubtful(&second));
+    assert!(all_are_incomplete(&log_dir));
+    log_dir.mark_complete(&[first.clone()].into()).expect("written");
+    assert!(!log_dir.is_possibly_incomplete(&first) && log_dir.is_possibly_incomplete(&second));
 }
 
-/// Whether this process runs the test of that name alone, so that its limits can be lowered. If not, runs such a one.
+/// Whether this is a child process that runs only `test`, and so may lower its limits. Otherwise runs that child and
+/// returns false.
 fn is_alone(test: &str) -> bool {
     const IS_CHILD: &str = "VLTAVA_TEST_IS_CHILD";
     if std::env::var_os(IS_CHILD).is_some() {
@@ -235,7 +237,7 @@ fn is_alone(test: &str) -> bool {
     false
 }
 
-/// How many files may be open. Returns how many it were.
+/// Sets the limit on open files, and returns the previous one.
 fn allow(current: Option<u64>) -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current, maximum: limit.maximum }).expect("allowed");
@@ -246,7 +248,7 @@ fn open_another_file() -> std::io::Result<fs::File> {
     fs::OpenOptions::new().read(true).open("/dev/null")
 }
 
-/// How many more files may be opened than are open now.
+/// Limits the process to `count` more open files.
 fn allow_more(count: usize) {
     let more: Vec<_> = (0..count).map(|_| open_another_file().expect("there")).collect();
     let last = more.last().map(|file| file.as_raw_fd().unsigned_abs());
@@ -261,10 +263,10 @@ fn count_open(log: &Log) -> usize {
     files.filter(|file| file.starts_with(log.directory())).count()
 }
 
-/// Nothing of what needs a file is done or lost by that, and it is done once others were closed.
+/// An operation that cannot open a file changes nothing, and succeeds once descriptors are free.
 #[test]
-fn too_many_open_files_are_no_failure_of_the_disk() {
-    if !is_alone("too_many_open_files_are_no_failure_of_the_disk") {
+fn too_many_open_files_is_not_a_disk_failure() {
+    if !is_alone("too_many_open_files_is_not_a_disk_failure") {
         return;
     }
     let is_refused = |outcome: Result<(), StorageError>| {
@@ -283,12 +285,12 @@ fn too_many_open_files_are_no_failure_of_the_disk() {
     }
     let enough = allow(Some(0));
     is_refused(log.flush());
-    assert_eq!(log.recovery_point(), Offset(0), "a part of it does not count");
+    assert_eq!(log.recovery_point(), Offset(0), "a partial flush does not count");
     allow(enough);
     log.flush().expect("flushed");
     let stored = read_all(&log.reader(), Offset(0));
 
-    // A log at rest has no file open.
+    // An idle log has no open files.
     (0..2).for_each(|_| log.close_unused_files());
     let (end, batch) = (log.log_end_offset(), next_batch(&log));
     allow(Some(0));
@@ -303,13 +305,13 @@ fn too_many_open_files_are_no_failure_of_the_disk() {
     assert_eq!(read_all(&log.reader(), Offset(0)), [&stored[..], &batch].concat());
     log_dir.create(&second, topic_id, Arc::new(config())).expect("created");
 
-    // What is to be deleted is not forgotten.
+    // A failed deletion can be retried.
     log.flush().expect("flushed");
     (0..2).for_each(|_| log.close_unused_files());
     allow(Some(0));
     is_refused(log_dir.delete(&log, TimestampMs(0)));
     allow(enough);
-    // Others may need the few that it could open.
+    // A failed deletion closes the files that it did open.
     allow_more(4);
     is_refused(log_dir.delete(&log, TimestampMs(0)));
     allow(enough);
@@ -344,14 +346,14 @@ fn a_segment_swap_at_the_open_file_limit_is_not_a_disk_failure() {
     assert!((2..10).any(is_swapped));
 }
 
-/// Whichever file it is that cannot be opened, while others take all that are left, again and again.
+/// Another thread repeatedly takes all free descriptors, so that any open may fail.
 #[test]
-fn what_lacks_a_file_in_the_middle_is_not_left_half_done() {
-    if !is_alone("what_lacks_a_file_in_the_middle_is_not_left_half_done") {
+fn running_out_of_descriptors_leaves_no_operation_half_done() {
+    if !is_alone("running_out_of_descriptors_leaves_no_operation_half_done") {
         return;
     }
     let directory = tempfile::tempdir().expect("a temporary directory");
-    // As among many logs: these hold as many files open as they may, and others none.
+    // Imitate a broker with many logs: these use up the allowance of held files, so the log under test holds none.
     let enough = allow(Some(20));
     let mut busy = [0, 1, 2, 3].map(|index| create(&directory.path().join(format!("busy-{index}")), config()));
     allow(enough);
@@ -382,7 +384,7 @@ fn what_lacks_a_file_in_the_middle_is_not_left_half_done() {
                 }
             }
         }
-        // From some point on, a truncation has no way back.
+        // A truncation cannot be rolled back once it removes records.
         while log.segments().len() > 15 && failure.is_none() {
             match log.truncate_to(log.log_end_offset().plus(-1)) {
                 Ok(_) => {}
@@ -395,7 +397,7 @@ fn what_lacks_a_file_in_the_middle_is_not_left_half_done() {
     allow(enough);
     stored.truncate(log.size_bytes() as usize);
     assert!(failure.is_none(), "{failure:?}");
-    assert!(refusals > 0, "there were files for everything");
+    assert!(refusals > 0, "the descriptors never ran out");
     drop(log);
     let (log, report) = Log::open(&path, Arc::new(config()), LogOptions::default()).expect("opens");
     assert_eq!(report.bytes_cut, 0);

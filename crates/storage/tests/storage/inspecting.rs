@@ -1,4 +1,4 @@
-//! What an inspection says of directories that were damaged in one way each.
+//! The findings of an inspection, for one kind of corruption at a time.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, Offset, PartitionIndex, T
 use crate::batch::{append, config};
 
 /// A log directory with one log of three segments, shut down cleanly.
-fn sound() -> tempfile::TempDir {
+fn intact() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = LogDir::open(directory.path()).expect("opened");
     log_dir
@@ -52,34 +52,34 @@ fn flip(path: &Path, position: u64) {
     file.write_all_at(&[byte[0] ^ 1], position).expect("written");
 }
 
-/// What is told of a directory after `damage` was done to it.
-fn check(damage: impl FnOnce(&Path), expected: Expect) {
-    let directory = sound();
-    damage(directory.path());
-    expected.assert_eq(&told(directory.path(), directory.path()));
+/// Checks the findings for a directory after `corrupt` has changed it.
+fn check(corrupt: impl FnOnce(&Path), expected: Expect) {
+    let directory = intact();
+    corrupt(directory.path());
+    expected.assert_eq(&findings(directory.path(), directory.path()));
 }
 
-fn told(path: &Path, root: &Path) -> String {
+fn findings(path: &Path, root: &Path) -> String {
     let inspection = inspect(path, Depth::Everything).expect("readable");
-    let told = inspection.findings.iter().map(|finding| {
-        let severity = if finding.severity == Severity::Damage { "DAMAGE" } else { "note" };
+    let findings = inspection.findings.iter().map(|finding| {
+        let severity = if finding.severity == Severity::Damage { "CORRUPT" } else { "note" };
         let place = finding.path.strip_prefix(root).unwrap_or(&finding.path).display().to_string();
         format!("{severity} {place}: {}\n", finding.what)
     });
-    told.collect()
+    findings.collect()
 }
 
 #[test]
-fn a_sound_directory() {
+fn intact_directory_has_only_notes() {
     check(
         |_| {},
         expect![[r#"
         note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
     "#]],
     );
-    let directory = sound();
+    let directory = intact();
     let inspection = inspect(directory.path(), Depth::Headers).expect("readable");
-    assert!(inspection.is_sound());
+    assert!(inspection.is_intact());
     let mut segments: Vec<_> = inspection.segments.iter().map(|s| (s.base_offset, s.end_offset, s.records)).collect();
     segments.sort();
     assert_eq!(segments.first().map(|first| first.0), Some(Offset(0)));
@@ -88,33 +88,33 @@ fn a_sound_directory() {
 }
 
 #[test]
-fn a_flipped_bit_is_named_by_its_offsets() {
+fn flipped_bit_is_reported_with_the_offsets_of_its_batch() {
     check(
         |directory| flip(&file(directory, 0, "log"), 100),
         expect![[r#"
         note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-        DAMAGE orders-0/00000000000000000000.log: the batch of offsets 0 to 9 at position 0 is not what its CRC says
+        CORRUPT orders-0/00000000000000000000.log: the batch of offsets 0 to 9 at position 0 does not match its CRC
     "#]],
     );
 }
 
 #[test]
-fn a_torn_tail_is_damage_below_the_recovery_point_and_lawful_after_a_crash() {
+fn torn_tail_is_corruption_below_the_recovery_point_and_a_note_after_a_crash() {
     let tear = |directory: &Path| {
         let last = OpenOptions::new().write(true).open(last_segment(directory)).expect("there");
         let length = last.metadata().expect("there").len();
-        last.set_len(length - 10).expect("cut");
+        last.set_len(length - 10).expect("truncated");
     };
     check(
         tear,
         expect![[r#"
         note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-        DAMAGE orders-0/00000000000000000060.log: after offset 69 no whole batch follows at position 211, where 201 bytes are left (the batch needs 211 bytes and 201 are there)
-        note orders-0/00000000000000000060.index: the index disagrees with its segment and will be built anew: its entry for offset 79 lies beyond the last batch
-        note orders-0/00000000000000000060.timeindex: the index disagrees with its segment and will be built anew: its entry for timestamp 1079 lies beyond the last batch
+        CORRUPT orders-0/00000000000000000060.log: no whole batch follows offset 69: at position 211, 201 bytes remain (the batch needs 211 bytes, but only 201 remain)
+        note orders-0/00000000000000000060.index: the index disagrees with its segment and will be rebuilt: its entry for offset 79 lies beyond the last batch
+        note orders-0/00000000000000000060.timeindex: the index disagrees with its segment and will be rebuilt: its entry for timestamp 1079 lies beyond the last batch
         note orders-0/00000000000000000080.snapshot: the producer snapshot lies beyond the log's end 70
-        DAMAGE recovery-point-offset-checkpoint: orders-0 ends at offset 70, and everything below 80 was on disk: records are lost
-        DAMAGE replication-offset-checkpoint: orders-0 ends at offset 70, and everything below 80 was committed: records are lost
+        CORRUPT recovery-point-offset-checkpoint: orders-0 ends at offset 70, below the recovery point 80: records are lost
+        CORRUPT replication-offset-checkpoint: orders-0 ends at offset 70, below the high watermark 80: records are lost
     "#]],
     );
     check(
@@ -126,9 +126,9 @@ fn a_torn_tail_is_damage_below_the_recovery_point_and_lawful_after_a_crash() {
         },
         expect![[r#"
             note : not shut down cleanly: the next start recovers the logs
-            note orders-0/00000000000000000060.log: after offset 69 no whole batch follows at position 211, where 201 bytes are left (the batch needs 211 bytes and 201 are there)
-            note orders-0/00000000000000000060.index: the index disagrees with its segment and will be built anew: its entry for offset 79 lies beyond the last batch
-            note orders-0/00000000000000000060.timeindex: the index disagrees with its segment and will be built anew: its entry for timestamp 1079 lies beyond the last batch
+            note orders-0/00000000000000000060.log: no whole batch follows offset 69: at position 211, 201 bytes remain (the batch needs 211 bytes, but only 201 remain)
+            note orders-0/00000000000000000060.index: the index disagrees with its segment and will be rebuilt: its entry for offset 79 lies beyond the last batch
+            note orders-0/00000000000000000060.timeindex: the index disagrees with its segment and will be rebuilt: its entry for timestamp 1079 lies beyond the last batch
             note orders-0/00000000000000000080.snapshot: the producer snapshot lies beyond the log's end 70
         "#]],
     );
@@ -140,7 +140,7 @@ fn last_segment(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_missing_segment_is_a_hole() {
+fn missing_segment_is_reported_as_a_gap() {
     check(
         |directory| {
             let names = crate::batch::list(&partition(directory));
@@ -152,38 +152,38 @@ fn a_missing_segment_is_a_hole() {
         },
         expect![[r#"
             note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-            DAMAGE orders-0/00000000000000000060.log: there is a hole: offsets 30 to 59 are in no segment
+            CORRUPT orders-0/00000000000000000060.log: there is a gap: offsets 30 to 59 are in no segment
         "#]],
     );
 }
 
 #[test]
-fn indexes_that_disagree() {
+fn wrong_and_missing_indexes_are_reported() {
     check(
         |directory| flip(&file(directory, 0, "index"), 3),
         expect![[r#"
         note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-        DAMAGE orders-0/00000000000000000000.index: the index disagrees with its segment: its entry for offset 18 leads to position 201, where no batch ends with it
+        CORRUPT orders-0/00000000000000000000.index: the index disagrees with its segment: its entry for offset 18 points to position 201, but no batch there ends with that offset
     "#]],
     );
     check(
         |directory| flip(&file(directory, 0, "timeindex"), 7),
         expect![[r#"
         note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-        DAMAGE orders-0/00000000000000000000.timeindex: the index disagrees with its segment: it says that nothing up to offset 19 is younger than 1018, and 1019 is
+        CORRUPT orders-0/00000000000000000000.timeindex: the index disagrees with its segment: its largest timestamp up to offset 19 is 1018, but a batch has 1019
     "#]],
     );
     check(
         |directory| fs::remove_file(file(directory, 0, "index")).expect("there"),
         expect![[r#"
         note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-        note orders-0/00000000000000000000.index: the index is missing, and will be built anew
+        note orders-0/00000000000000000000.index: the index is missing, and will be rebuilt
     "#]],
     );
 }
 
 #[test]
-fn what_stands_beside_the_segments() {
+fn problems_in_a_partitions_other_files_are_reported() {
     check(
         |directory| {
             fs::write(partition(directory).join("leader-epoch-checkpoint"), "0\n1\n1 0\n").expect("written");
@@ -196,16 +196,16 @@ fn what_stands_beside_the_segments() {
         },
         expect![[r#"
             note .kafka_cleanshutdown: shut down cleanly, under broker epoch 7
-            note orders-0/00000000000000000000.log.cleaned: left from a deletion, a write or a compaction; the next start removes it
-            DAMAGE orders-0: partition.metadata is missing: nobody knows which topic this is
-            DAMAGE orders-0/leader-epoch-checkpoint: it says epoch 1 for offset 30, whose batch has epoch 2
-            DAMAGE orders-0/00000000000000000030.snapshot: the producer snapshot is torn or damaged; it will be passed over
+            note orders-0/00000000000000000000.log.cleaned: a leftover of a deletion, a write or a compaction; the next start removes it
+            CORRUPT orders-0: partition.metadata is missing: the topic id is unknown
+            CORRUPT orders-0/leader-epoch-checkpoint: the checkpoint has epoch 1 for offset 30, but the batch has epoch 2
+            CORRUPT orders-0/00000000000000000030.snapshot: the producer snapshot is torn or corrupt; the next start skips it
         "#]],
     );
 }
 
 #[test]
-fn what_stands_in_the_log_directory() {
+fn problems_in_the_log_directorys_files_are_reported() {
     check(
         |directory| {
             fs::write(directory.join("meta.properties"), "version=9\n").expect("written");
@@ -217,34 +217,34 @@ fn what_stands_in_the_log_directory() {
             fs::create_dir_all(directory.join("old-1.0123456789abcdef0123456789abcdef-delete")).expect("created");
         },
         expect![[r#"
-            DAMAGE meta.properties: it cannot be read: unknown version
-            DAMAGE vltava-failed: a write or flush has failed here; what is in memory may not be on the disk
+            CORRUPT meta.properties: the file cannot be read: unknown version
+            CORRUPT vltava-failed: a write or flush failed in this directory; the page cache may differ from the disk
             note cleaner-offset-checkpoint: the checkpoint cannot be read: unknown version
             note : not shut down cleanly: the next start recovers the logs
             note old-1.0123456789abcdef0123456789abcdef-delete: deleted; the next start removes it
-            DAMAGE recovery-point-offset-checkpoint: orders-0 ends at offset 80, and everything below 90 was on disk: records are lost
-            DAMAGE recovery-point-offset-checkpoint: it names lost-3, whose directory is not here
+            CORRUPT recovery-point-offset-checkpoint: orders-0 ends at offset 80, below the recovery point 90: records are lost
+            CORRUPT recovery-point-offset-checkpoint: the checkpoint lists lost-3, but its directory is missing
         "#]],
     );
 }
 
 #[test]
-fn a_partition_or_a_segment_alone() {
-    let directory = sound();
+fn single_partition_or_segment_can_be_inspected() {
+    let directory = intact();
     flip(&file(directory.path(), 0, "log"), 100);
     expect![[r#"
-        DAMAGE orders-0/00000000000000000000.log: the batch of offsets 0 to 9 at position 0 is not what its CRC says
+        CORRUPT orders-0/00000000000000000000.log: the batch of offsets 0 to 9 at position 0 does not match its CRC
     "#]]
-    .assert_eq(&told(&partition(directory.path()), directory.path()));
+    .assert_eq(&findings(&partition(directory.path()), directory.path()));
     expect![[r#"
-        DAMAGE orders-0/00000000000000000000.log: the batch of offsets 0 to 9 at position 0 is not what its CRC says
+        CORRUPT orders-0/00000000000000000000.log: the batch of offsets 0 to 9 at position 0 does not match its CRC
     "#]]
-    .assert_eq(&told(&file(directory.path(), 0, "log"), directory.path()));
+    .assert_eq(&findings(&file(directory.path(), 0, "log"), directory.path()));
 }
 
 #[test]
-fn a_directory_in_use_is_left_alone() {
-    let directory = sound();
+fn directory_in_use_is_refused() {
+    let directory = intact();
     let _log_dir = LogDir::open(directory.path()).expect("opened");
     for path in [directory.path().to_owned(), partition(directory.path()), file(directory.path(), 0, "log")] {
         let refused = inspect(&path, Depth::Headers);

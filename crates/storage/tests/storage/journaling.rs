@@ -1,4 +1,5 @@
-//! The journal on a real file system. A power loss is imitated by cutting the segment; the simulator tests real ones.
+//! The journal on a real file system. These tests imitate a power loss by overwriting the segment. The simulator tests
+//! real ones.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -65,7 +66,7 @@ async fn recover(root: &Path) -> LoadedLog {
 }
 
 #[tokio::test]
-async fn committed_appends_are_restored_and_verify_reports_no_damage() {
+async fn committed_appends_are_restored_and_verify_reports_no_corruption() {
     let root = tempfile::tempdir().expect("a temporary directory");
     let (log_dir, mut log) = start(root.path()).await;
     append_and_commit(&log_dir, &mut log, 2, 0);
@@ -77,11 +78,11 @@ async fn committed_appends_are_restored_and_verify_reports_no_damage() {
     fs::write(segment(root.path()), b"torn").expect("written");
 
     let inspection = inspect(root.path(), Depth::Everything).expect("inspected");
-    assert!(inspection.is_sound(), "{:?}", inspection.findings);
+    assert!(inspection.is_intact(), "{:?}", inspection.findings);
     assert!(inspection.findings.iter().any(|finding| finding.what.contains("below offset 5 are only in the journal")));
     let loaded = recover(root.path()).await;
     assert_eq!(show(&loaded.log), "0..=1@0 2..=4@0");
-    assert!(!loaded.log_dir.is_doubtful(&name()));
+    assert!(!loaded.log_dir.is_possibly_incomplete(&name()));
 }
 
 #[tokio::test]
@@ -91,9 +92,9 @@ async fn truncated_appends_are_not_replayed_over_their_successors() {
     append_and_commit(&log_dir, &mut log, 2, 0);
     append_and_commit(&log_dir, &mut log, 3, 0);
     append(&mut log, 1, 0);
-    let mut overtaken = [log.begin_flush().expect("something was appended")];
+    let mut stale = [log.begin_flush().expect("something was appended")];
     log.truncate_to(Offset(2)).expect("truncated");
-    assert_eq!(log_dir.journal().commit(&mut overtaken).expect("the disk works"), Commit::Stale);
+    assert_eq!(log_dir.journal().commit(&mut stale).expect("the disk works"), Commit::Stale);
     append(&mut log, 1, 1);
     log.flush().expect("flushed");
     drop((log, log_dir));
@@ -179,7 +180,7 @@ async fn there_is_no_journal_until_it_is_enabled_or_without_space_or_after_a_cle
 }
 
 #[tokio::test]
-async fn a_corrupt_entry_hides_no_cancellation_and_the_logs_are_no_longer_intact() {
+async fn corrupt_entry_hides_no_cancel_entry_and_marks_the_logs_possibly_incomplete() {
     let root = tempfile::tempdir().expect("a temporary directory");
     let (log_dir, mut log) = start(root.path()).await;
     append_and_commit(&log_dir, &mut log, 2, 0);
@@ -193,5 +194,5 @@ async fn a_corrupt_entry_hides_no_cancellation_and_the_logs_are_no_longer_intact
     fs::write(&path, journal).expect("written");
     let loaded = recover(root.path()).await;
     assert_eq!(show(&loaded.log), "");
-    assert!(loaded.log_dir.is_doubtful(&name()));
+    assert!(loaded.log_dir.is_possibly_incomplete(&name()));
 }

@@ -32,7 +32,7 @@ async fn load(log_dir: &Arc<LogDir>, clean_shutdown: bool) -> Vec<LoadedLog> {
 }
 
 #[tokio::test]
-async fn logs_and_checkpoints_come_back() {
+async fn logs_and_checkpoints_survive_a_restart() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = open(directory.path());
     assert_eq!(log_dir.take_clean_shutdown_marker().expect("readable"), None);
@@ -69,7 +69,7 @@ async fn logs_and_checkpoints_come_back() {
     let log_dir = open(directory.path());
     assert_eq!(log_dir.take_clean_shutdown_marker().expect("readable"), Some(BrokerEpoch(77)));
     assert_eq!(log_dir.take_clean_shutdown_marker().expect("gone"), None);
-    let story: Vec<_> = load(&log_dir, true)
+    let lines: Vec<_> = load(&log_dir, true)
         .await
         .iter()
         .map(|loaded| {
@@ -80,7 +80,8 @@ async fn logs_and_checkpoints_come_back() {
             format!("{} {}..{}..{}\n", loaded.partition, offsets.0, offsets.1, offsets.2)
         })
         .collect();
-    // The last checkpoint lies beyond its log, and so says nothing of what is there.
+    // The last high watermark lies past its log's end. The log counts as having lost records, so that checkpoint is
+    // ignored.
     expect![[r#"
         orders-0 3..30..40
         orders-1 3..32..40
@@ -90,11 +91,11 @@ async fn logs_and_checkpoints_come_back() {
         orders-5 3..40..40
         orders-6 3..3..40
     "#]]
-    .assert_eq(&story.concat());
+    .assert_eq(&lines.concat());
 }
 
 #[tokio::test]
-async fn trap_31_a_recreated_partition_inherits_nothing() {
+async fn recreated_partition_inherits_no_records_or_checkpoints() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = open(directory.path());
     let name = partition("orders", 0);
@@ -105,7 +106,7 @@ async fn trap_31_a_recreated_partition_inherits_nothing() {
     let again = log_dir.create(&name, topic_id(2), Arc::new(config()));
     assert!(matches!(again, Err(StorageError::Exists { .. })));
     let checkpoint = OffsetCheckpoint::open(directory.path().join("replication-offset-checkpoint")).expect("readable");
-    assert_eq!(checkpoint.get(&name), Some(Offset(50)), "it is still the log's that is there");
+    assert_eq!(checkpoint.get(&name), Some(Offset(50)), "the existing log keeps its checkpoint");
     let reader = log.reader();
     log_dir.delete(log, TimestampMs(100)).expect("deleted");
     let mut log = log_dir.create(&name, topic_id(2), Arc::new(config())).expect("created");
@@ -126,7 +127,7 @@ async fn trap_31_a_recreated_partition_inherits_nothing() {
 }
 
 #[test]
-fn what_was_deleted_may_be_removed_by_hand() {
+fn operator_may_remove_a_deleted_directory() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = open(directory.path());
     for index in 0..2 {
@@ -134,14 +135,14 @@ fn what_was_deleted_may_be_removed_by_hand() {
         log_dir.delete(log, TimestampMs(100)).expect("deleted");
     }
     let deleted = || list(directory.path()).into_iter().filter(|name| name.ends_with("-delete")).collect::<Vec<_>>();
-    fs::remove_dir_all(directory.path().join(&deleted()[0])).expect("room is made by hand");
+    fs::remove_dir_all(directory.path().join(&deleted()[0])).expect("the operator frees space");
     log_dir.remove_deleted(TimestampMs(100), 0).expect("removed");
     assert!(deleted().is_empty());
 }
 
-/// To remove it took a file too, when too many were open.
+/// The cleanup after a failed creation can fail too, when file descriptors have run out.
 #[test]
-fn what_is_left_of_a_log_that_could_not_be_created_is_in_nobodys_way() {
+fn leftovers_of_a_failed_creation_do_not_block_a_retry() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = open(directory.path());
     let left = directory.path().join("orders-0");
@@ -150,7 +151,7 @@ fn what_is_left_of_a_log_that_could_not_be_created_is_in_nobodys_way() {
     log_dir.create(&partition("orders", 0), topic_id(1), Arc::new(config())).expect("created");
 }
 
-/// Of ten records each.
+/// Each batch has ten records.
 fn create_log_of_two_batches(directory: &Path) -> (Arc<LogDir>, PartitionName, Log) {
     let log_dir = open(directory);
     let name = partition("orders", 0);
@@ -160,9 +161,9 @@ fn create_log_of_two_batches(directory: &Path) -> (Arc<LogDir>, PartitionName, L
     (log_dir, name, log)
 }
 
-/// Whoever believes a checkpoint that cannot be right may pass over records, or miss none where some are lost.
+/// Trusting an invalid checkpoint could skip records, or hide their loss.
 #[tokio::test]
-async fn a_malformed_checkpoint_begins_anew_and_the_shutdown_was_not_clean() {
+async fn malformed_checkpoint_is_ignored_and_makes_the_shutdown_unclean() {
     let files = ["recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint"];
     for (file, contents) in files.into_iter().flat_map(|file| [(file, "0\n1\norders 0 -5\n"), (file, "0\n7\n")]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -184,12 +185,12 @@ async fn a_malformed_checkpoint_begins_anew_and_the_shutdown_was_not_clean() {
         log_dir.checkpoint_log_start_offsets([(&name, log.checkpoint_at(Offset(0)))]).expect("written");
         let points = log.recovery_checkpoint().map(|point| (name.clone(), point)).into_iter().collect();
         log_dir.checkpoint_recovery_points(points).expect("written");
-        assert!(OffsetCheckpoint::open(directory.path().join(file)).is_ok(), "{file} is written anew");
+        assert!(OffsetCheckpoint::open(directory.path().join(file)).is_ok(), "{file} is rewritten");
     }
 }
 
 #[tokio::test]
-async fn a_truncation_voids_a_recovery_checkpoint_under_way() {
+async fn truncation_invalidates_a_pending_recovery_point_checkpoint() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (log_dir, name, mut log) = create_log_of_two_batches(directory.path());
     log.flush().expect("flushed");
@@ -207,20 +208,20 @@ async fn a_truncation_voids_a_recovery_checkpoint_under_way() {
 }
 
 #[tokio::test]
-async fn a_truncation_voids_a_log_start_on_its_way_to_the_checkpoint() {
+async fn truncation_invalidates_a_pending_log_start_checkpoint() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (log_dir, name, mut log) = create_log_of_two_batches(directory.path());
     log.advance_log_start_offset(Offset(15)).expect("in range");
     log_dir.checkpoint_log_start_offsets([(&name, log.checkpoint_at(Offset(15)))]).expect("written");
-    let under_way = log.checkpoint_at(Offset(15));
+    let pending = log.checkpoint_at(Offset(15));
     log.truncate_to(Offset(10)).expect("truncated");
-    log_dir.checkpoint_log_start_offsets([(&name, under_way)]).expect("written");
+    log_dir.checkpoint_log_start_offsets([(&name, pending)]).expect("written");
     let path = directory.path().join("log-start-offset-checkpoint");
     assert_eq!(OffsetCheckpoint::open(path).expect("readable").get(&name), Some(Offset(10)));
 }
 
 #[tokio::test]
-async fn trap_31_what_is_under_way_for_a_deleted_log_leaves_the_next_of_its_name_alone() {
+async fn pending_work_of_a_deleted_log_does_not_touch_its_successor() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = open(directory.path());
     let name = partition("orders", 0);
@@ -248,7 +249,7 @@ fn reader_size(reader: &vltava_storage::LogReader) -> usize {
 }
 
 #[tokio::test]
-async fn directories_that_are_no_partitions_are_left_alone_and_deletions_are_finished() {
+async fn loading_ignores_other_directories_and_finishes_deletions() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log_dir = open(directory.path());
     log_dir.create(&partition("a-b", 12), topic_id(1), Arc::new(config())).expect("created");
@@ -295,7 +296,7 @@ fn identity_is_kept_in_meta_properties() {
 }
 
 #[test]
-fn a_directory_that_fails_is_taken_out_and_the_others_go_on() {
+fn failed_directory_goes_offline_and_the_others_stay_online() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     fs::write(directory.path().join("file"), b"").expect("written");
     let paths = ["a", "file", "b"].map(|name| directory.path().join(name));

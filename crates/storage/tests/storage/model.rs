@@ -1,4 +1,4 @@
-//! Random histories of a log, held against a list of batches.
+//! Random histories of a log, compared with a model: a list of batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::batch::{everything, read_all};
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Some batches of these numbers of records; a new leader epoch first, if so.
+    /// One batch for each record count, optionally in a new leader epoch.
     Append {
         counts: Vec<i64>,
         new_epoch: bool,
@@ -76,7 +76,7 @@ impl Batch {
     }
 }
 
-/// Of few keys, so that most records are superseded soon.
+/// A batch with few distinct keys, so that most records are soon superseded.
 fn keyed(base_offset: i64, count: i64, epoch: i32) -> Bytes {
     let mut builder = BatchBuilder::new().base_offset(Offset(base_offset)).leader_epoch(LeaderEpoch(epoch));
     for offset in base_offset..base_offset + count {
@@ -95,7 +95,7 @@ impl Model {
         bytes
     }
 
-    /// `first_base` is where the first segment that there is begins.
+    /// `first_base` is the base offset of the log's first segment.
     fn truncate(&mut self, offset: i64, first_base: i64) {
         if offset >= self.end {
             return;
@@ -110,7 +110,7 @@ impl Model {
         self.start + (self.end - self.start) * percent / 100
     }
 
-    /// The bytes from the batch on that holds the start offset or follows it.
+    /// The bytes of the batches that end at or after the start offset.
     fn readable(&self) -> Vec<u8> {
         self.held().flat_map(|batch| batch.bytes.to_vec()).collect()
     }
@@ -119,9 +119,8 @@ impl Model {
         self.batches.iter().filter(|batch| batch.header.last_offset().value() >= self.start)
     }
 
-    /// Of the records below `end`, those stay that are the last of their key there. What lies before the start, in the batch
-    /// that holds it, supersedes nothing. A batch without records stays only as the last one of its epoch, or of a segment, of
-    /// which `bases` tells where they begin.
+    /// Keeps, below `end`, only the last record of each key. A record below the start offset supersedes nothing. An
+    /// empty batch is kept only as the last of its epoch or its segment. `bases` are the base offsets of the segments.
     fn compact(&mut self, end: i64, bases: &[i64]) {
         let mut last: BTreeMap<Bytes, i64> = BTreeMap::new();
         let range = self.start..end;
@@ -138,7 +137,7 @@ impl Model {
         let epochs: Vec<_> = self.batches.iter().map(|batch| batch.header.partition_leader_epoch).collect();
         let mut next_epochs = epochs.iter().skip(1);
         self.batches.retain(|Batch { header, records, .. }| {
-            // Which epochs ended below the start is forgotten.
+            // The log no longer knows the epochs that ended below its start offset.
             let next_epoch = next_epochs.next().filter(|_| self.start <= header.next_offset().value());
             let ends_epoch = next_epoch.is_some_and(|next| header.partition_leader_epoch < *next);
             let next_offset = header.next_offset().value();
@@ -146,7 +145,7 @@ impl Model {
         });
     }
 
-    /// The bytes of batches that lost records are the log's.
+    /// Checks the compacted log against the model's records, and adopts its bytes for the rewritten batches.
     fn take_bytes(&mut self, read: &[u8]) {
         let found: Vec<_> = batches(read).map(|batch| Bytes::copy_from_slice(batch.expect("whole").bytes)).collect();
         let start = self.start;
@@ -160,11 +159,11 @@ impl Model {
             assert_eq!(batch.records, cleaned.records);
             *batch = cleaned;
         }
-        assert!(found.next().is_none(), "no batch is there that was to go");
+        assert!(found.next().is_none(), "no removed batch is left");
     }
 }
 
-/// A pass to its end.
+/// Runs a complete pass, and returns its end offset. `None` if nothing is dirty.
 fn compact(log: &mut Log) -> Option<i64> {
     let (now, committed) = (TimestampMs(1 << 40), log.log_end_offset());
     let range = cleanable_range(&log.cleaning_facts(committed, None).expect("readable"), None, now);
@@ -248,7 +247,8 @@ fn check(steps: &[Step], delete_by_retention: bool) {
                 if *clean {
                     log.close().expect("closed");
                 }
-                // A truncation lowers what is checkpointed; otherwise it may have to wait.
+                // The recovery point is checkpointed only if the log allows it. A truncation always lowers the
+                // checkpoint.
                 recovery_point = match log.recovery_checkpoint() {
                     Some(_) => log.recovery_point(),
                     None => log.recovery_point().min(recovery_point),
@@ -295,7 +295,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_is_a_list_of_batches(steps in prop::collection::vec(step(), 1..40), delete_by_retention: bool) {
+    fn log_matches_its_model(steps in prop::collection::vec(step(), 1..40), delete_by_retention: bool) {
         check(&steps, delete_by_retention);
     }
 }

@@ -32,7 +32,7 @@ fn derived_files(directory: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn trap_28_torn_tail_is_cut_at_the_first_invalid_crc() {
+fn torn_tail_is_truncated_at_the_first_invalid_crc() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let original = directory.path().join("original");
     let mut log = create(&original, config());
@@ -59,7 +59,7 @@ fn trap_28_torn_tail_is_cut_at_the_first_invalid_crc() {
                 let kept = if batches_left == 0 { 0 } else { ends[batches_left - 1] };
                 assert_eq!(report.bytes_cut, (torn.len() - kept) as u64, "{description}");
             } else {
-                assert_eq!(report.bytes_cut, 0, "the first opening has cut it");
+                assert_eq!(report.bytes_cut, 0, "the first recovery has truncated it");
             }
             assert_eq!(read_all(&log.reader(), Offset(27)), contents[..end_of(&ends, batches_left)], "{description}");
             if recovery_point == 27 {
@@ -70,7 +70,7 @@ fn trap_28_torn_tail_is_cut_at_the_first_invalid_crc() {
         fs::remove_dir_all(&path).expect("removed");
     };
     for length in 0..=contents.len() {
-        check(&contents[..length], format!("cut to {length}"));
+        check(&contents[..length], format!("truncated to {length}"));
     }
     for position in 0..contents.len() {
         let within_batch = position - ends.iter().rfind(|end| **end <= position).unwrap_or(&0);
@@ -90,7 +90,7 @@ fn end_of(ends: &[usize], batches: usize) -> usize {
 }
 
 #[test]
-fn trap_28_segments_behind_a_bad_batch_are_dropped() {
+fn segments_after_an_invalid_batch_are_removed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -105,15 +105,15 @@ fn trap_28_segments_behind_a_bad_batch_are_dropped() {
     let (log, report) = open(&path, 0, false);
     assert_eq!(log.log_end_offset(), Offset(33));
     assert_eq!(log.segments().len(), 2);
-    assert_eq!(report.lost_below, None, "nothing beyond was known to be there");
+    assert_eq!(report.lost_below, None, "no checkpoint lies past the new end");
     drop(log);
-    // Nor do they come back.
+    // The removed segments do not return.
     let (log, again) = open(&path, 0, false);
     assert_eq!((log.log_end_offset(), again.bytes_cut), (Offset(33), 0));
 }
 
 #[test]
-fn trap_28_missing_short_and_wrong_indexes_are_rebuilt() {
+fn missing_short_and_wrong_indexes_are_rebuilt() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -131,11 +131,11 @@ fn trap_28_missing_short_and_wrong_indexes_are_rebuilt() {
         if let Some(last) = swapped.last_mut() {
             *last ^= 4;
         }
-        let damages = [None, Some(&contents[..0]), Some(&contents[..contents.len() / 2]), Some(&swapped[..])];
-        for (damage, clean_shutdown) in damages.into_iter().flat_map(|damage| [(damage, true), (damage, false)]) {
-            match damage {
+        let variants = [None, Some(&contents[..0]), Some(&contents[..contents.len() / 2]), Some(&swapped[..])];
+        for (variant, clean_shutdown) in variants.into_iter().flat_map(|variant| [(variant, true), (variant, false)]) {
+            match variant {
                 None => fs::remove_file(&file).expect("removed"),
-                Some(damaged) => fs::write(&file, damaged).expect("written"),
+                Some(corrupt) => fs::write(&file, corrupt).expect("written"),
             }
             let (mut log, report) = open(&path, 0, clean_shutdown);
             assert_eq!(read_all(&log.reader(), Offset(0)), batches);
@@ -150,7 +150,7 @@ fn trap_28_missing_short_and_wrong_indexes_are_rebuilt() {
 }
 
 #[test]
-fn recovery_reads_what_lies_beyond_the_recovery_point() {
+fn recovery_scans_only_past_the_recovery_point() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, LogConfig { segment_bytes: 1 << 20, ..config() });
@@ -179,7 +179,7 @@ fn recovery_reads_what_lies_beyond_the_recovery_point() {
 }
 
 #[test]
-fn trap_12_a_log_that_ends_below_what_was_durable_is_reported() {
+fn log_that_ends_below_its_checkpoints_is_reported() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -200,7 +200,7 @@ fn trap_12_a_log_that_ends_below_what_was_durable_is_reported() {
 }
 
 #[test]
-fn trap_01_the_epoch_file_is_not_trusted_beyond_the_log() {
+fn epoch_checkpoint_is_not_trusted_past_the_recovery_point() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -223,9 +223,9 @@ fn trap_01_the_epoch_file_is_not_trusted_beyond_the_log() {
     expect!["1@0 2@20 4@30"].assert_eq(&check(Some("0\n3\n1 0\n2 20\n3 25\n"), 20));
 }
 
-/// A leader whose log said an earlier epoch had its follower cut off what was committed (long run 3129).
+/// A leader with a batch whose epoch reads too low would make its follower truncate committed records.
 #[test]
-fn trap_26_a_turned_bit_of_an_epoch_is_turned_back() {
+fn flipped_bit_in_a_leader_epoch_is_repaired() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let original = directory.path().join("original");
     let mut log = create(&original, config());
@@ -239,19 +239,19 @@ fn trap_26_a_turned_bit_of_an_epoch_is_turned_back() {
     let positions: Vec<usize> = batches(&contents).map(|batch| batch.expect("whole").position).collect();
     for (i, position) in positions.iter().enumerate() {
         for (bit, recovery_point) in (0..32).flat_map(|bit| [(bit, 0), (bit, 12), (bit, 28)]) {
-            let path = directory.path().join("turned");
+            let path = directory.path().join("flipped");
             copy_directory(&original, &path);
-            let mut turned = contents.clone();
-            turned[position + 15 - bit / 8] ^= 1 << (bit % 8);
-            fs::write(path.join(segment), &turned).expect("written");
+            let mut flipped = contents.clone();
+            flipped[position + 15 - bit / 8] ^= 1 << (bit % 8);
+            fs::write(path.join(segment), &flipped).expect("written");
             let case = format!("bit {bit} of batch {i}, recovered from {recovery_point}");
-            // A broker may be started again before it hears who leads.
+            // A broker may restart again before it learns the current leader epoch.
             drop(open(&path, recovery_point, false));
             let (mut log, report) = open(&path, recovery_point, false);
             assert_eq!((log.log_end_offset(), report.bytes_cut), (Offset(28), 0), "{case}");
             if i == 6 {
-                // It may be a newer leader's, until it is known who leads.
-                log.settle_last_epoch(LeaderEpoch(6)).expect("mended");
+                // The last batch could be from a newer leader, until the current epoch rules that out.
+                log.repair_last_epoch(LeaderEpoch(6)).expect("repaired");
             }
             assert_eq!(show_epochs(&log), "1@0 2@8 5@24", "{case}");
             if report.bytes_scanned < (contents.len() - position) as u64 {
@@ -266,9 +266,9 @@ fn trap_26_a_turned_bit_of_an_epoch_is_turned_back() {
     }
 }
 
-/// Otherwise what a new leader sends in their place, under an older epoch, would be taken for damaged.
+/// Otherwise the next recovery would treat a batch that is appended there with an older epoch as corrupt.
 #[test]
-fn trap_01_epochs_beyond_the_log_are_forgotten_on_disk_at_once() {
+fn recovery_removes_epochs_past_the_log_end_from_the_checkpoint() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -287,7 +287,7 @@ fn trap_01_epochs_beyond_the_log_are_forgotten_on_disk_at_once() {
 }
 
 #[test]
-fn trap_20_producers_are_rebuilt_from_snapshots_and_the_log() {
+fn producer_state_is_rebuilt_from_snapshots_and_the_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -325,7 +325,7 @@ fn a_truncation_lowers_the_checkpointed_recovery_point_and_high_watermark_first(
         let on_disk = OffsetCheckpoint::open(checkpoint.path().to_owned()).expect("readable");
         assert_eq!(on_disk.get(&points.partition), Some(Offset(60)), "{}", checkpoint.path().display());
     }
-    // Written over the truncated region, but not flushed: the next opening checks it.
+    // Appended over the truncated range without a flush, so the next recovery must scan it.
     append(&mut log, 100, 2);
     drop(log);
     let (log, report) = open(&path, 60, false);
@@ -350,7 +350,7 @@ fn a_log_below_its_start_offset_starts_over() {
     expect!["50..=50@3"].assert_eq(&show(&log));
 }
 
-/// Segments of nine records in three batches: 0, 27, 54, 81.
+/// Segments of nine batches with three records each, at offsets 0, 27, 54 and 81.
 fn four_segments(path: &Path, epochs: impl Fn(i64) -> i32) {
     let mut log = create(path, config());
     for i in 0..30 {
@@ -359,9 +359,9 @@ fn four_segments(path: &Path, epochs: impl Fn(i64) -> i32) {
     log.flush().expect("flushed");
 }
 
-/// A write that never reached the disk leaves no trace if it was the segment's last.
+/// If a segment's last write never reached the disk, only the gap before the next segment shows it.
 #[test]
-fn trap_28_a_segment_that_does_not_continue_the_one_before_is_dropped() {
+fn segment_that_does_not_continue_the_previous_one_is_removed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
@@ -369,15 +369,15 @@ fn trap_28_a_segment_that_does_not_continue_the_one_before_is_dropped() {
     let contents = fs::read(&second).expect("readable");
     let last = batches(&contents).last().expect("batches").expect("whole").position;
     fs::write(&second, &contents[..last]).expect("written");
-    // Below the recovery point it would be a gap that compaction has left.
+    // Below the recovery point, the gap would be corruption and the later segments would be kept.
     let (log, report) = open(&path, 40, false);
     assert_eq!((log.log_end_offset(), log.segments().len()), (Offset(51), 2));
     assert!(report.bytes_cut > 0);
 }
 
-/// A crash in the middle of starting over, whose removals were lost and whose new segment was not.
+/// A crash during a full truncation preserved the new segment, but not the removal of the old ones.
 #[test]
-fn trap_28_a_segment_within_another_ones_offsets_is_dropped() {
+fn segment_that_overlaps_the_previous_one_is_removed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
@@ -389,7 +389,7 @@ fn trap_28_a_segment_within_another_ones_offsets_is_dropped() {
 }
 
 #[test]
-fn trap_01_a_damaged_index_costs_no_epochs() {
+fn rebuilding_an_index_keeps_the_leader_epochs() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |batch| batch as i32 / 7);
@@ -398,9 +398,9 @@ fn trap_01_a_damaged_index_costs_no_epochs() {
     assert_eq!(show_epochs(&open(&path, 90, false).0), expected);
 }
 
-/// DeleteRecords has moved the start up, and the power failed before that was checkpointed.
+/// DeleteRecords advanced the log start offset, and the power failed before that was checkpointed.
 #[test]
-fn trap_01_epochs_come_back_with_the_start() {
+fn epochs_are_restored_when_the_log_start_offset_falls_back() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |batch| batch as i32 / 7);
@@ -414,10 +414,9 @@ fn trap_01_epochs_come_back_with_the_start() {
     }
 }
 
-/// The same, and the first segment has lost an index, so that it is scanned and the next one is trusted (seed 9119 of the
-/// decaying disk).
+/// The same, but the first segment has lost an index, so it is scanned while the next one is trusted.
 #[test]
-fn trap_01_epochs_come_back_with_the_start_where_the_first_segment_is_scanned() {
+fn epochs_are_restored_when_the_first_segment_is_scanned() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let original = directory.path().join("original");
     four_segments(&original, |batch| batch as i32 / 7);
@@ -441,7 +440,7 @@ fn trap_01_epochs_come_back_with_the_start_where_the_first_segment_is_scanned() 
 }
 
 #[test]
-fn trap_28_a_short_time_index_of_a_flushed_segment_is_rebuilt_as_a_whole() {
+fn short_time_index_of_a_flushed_segment_is_rebuilt_entirely() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
@@ -471,9 +470,9 @@ fn a_truncation_below_the_start_lowers_the_checkpointed_start_first() {
     assert_eq!(starts.get(&partition), Some(Offset(9)));
 }
 
-/// Compaction leaves gaps within segments and never between them, so that one there is what the disk has lost.
+/// Compaction leaves gaps only within segments, so a gap between segments means that the disk lost data.
 #[test]
-fn trap_26_a_segment_that_is_missing_is_no_gap_of_compaction() {
+fn missing_segment_is_not_mistaken_for_a_compaction_gap() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
@@ -488,46 +487,46 @@ fn trap_26_a_segment_that_is_missing_is_no_gap_of_compaction() {
     }
 }
 
-/// It may be the last copy: whoever reads the damaged batch is refused, and all others are served.
+/// This may be the last copy: reads of the corrupt batch fail, and all other batches are served.
 #[test]
-fn trap_26_damage_below_the_recovery_point_costs_no_other_batch() {
+fn corruption_below_the_recovery_point_loses_no_other_batch() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let original = directory.path().join("original");
     four_segments(&original, |_| 0);
     let (mut log, _) = open(&original, 90, false);
     (0..2).for_each(|_| append(&mut log, 3, 0));
     log.flush().expect("flushed");
-    let sound = log.reader();
+    let intact = log.reader();
     let one = ReadLimits { max_bytes: 1, ..everything() };
-    let check = |segment: i64, damaged: i64, byte: usize, lost_index: Option<&str>, clean_shutdown: bool| {
-        let path = directory.path().join("damaged");
+    let check = |segment: i64, corrupt: i64, byte: usize, lost_index: Option<&str>, clean_shutdown: bool| {
+        let path = directory.path().join("corrupt");
         copy_directory(&original, &path);
         let file = path.join(format!("{segment:020}.log"));
         let mut contents = fs::read(&file).expect("readable");
         let mut places = batches(&contents).map(|batch| batch.expect("whole"));
-        let place = places.find(|batch| batch.header.base_offset == Offset(damaged)).expect("it is there").position;
+        let place = places.find(|batch| batch.header.base_offset == Offset(corrupt)).expect("it is there").position;
         contents[place + byte] ^= 1;
         fs::write(&file, contents).expect("written");
         if let Some(suffix) = lost_index {
             fs::remove_file(path.join(format!("{segment:020}.{suffix}"))).expect("removed");
         }
         let (log, report) = open(&path, 90, clean_shutdown);
-        let case = format!("byte {byte} of the batch at {damaged}, clean: {clean_shutdown}");
+        let case = format!("byte {byte} of the batch at {corrupt}, clean: {clean_shutdown}");
         assert_eq!((log.log_end_offset(), report.bytes_cut), (Offset(96), 0), "{case}");
-        assert_eq!(report.hole_from, Some(Offset(damaged)), "{case}");
+        assert_eq!(report.hole_from, Some(Offset(corrupt)), "{case}");
         for offset in (0..96).map(Offset) {
             let read = log.reader().read(offset, one);
-            if (damaged..damaged + 3).contains(&offset.value()) {
+            if (corrupt..corrupt + 3).contains(&offset.value()) {
                 assert!(matches!(read, Err(StorageError::Corrupt { .. })), "{case}, {offset}: {read:?}");
             } else {
-                assert_eq!(read.expect("sound"), sound.read(offset, one).expect("sound"), "{case}, {offset}");
+                assert_eq!(read.expect("intact"), intact.read(offset, one).expect("intact"), "{case}, {offset}");
             }
         }
-        assert_eq!(log.reader().end_of_damage(Offset(damaged)).expect("readable"), Offset(damaged + 3), "{case}");
+        assert_eq!(log.reader().end_of_corruption(Offset(corrupt)).expect("readable"), Offset(corrupt + 3), "{case}");
         fs::remove_dir_all(&path).expect("removed");
     };
     for clean_shutdown in [false, true] {
-        // The last batch of a segment: what it is, and where it begins, which no CRC covers.
+        // Corrupt the last batch of a segment: its magic byte, and its base offset, which the CRC does not cover.
         check(0, 24, 16, None, clean_shutdown);
         check(0, 24, 6, None, clean_shutdown);
         check(27, 36, 80, Some("timeindex"), clean_shutdown);
@@ -535,30 +534,30 @@ fn trap_26_damage_below_the_recovery_point_costs_no_other_batch() {
     check(81, 87, 80, None, false);
 }
 
-/// It does not tell where the next batch begins. The index does, for one soon after.
+/// A corrupt header does not give the position of the next batch, but the index locates one soon after.
 #[test]
-fn trap_26_a_damaged_header_hides_little_of_its_segment() {
+fn corrupt_header_hides_batches_only_up_to_the_next_index_entry() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, LogConfig { segment_bytes: 1 << 20, ..config() });
     (0..20).for_each(|_| append(&mut log, 3, 0));
-    let sound = read_all(&log.reader(), Offset(0));
-    let places: Vec<usize> = batches(&sound).map(|batch| batch.expect("whole").position).collect();
-    // Every second one has an entry.
-    for damaged in [10, 11] {
-        let mut contents = sound.clone();
-        contents[places[damaged] + 16] ^= 1;
+    let intact = read_all(&log.reader(), Offset(0));
+    let places: Vec<usize> = batches(&intact).map(|batch| batch.expect("whole").position).collect();
+    // Every second batch has an index entry.
+    for corrupt in [10, 11] {
+        let mut contents = intact.clone();
+        contents[places[corrupt] + 16] ^= 1;
         fs::write(path.join("00000000000000000000.log"), contents).expect("written");
         let reader = log.reader();
-        let end_of_damage = reader.end_of_damage(Offset(3 * damaged as i64)).expect("readable");
-        assert_eq!(end_of_damage, Offset(36), "batch {damaged}");
-        assert_eq!(read_all(&reader, Offset(36)), sound[places[12]..], "batch {damaged}");
+        let end_of_corruption = reader.end_of_corruption(Offset(3 * corrupt as i64)).expect("readable");
+        assert_eq!(end_of_corruption, Offset(36), "batch {corrupt}");
+        assert_eq!(read_all(&reader, Offset(36)), intact[places[12]..], "batch {corrupt}");
         assert!(matches!(reader.read(Offset(33), everything()), Err(StorageError::Corrupt { .. })));
     }
 }
 
-/// Damages a batch, and has the next start read its segment, whose time index is lost.
-fn damage(path: &Path, segment: i64, batch: i64) {
+/// Corrupts a batch, and removes its segment's time index so that the next recovery scans the segment.
+fn corrupt_batch(path: &Path, segment: i64, batch: i64) {
     let file = path.join(format!("{segment:020}.log"));
     let mut contents = fs::read(&file).expect("readable");
     let mut places = batches(&contents).map(|batch| batch.expect("whole"));
@@ -568,27 +567,27 @@ fn damage(path: &Path, segment: i64, batch: i64) {
     fs::remove_file(path.join(format!("{segment:020}.timeindex"))).expect("removed");
 }
 
-/// A leader that says that the epoch before goes on to the next batch has others keep a record that was never committed.
+/// If a leader reported the previous epoch as one batch longer, its followers could keep an uncommitted record.
 #[test]
-fn trap_01_an_epoch_begins_where_it_did_though_its_first_batch_is_damaged() {
+fn epoch_keeps_its_start_offset_when_its_first_batch_is_corrupt() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (segment, first) in [(0, 21), (27, 42), (54, 63), (81, 84)] {
         let path = directory.path().join(format!("orders-{segment}"));
         four_segments(&path, |batch| batch as i32 / 7);
-        damage(&path, segment, first);
+        corrupt_batch(&path, segment, first);
         let (log, report) = open(&path, 90, false);
         assert_eq!(report.hole_from, Some(Offset(first)));
-        assert_eq!(show_epochs(&log), "0@0 1@21 2@42 3@63 4@84", "the batch at {first} is damaged");
+        assert_eq!(show_epochs(&log), "0@0 1@21 2@42 3@63 4@84", "the batch at {first} is corrupt");
     }
 }
 
-/// Recovery builds its indexes anew, by which the next start would take the log for sound.
+/// Recovery rebuilds the indexes, so without the corruption marker the next start would trust the segment.
 #[test]
-fn trap_26_a_damaged_log_is_damaged_for_every_start_until_it_begins_anew() {
+fn corruption_is_reported_at_every_start_until_the_log_is_reset() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
-    damage(&path, 27, 30);
+    corrupt_batch(&path, 27, 30);
     for clean_shutdown in [false, false, true] {
         let (mut log, report) = open(&path, 90, clean_shutdown);
         assert!(report.hole_from.is_some());
@@ -599,33 +598,35 @@ fn trap_26_a_damaged_log_is_damaged_for_every_start_until_it_begins_anew() {
     let options =
         LogOptions { log_start_offset: start, recovery_point: start, clean_shutdown: true, ..LogOptions::default() };
     let (_, report) = Log::open(&path, Arc::new(config()), options).expect("opened");
-    assert_eq!(report.hole_from, None, "what was there is deleted");
+    assert_eq!(report.hole_from, None, "the corrupt records have been deleted");
     let (mut log, report) = open(&path, 99, true);
     assert!(report.hole_from.is_some());
-    log.begin_anew().expect("emptied");
+    log.reset().expect("emptied");
     log.flush().expect("flushed");
     drop(log);
     assert_eq!(open(&path, 0, false).1.hole_from, None);
 }
 
-/// Nobody may read it, and it was perhaps never flushed: a start that moves up takes the recovery point along.
+/// Deleted records cannot be read. They may never have been flushed, because the recovery point advances with the log
+/// start offset.
 #[test]
-fn what_is_damaged_below_the_log_start_is_no_loss() {
+fn corruption_below_the_log_start_offset_is_not_reported() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (start, hole_from) in [(0, Some(Offset(3))), (5, Some(Offset(3))), (6, None), (50, None)] {
         let path = directory.path().join(format!("orders-{start}"));
         four_segments(&path, |_| 0);
-        damage(&path, 0, 3);
+        corrupt_batch(&path, 0, 3);
         let (log_start_offset, recovery_point) = (Offset(start), Offset(90));
         let options = LogOptions { log_start_offset, recovery_point, ..LogOptions::default() };
         let (log, report) = Log::open(&path, Arc::new(config()), options).expect("opened");
         assert_eq!((report.hole_from, log.log_end_offset()), (hole_from, Offset(90)), "the log starts at {start}");
     }
-    // In the last segment, recovery reads the headers to know the producers. The index leads to the batch at 87.
+    // Recovery reads the headers of the last segment to rebuild the producer state. The index points to the batch at
+    // 87.
     for (start, hole_from) in [(84, Some(Offset(81))), (87, None)] {
         let path = directory.path().join(format!("orders-{start}"));
         four_segments(&path, |_| 0);
-        damage_header(&path.join("00000000000000000081.log"));
+        corrupt_header(&path.join("00000000000000000081.log"));
         let (log_start_offset, recovery_point) = (Offset(start), Offset(90));
         let options = LogOptions { log_start_offset, recovery_point, ..LogOptions::default() };
         let (log, report) = Log::open(&path, Arc::new(config()), options).expect("opened");
@@ -633,16 +634,16 @@ fn what_is_damaged_below_the_log_start_is_no_loss() {
     }
 }
 
-/// Of the first batch.
-fn damage_header(segment: &Path) {
+/// Corrupts the header of the segment's first batch.
+fn corrupt_header(segment: &Path) {
     let mut contents = fs::read(segment).expect("readable");
     contents[16] ^= 1;
     fs::write(segment, contents).expect("written");
 }
 
-/// Of `90`, a crash may leave `9`.
+/// A crash may tear the marker `90` to `9`.
 #[test]
-fn a_torn_note_of_damage_counts_wherever_the_log_starts() {
+fn torn_corruption_marker_applies_to_the_whole_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
@@ -652,19 +653,19 @@ fn a_torn_note_of_damage_counts_wherever_the_log_starts() {
     assert!(report.hole_from.is_some());
 }
 
-/// Of what was flushed, recovery reads the headers of the last segment only, to know its producers.
+/// Of the flushed data, recovery reads only the headers of the last segment, to rebuild the producer state.
 #[test]
-fn trap_26_a_damaged_header_keeps_no_log_from_opening() {
+fn corrupt_header_does_not_prevent_opening_the_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
-    damage_header(&path.join("00000000000000000081.log"));
+    corrupt_header(&path.join("00000000000000000081.log"));
     let (log, report) = open(&path, 90, false);
     assert_eq!((log.log_end_offset(), report.hole_from), (Offset(90), Some(Offset(81))));
     assert!(matches!(log.reader().read(Offset(81), everything()), Err(StorageError::Corrupt { .. })));
 }
 
-/// Producers may send records without timestamps. There is nothing in a time index then, which is not to be taken for lost.
+/// Producers may send records without timestamps. The time index is then empty, and must not count as lost.
 #[test]
 fn segments_without_timestamps_are_not_read_at_each_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -681,10 +682,10 @@ fn segments_without_timestamps_are_not_read_at_each_start() {
     assert_eq!(open(&path, 30, true).1, RecoveryReport::default());
 }
 
-/// Retention may have taken the oldest segment; but from a disk that has lost the newest records, too, nobody need believe that
-/// (long run 4287).
+/// A missing first segment is normally the result of retention. That cannot be assumed of a disk that has also lost the
+/// newest records.
 #[test]
-fn trap_26_a_log_that_has_lost_its_end_may_have_lost_its_beginning() {
+fn log_that_lost_its_end_reports_a_missing_first_segment() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
@@ -700,9 +701,9 @@ fn trap_26_a_log_that_has_lost_its_end_may_have_lost_its_beginning() {
     assert_eq!(open(&path, end.value(), false).1.hole_from, Some(Offset(0)));
 }
 
-/// By then the checkpoints tell of nothing that could be missed, and the power may leave any of the segments.
+/// The checkpoints are already lowered by then, and a power loss may leave any subset of the segments.
 #[test]
-fn trap_26_what_is_left_of_a_log_that_was_to_begin_anew_is_damaged() {
+fn interrupted_reset_leaves_the_log_marked_corrupt() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -713,15 +714,15 @@ fn trap_26_what_is_left_of_a_log_that_was_to_begin_anew_is_damaged() {
     let obstacle = path.join(format!("{:020}.timeindex", segments[segments.len() - 1].base_offset.value()));
     fs::remove_file(&obstacle).expect("removed");
     fs::create_dir(&obstacle).expect("created");
-    log.begin_anew().expect_err("a directory is not removed like a file");
+    log.reset().expect_err("a directory is not removed like a file");
     drop(log);
     fs::remove_dir(&obstacle).expect("removed");
     fs::remove_file(path.join(format!("{:020}.log", 0))).expect("removed");
 
     let (mut log, report) = open(&path, 0, false);
-    assert_eq!(log.log_start_offset(), segments[1].base_offset, "it looks sound");
+    assert_eq!(log.log_start_offset(), segments[1].base_offset, "the remaining segments look valid");
     assert!(report.hole_from.is_some(), "{report:?}");
-    log.begin_anew().expect("nothing is in the way");
+    log.reset().expect("nothing is in the way");
     append(&mut log, 3, 1);
     log.flush().expect("flushed");
     drop(log);

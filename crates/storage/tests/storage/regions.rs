@@ -22,11 +22,11 @@ fn region(reader: &LogReader, offset: i64, limits: ReadLimits, min_bytes: usize)
             None
         }
         // The system may evict anything at any time.
-        WarmRead::Cold => panic!("what was written just now is cold"),
+        WarmRead::Cold => panic!("newly written data are not in the page cache"),
     }
 }
 
-/// The region, after it was held against what a read returns.
+/// Returns the region, after comparing it with the result of a normal read.
 fn check(reader: &LogReader, offset: i64, limits: ReadLimits) -> Option<FileRegion> {
     let read = reader.read(Offset(offset), limits).expect("in range");
     let region = region(reader, offset, limits, 1)?;
@@ -35,7 +35,7 @@ fn check(reader: &LogReader, offset: i64, limits: ReadLimits) -> Option<FileRegi
 }
 
 #[test]
-fn a_region_is_what_a_read_returns() {
+fn region_holds_the_same_batches_as_a_read() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
     for count in [1, 3, 1, 7, 2, 2, 2, 20, 9, 20, 1, 1, 1, 5, 30, 3, 3, 20, 1] {
@@ -62,7 +62,7 @@ fn a_region_is_what_a_read_returns() {
     assert!(region(&reader, 0, everything(), 5000).is_none(), "shorter than asked for");
 }
 
-/// Those of a log that was just opened are closed, and to open them may take the disk. Reads no record.
+/// Opens the log's files without reading a record. They are closed after recovery, and a warm read does not open them.
 fn open_files(log: &Log) {
     let nothing = ReadLimits { max_bytes: 0, at_least_one_batch: false, ..everything() };
     assert!(matches!(log.reader().read_warm(Offset(0), nothing, 1, usize::MAX), Ok(WarmRead::Cold)));
@@ -71,7 +71,7 @@ fn open_files(log: &Log) {
 }
 
 #[test]
-fn what_nobody_has_checked_is_not_given_away() {
+fn unverified_bytes_are_never_returned_as_a_region() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, LogConfig::default());
@@ -82,25 +82,25 @@ fn what_nobody_has_checked_is_not_given_away() {
     let options = LogOptions { clean_shutdown: true, ..LogOptions::default() };
     let (mut log, _) = Log::open(&path, Arc::new(LogConfig::default()), options).expect("opened");
     open_files(&log);
-    // What is read through memory is checked on the way, so that the second answer may differ from the first.
+    // A read through memory verifies the bytes, so repeating it may return a region.
     let region = |log: &Log, offset: i64, end_offset: i64| {
         let limits = ReadLimits { end_offset: Offset(end_offset), ..everything() };
         matches!(log.reader().read_warm(Offset(offset), limits, 1, usize::MAX), Ok(WarmRead::Region(_)))
     };
     assert!(!region(&log, 0, 30), "it was written by an earlier process");
     assert!(region(&log, 0, 30), "it was read and checked");
-    assert!(!region(&log, 0, 33), "one batch more was not");
+    assert!(!region(&log, 0, 33), "the next batch was not verified");
     assert!(!region(&log, 33, 45));
-    assert!(region(&log, 0, 45), "neighbours make a whole");
+    assert!(region(&log, 0, 45), "adjacent verified ranges merge");
     append(&mut log, 3, 0);
     assert!(region(&log, 60, 63), "it was appended by this process");
-    assert!(!region(&log, 57, 63), "the batch before it was not");
-    assert!(!region(&log, 48, 51), "a distant one was read meanwhile");
+    assert!(!region(&log, 57, 63), "the previous batch was not verified");
+    assert!(!region(&log, 48, 51), "a read of another range replaced the verified one");
     assert!(region(&log, 60, 63));
 }
 
 #[test]
-fn of_what_is_read_through_memory_no_more_is_taken_than_is_allowed() {
+fn copied_bytes_are_limited() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, LogConfig::default());
@@ -114,7 +114,7 @@ fn of_what_is_read_through_memory_no_more_is_taken_than_is_allowed() {
         match log.reader().read_warm(Offset(0), limits, 1, max_copied_bytes).expect("in range") {
             WarmRead::Bytes(bytes) => ("copied", batches(&bytes).count()),
             WarmRead::Region(region) => ("sent", batches(&bytes_of(&region)).count()),
-            WarmRead::Cold => panic!("what was written just now is cold"),
+            WarmRead::Cold => panic!("newly written data are not in the page cache"),
         }
     };
     assert_eq!(taken(&log, 0, false), ("sent", 20), "it was appended by this process");
@@ -123,14 +123,14 @@ fn of_what_is_read_through_memory_no_more_is_taken_than_is_allowed() {
     let (log, _) = Log::open(&path, Arc::new(LogConfig::default()), options).expect("opened");
     open_files(&log);
     assert_eq!(taken(&log, 0, false), ("copied", 0));
-    assert_eq!(taken(&log, 0, true), ("copied", 1), "a consumer always gets on");
+    assert_eq!(taken(&log, 0, true), ("copied", 1), "a consumer always makes progress");
     assert_eq!(taken(&log, seven + 1, false), ("copied", 7));
     assert_eq!(taken(&log, usize::MAX, false), ("copied", 20));
     assert_eq!(taken(&log, 0, false), ("sent", 20), "it was read and checked");
 }
 
 #[test]
-fn that_records_are_on_the_disk_only_is_told_without_waiting_for_it() {
+fn cold_read_is_reported_without_touching_the_disk() {
     const BATCHES: u64 = 2500;
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
@@ -151,13 +151,13 @@ fn that_records_are_on_the_disk_only_is_told_without_waiting_for_it() {
     }
     let read = log.reader().read_warm(Offset(0), everything(), 1, usize::MAX);
     assert!(matches!(read, Ok(WarmRead::Cold)), "{read:?}");
-    // The index has an entry of 8 bytes for each batch. A search begins at the last one and goes on in the middle.
+    // The index has an entry of 8 bytes for each batch. A search reads the last entry, then the middle one.
     assert!(!fs::is_in_memory(&index, BATCHES / 2 * 8, 8), "the index was read");
     assert!(log.reader().read(Offset(0), everything()).is_ok_and(|records| !records.is_empty()));
 }
 
 #[test]
-fn a_truncation_voids_regions_and_a_deletion_does_not() {
+fn truncation_invalidates_regions_and_deletion_does_not() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
     for _ in 0..30 {

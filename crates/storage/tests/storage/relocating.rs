@@ -27,7 +27,7 @@ fn copy_all(future: &mut FutureLog, source: &Log) {
 }
 
 #[tokio::test]
-async fn a_copy_takes_the_place_of_a_log_that_was_in_use_meanwhile() {
+async fn future_log_replaces_a_source_that_changed_during_the_move() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
@@ -40,7 +40,7 @@ async fn a_copy_takes_the_place_of_a_log_that_was_in_use_meanwhile() {
     let mut future = b.create_future(&name(), &source).expect("created");
     future.copy(&source.reader(), source.truncation_count(), 500).expect("copied");
 
-    // Truncated below what was copied, and gone on differently.
+    // Truncate the source below the copied offset, and append different records.
     copy_all(&mut future, &source);
     source.truncate_to(Offset(60)).expect("truncated");
     source.append_as_leader(&idempotent(60, 3, 8, 0)).expect("appended");
@@ -55,25 +55,25 @@ async fn a_copy_takes_the_place_of_a_log_that_was_in_use_meanwhile() {
     assert_eq!(show_epochs(&moved), show_epochs(&source));
     assert_eq!((moved.log_start_offset(), moved.recovery_point()), (Offset(40), Offset(68)));
     append(&mut moved, 4, 9);
-    assert_eq!(moved.end_flush(&stale_flush), Offset(68), "it was another log's");
+    assert_eq!(moved.end_flush(&stale_flush), Offset(68), "the flush belongs to the source");
     moved.flush().expect("flushed");
     let expected = read_all(&moved.reader(), Offset(40));
     drop((source, moved));
 
-    // A crash before the old directory is deleted: the new one says whose place it has taken.
+    // A crash before the source is deleted: the new log's `vltava-replaces` file decides.
     let (found_in_a, _) = a.load(1, false, |_| Arc::new(config())).await.expect("loaded");
     let (found_in_b, _) = b.load(1, false, |_| Arc::new(config())).await.expect("loaded");
     let (old, new) = (&found_in_a[0], &found_in_b[0]);
-    assert!(vltava_storage::is_newer(&new.rival(), &old.rival()));
-    assert!(!vltava_storage::is_newer(&old.rival(), &new.rival()));
+    assert!(vltava_storage::is_newer(&new.as_duplicate(), &old.as_duplicate()));
+    assert!(!vltava_storage::is_newer(&old.as_duplicate(), &new.as_duplicate()));
     assert_eq!(new.high_watermark, Offset(66));
     assert_eq!(read_all(&new.log.reader(), Offset(40)), expected);
-    b.forget_replaced(&name()).expect("forgotten");
-    assert!(found_in_b[0].rival().replaces.is_none());
+    b.forget_replaced(&name()).expect("removed");
+    assert!(found_in_b[0].as_duplicate().replaces.is_none());
 }
 
 #[test]
-fn a_log_that_was_moved_is_not_taken_for_as_clean_as_an_earlier_one() {
+fn moved_log_does_not_inherit_an_earlier_cleaner_offset() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("b");
     fs::create_dir_all(&path).expect("created");
@@ -89,9 +89,9 @@ fn a_log_that_was_moved_is_not_taken_for_as_clean_as_an_earlier_one() {
     assert_eq!(b.cleaned_up_to(&name()), None);
 }
 
-/// A retry of what was deleted since must not be appended once more.
+/// A retry of a batch that has since been deleted must not be appended again.
 #[test]
-fn a_log_without_records_takes_its_producers_along() {
+fn moved_log_without_records_keeps_its_producer_state() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
@@ -105,9 +105,9 @@ fn a_log_without_records_takes_its_producers_along() {
     assert_eq!(moved.producers(), source.producers());
 }
 
-/// Where the disk has lost segments, the copy has a gap as compaction leaves them, and looks sound.
+/// In the copy, lost segments look like a compaction gap, so only the marker shows the corruption.
 #[tokio::test]
-async fn a_damaged_log_is_known_to_be_damaged_where_it_is_moved() {
+async fn moved_log_keeps_its_corruption_marker() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
@@ -121,9 +121,9 @@ async fn a_damaged_log_is_known_to_be_damaged_where_it_is_moved() {
     assert!(found[0].recovery.hole_from.is_some());
 }
 
-/// A disk that fails when the copy is in place may fail to remove it, too, and work again after the next start.
+/// A disk that fails after the rename may also fail to remove the copy, and work again at the next start.
 #[tokio::test]
-async fn a_copy_that_could_not_be_used_never_replaces_the_log_that_went_on() {
+async fn copy_from_a_failed_move_never_replaces_its_source() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
@@ -140,7 +140,7 @@ async fn a_copy_that_could_not_be_used_never_replaces_the_log_that_went_on() {
     let kept = directory.path().join("kept");
     copy_directory(&copy, &kept);
     fs::write(kept.join("vltava-replaces"), a.directory_id().to_string()).expect("written");
-    // Opening a log removes such files, and fails here.
+    // Recovery removes `.tmp` files, and fails on a directory of that name.
     fs::create_dir(copy.join("partition.metadata.tmp")).expect("created");
     b.take_over(future, &name(), &source, a.directory_id(), Offset(3)).expect_err("it cannot be opened");
     append(&mut source, 3, 1);
@@ -151,29 +151,29 @@ async fn a_copy_that_could_not_be_used_never_replaces_the_log_that_went_on() {
     let config_of = |_: &PartitionName| Arc::new(config());
     let (found_in_a, _) = a.load(1, false, config_of).await.expect("loaded");
     let (found_in_b, _) = b.load(1, false, config_of).await.expect("loaded");
-    let (went_on, copy) = (&found_in_a[0], &found_in_b[0]);
-    assert!(vltava_storage::is_newer(&went_on.rival(), &copy.rival()));
-    assert!(!vltava_storage::is_newer(&copy.rival(), &went_on.rival()));
+    let (stayed, copy) = (&found_in_a[0], &found_in_b[0]);
+    assert!(vltava_storage::is_newer(&stayed.as_duplicate(), &copy.as_duplicate()));
+    assert!(!vltava_storage::is_newer(&copy.as_duplicate(), &stayed.as_duplicate()));
 
-    // The next move counts again.
+    // A later, successful move does replace the source.
     drop(found_in_b);
     fs::remove_dir_all(&there).expect("removed");
     b.take_over(begin(&source), &name(), &source, a.directory_id(), Offset(6)).expect("moved");
     let (found_in_a, _) = a.load(1, false, config_of).await.expect("loaded");
     let (found_in_b, _) = b.load(1, false, config_of).await.expect("loaded");
-    assert!(vltava_storage::is_newer(&found_in_b[0].rival(), &found_in_a[0].rival()));
-    assert!(!vltava_storage::is_newer(&found_in_a[0].rival(), &found_in_b[0].rival()));
+    assert!(vltava_storage::is_newer(&found_in_b[0].as_duplicate(), &found_in_a[0].as_duplicate()));
+    assert!(!vltava_storage::is_newer(&found_in_a[0].as_duplicate(), &found_in_b[0].as_duplicate()));
 }
 
 #[tokio::test]
-async fn an_unfinished_copy_is_removed_at_the_next_start_and_told() {
+async fn unfinished_future_log_is_removed_and_reported_at_the_next_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     append(&mut source, 3, 1);
-    let mut given_up = b.create_future(&name(), &source).expect("created");
-    copy_all(&mut given_up, &source);
-    b.remove_future(given_up).expect("removed");
+    let mut abandoned = b.create_future(&name(), &source).expect("created");
+    copy_all(&mut abandoned, &source);
+    b.remove_future(abandoned).expect("removed");
     let is_future = |name: &String| name.ends_with("-future");
     assert!(!list(b.path()).iter().any(is_future));
     drop(b.create_future(&name(), &source).expect("created"));
@@ -188,7 +188,7 @@ async fn an_unfinished_copy_is_removed_at_the_next_start_and_told() {
 }
 
 #[test]
-fn a_flush_whose_log_was_deleted_or_moved_meanwhile_is_no_failure_of_the_disk() {
+fn flush_of_a_deleted_log_is_not_a_disk_failure() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let a = log_dir(&directory.path().join("a"), 1);
     let mut log = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
@@ -197,5 +197,5 @@ fn a_flush_whose_log_was_deleted_or_moved_meanwhile_is_no_failure_of_the_disk() 
     }
     let flush = log.begin_flush().expect("there are new segments");
     a.delete(log, TimestampMs(0)).expect("deleted");
-    flush.run().expect("nobody waits for it");
+    flush.run().expect("the flush does nothing");
 }

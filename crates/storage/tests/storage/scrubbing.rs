@@ -18,7 +18,7 @@ fn flip(path: &Path, position: usize, bit: usize) {
     fs::write(path, bytes).expect("the file");
 }
 
-/// The bytes that a scrub of everything closed has read, or where it found damage.
+/// Scrubs all closed segments. Returns the bytes read, or the name of the corrupt file.
 fn scrub(log: &Log, committed: i64) -> Result<u64, String> {
     let mut bytes = 0;
     for mut segment in log.scrub_closed_segments(Offset(committed)) {
@@ -44,12 +44,12 @@ fn every_flipped_bit_of_a_closed_segment_is_found() {
     }
     let segments = log.segments();
     assert!(segments.len() > 2, "{}", show_segments(&log));
-    assert_eq!(scrub(&log, 90), Ok(0), "what is not flushed is not asked of the disk");
+    assert_eq!(scrub(&log, 90), Ok(0), "unflushed segments are not scrubbed");
     log.flush().expect("flushed");
     let closed: u64 = segments[..segments.len() - 1].iter().map(|segment| segment.size_bytes).sum();
     assert_eq!(scrub(&log, 90), Ok(closed));
     let second = segments[1].base_offset.value();
-    assert_eq!(scrub(&log, second), Ok(segments[0].size_bytes), "what is not committed may be truncated yet");
+    assert_eq!(scrub(&log, second), Ok(segments[0].size_bytes), "uncommitted segments may still be truncated");
 
     let name = format!("{:020}.log", segments[1].base_offset.value());
     let path = directory.path().join("orders-0").join(&name);
@@ -62,7 +62,7 @@ fn every_flipped_bit_of_a_closed_segment_is_found() {
 }
 
 #[test]
-fn a_segment_that_was_deleted_meanwhile_is_not_the_logs_any_more() {
+fn scrub_of_a_deleted_segment_is_stale() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(directory.path().join("orders-0").as_path(), config());
     for _ in 0..30 {
@@ -76,9 +76,9 @@ fn a_segment_that_was_deleted_meanwhile_is_not_the_logs_any_more() {
     segments[0].advance(100).expect("its file is still open");
 }
 
-/// The segment stays, and what is appended to it is not what the scrub has set out to read.
+/// The segment is still in the log, but its contents have changed since the scrub began.
 #[test]
-fn a_segment_that_was_cut_meanwhile_is_not_what_its_scrub_began_with() {
+fn scrub_of_a_truncated_segment_is_stale() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(directory.path().join("orders-0").as_path(), config());
     for _ in 0..30 {
@@ -94,7 +94,7 @@ fn a_segment_that_was_cut_meanwhile_is_not_what_its_scrub_began_with() {
 }
 
 #[test]
-fn a_damaged_index_costs_time_and_no_record() {
+fn corrupt_index_hides_no_record_from_reads() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -117,7 +117,7 @@ fn a_damaged_index_costs_time_and_no_record() {
 }
 
 #[test]
-fn a_damaged_index_hides_no_record_from_who_looks_by_time() {
+fn corrupt_index_hides_no_record_from_lookups_by_time() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -140,18 +140,18 @@ fn a_damaged_index_hides_no_record_from_who_looks_by_time() {
     }
 }
 
-/// Every bit of where a batch begins, which no CRC covers: nobody is served a batch under other offsets than its own.
+/// The CRC does not cover the base offset. Whichever of its bits flips, no batch is served with wrong offsets.
 #[test]
-fn a_flipped_bit_of_a_base_offset_is_found_by_whoever_reads() {
+fn flipped_bit_in_a_base_offset_is_detected_on_read() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
-    let mut sound = Vec::new();
-    // Gaps are what compaction leaves.
+    let mut intact = Vec::new();
+    // Append with gaps, as compaction leaves them.
     for gap in [0, 0, 0, 3, 0, 40, 40, 0, 0, 0, 0, 5, 0, 0, 0, 1, 0, 0, 0, 0, 17, 0] {
         let batch = batch(log.log_end_offset().value() + gap, 3, 1);
         log.append_as_follower(&batch).expect("appended");
-        sound.push(batch);
+        intact.push(batch);
     }
     assert!(log.segments().len() > 2, "{}", show_segments(&log));
     let bounds = |batch: &Bytes| {
@@ -162,21 +162,21 @@ fn a_flipped_bit_of_a_base_offset_is_found_by_whoever_reads() {
         let file = path.join(format!("{:020}.log", segment.base_offset.value()));
         let places: Vec<usize> = batches(&fs::read(&file).expect("the file")).flatten().map(|b| b.position).collect();
         for place in places {
-            let at = sound.iter().position(|batch| fs::read(&file).expect("the file")[place..].starts_with(batch));
+            let at = intact.iter().position(|batch| fs::read(&file).expect("the file")[place..].starts_with(batch));
             let at = at.expect("one of these");
             for bit in 0..64 {
-                let flipped = (bounds(&sound[at]).start as u64 ^ (1 << (63 - bit))) as i64;
-                let lowest = at.checked_sub(1).map_or(0, |before| bounds(&sound[before]).end);
-                let highest = sound.get(at + 1).map_or(log.log_end_offset().value(), |next| bounds(next).start);
+                let flipped = (bounds(&intact[at]).start as u64 ^ (1 << (63 - bit))) as i64;
+                let lowest = at.checked_sub(1).map_or(0, |before| bounds(&intact[before]).end);
+                let highest = intact.get(at + 1).map_or(log.log_end_offset().value(), |next| bounds(next).start);
                 if (lowest..=highest - 3).contains(&flipped) {
-                    // In a gap, and neighbours do not tell.
+                    // The batch moves within a gap, which its neighbours cannot reveal.
                     continue;
                 }
                 let byte = place + bit / 8;
                 flip(&file, byte, 7 - bit % 8);
-                for from in [0, lowest, bounds(&sound[at]).start, highest.min(log.log_end_offset().value() - 1)] {
+                for from in [0, lowest, bounds(&intact[at]).start, highest.min(log.log_end_offset().value() - 1)] {
                     for max_bytes in [1, 100_000] {
-                        check_reads(&log, from, max_bytes, &sound, at);
+                        check_reads(&log, from, max_bytes, &intact, at);
                     }
                 }
                 flip(&file, byte, 7 - bit % 8);
@@ -185,8 +185,8 @@ fn a_flipped_bit_of_a_base_offset_is_found_by_whoever_reads() {
     }
 }
 
-/// Reads on until the end or damage: what comes is what was written, and never the batch that is damaged.
-fn check_reads(log: &Log, from: i64, max_bytes: usize, sound: &[Bytes], damaged: usize) {
+/// Reads to the end or the first corruption. Every batch must be unchanged, and the corrupt one must never be returned.
+fn check_reads(log: &Log, from: i64, max_bytes: usize, intact: &[Bytes], corrupt: usize) {
     let limits = ReadLimits { max_bytes, end_offset: Offset(i64::MAX), at_least_one_batch: true };
     let mut from = Offset(from);
     loop {
@@ -196,8 +196,8 @@ fn check_reads(log: &Log, from: i64, max_bytes: usize, sound: &[Bytes], damaged:
             Err(error) => panic!("{error}"),
         };
         for batch in batches(&read).flatten() {
-            let written = sound.iter().position(|sound| **sound == *batch.bytes);
-            assert!(written.is_some_and(|written| written != damaged), "from {from}, {max_bytes} bytes: {batch:?}");
+            let written = intact.iter().position(|intact| **intact == *batch.bytes);
+            assert!(written.is_some_and(|written| written != corrupt), "from {from}, {max_bytes} bytes: {batch:?}");
             from = batch.header.next_offset();
         }
         if read.is_empty() {

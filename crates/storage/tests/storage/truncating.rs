@@ -24,7 +24,7 @@ fn truncation_drops_the_whole_batch_that_contains_the_offset() {
         assert_eq!((log.log_end_offset(), log.recovery_point()), (Offset(end), Offset(end)));
         let after = read_all(&log.reader(), Offset(0));
         assert!(before.starts_with(&after));
-        // The log goes on, and lookups still work.
+        // The log accepts appends again, and lookups still work.
         for _ in 0..30 {
             append(&mut log, 3, 1);
         }
@@ -40,7 +40,7 @@ fn truncation_drops_the_whole_batch_that_contains_the_offset() {
 }
 
 #[test]
-fn trap_01_epochs_are_truncated_with_the_log() {
+fn epochs_are_truncated_with_the_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -56,9 +56,9 @@ fn trap_01_epochs_are_truncated_with_the_log() {
     expect!["1@0 2@20 4@30"].assert_eq(&show_epochs(&log));
 }
 
-/// A leadership that wrote nothing leaves its epoch at the log end, where no record goes.
+/// A leader that wrote nothing leaves its epoch at the log end, where the truncation removes no record.
 #[test]
-fn trap_02_an_epoch_without_records_is_truncated_too() {
+fn epoch_without_records_is_truncated_too() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
@@ -77,7 +77,7 @@ fn trap_02_an_epoch_without_records_is_truncated_too() {
 }
 
 #[test]
-fn trap_20_producers_are_truncated_with_the_log() {
+fn producer_state_is_truncated_with_the_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
     let mut states: Vec<(Offset, ProducerStates)> = Vec::new();
@@ -108,7 +108,7 @@ fn flip_bit(file: &Path, position: usize) {
 }
 
 #[test]
-fn a_damaged_index_keeps_no_truncation_from_its_end() {
+fn corrupt_index_does_not_prevent_a_truncation() {
     for position in 0..32 {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (mut log, index) = log_with(directory.path(), "index");
@@ -122,9 +122,9 @@ fn a_damaged_index_keeps_no_truncation_from_its_end() {
     }
 }
 
-/// Whoever looked for the place to cut has passed over it.
+/// The search for the truncation point skips the corrupt batch.
 #[test]
-fn damage_in_what_a_truncation_leaves_is_told_when_the_log_is_the_shorter_one() {
+fn corruption_in_the_remaining_records_is_reported_after_the_truncation() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (mut log, segment) = log_with(directory.path(), "log");
     let second = batch(0, 3, 1).len();
@@ -168,7 +168,7 @@ fn a_reader_notices_a_truncation() {
 }
 
 #[test]
-fn a_flush_under_way_proves_nothing_after_a_truncation() {
+fn flush_that_began_before_a_truncation_is_ignored() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), LogConfig::default());
     append(&mut log, 9, 1);

@@ -1,4 +1,4 @@
-//! The first half of a pass: the latest offset of each key in the dirty part.
+//! The first phase of a pass: maps each key in the dirty section to its latest offset.
 
 use vltava_protocol::batch::records;
 
@@ -39,7 +39,7 @@ impl CleaningPass {
         Ok(None)
     }
 
-    /// Returns false if the map has no room for all keys of the batch.
+    /// Returns false if the map cannot take all keys of the batch.
     pub(super) fn map_batch(&mut self, batch: &ReadBatch) -> Result<bool, CleaningError> {
         if batch.header.record_count == 0 {
             return Ok(true);
@@ -53,7 +53,8 @@ impl CleaningPass {
                 continue;
             }
             if self.map.put(&key, record.offset).is_err() {
-                // Keys of this batch that were mapped already do no harm: their records lie beyond the mapped part and stay.
+                // This batch's keys that are already in the map do no harm: their records are past the mapped section,
+                // and are kept.
                 let is_progress = self.range.first_dirty_offset < offset;
                 let too_small = CleaningError::MapTooSmall { offset, keys: self.map.capacity() };
                 return if is_progress { Ok(false) } else { Err(too_small) };

@@ -1,4 +1,4 @@
-//! Where a pass writes what stays.
+//! The `.cleaned` segment to which a pass writes the retained batches.
 
 use std::ops::Range;
 
@@ -17,9 +17,9 @@ const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 pub(super) struct Output {
     pub segment: Segment,
     pub bytes_since_index_entry: u64,
-    /// Whether anything was left out or written otherwise than it was.
+    /// Whether any batch was removed or rewritten.
     pub is_changed: bool,
-    /// Whether a transaction marker was left out.
+    /// Whether a transaction marker was removed.
     pub drops_marker: bool,
 }
 
@@ -53,11 +53,11 @@ impl Output {
         Ok(())
     }
 
-    /// The contents are on disk on return. The names are when they get the next ones, and need not be before.
+    /// Syncs the contents of the files. Their names need not be durable until they are renamed to `.swap`.
     pub(super) fn flush(&self) -> Result<(), StorageError> {
         self.segment.complete_time_index()?;
         for file in self.segment.files() {
-            file.handle()?.sync_data().unless_full(file.path())?;
+            file.handle()?.sync_data().at_or_full(file.path())?;
         }
         Ok(())
     }

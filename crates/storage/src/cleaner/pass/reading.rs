@@ -1,4 +1,4 @@
-//! Whole batches out of the segments, checked.
+//! Reads and verifies the batches of the segments that a pass cleans.
 
 use bytes::Bytes;
 use vltava_host::fs::FileExt;
@@ -12,7 +12,7 @@ use crate::error::AtPath;
 use crate::scan::ScannedBatch;
 use crate::segment::Segment;
 
-/// Where the next batch to read stands.
+/// The location of the next batch to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cursor {
     pub segment: usize,
@@ -25,7 +25,7 @@ pub(super) struct Chunk {
     pub bytes: Bytes,
 }
 
-/// A batch that is as its writer left it.
+/// A batch that has passed its checks.
 pub(super) struct ReadBatch {
     pub header: BatchHeader,
     pub bytes: Bytes,
@@ -33,7 +33,8 @@ pub(super) struct ReadBatch {
 }
 
 impl Chunk {
-    /// The batches, with their CRC and their order checked: damage is not to be written anew as if it were sound (trap 26).
+    /// Verifies the CRC and the order of the batches. Rewriting a corrupt batch would give it a valid CRC and hide the
+    /// corruption.
     pub(super) fn batches(&self, log: &PassLog) -> Result<Vec<ReadBatch>, StorageError> {
         let segment = &log.segments[self.start.segment];
         let corrupt = |reason: String| StorageError::corrupt(segment.path(), self.start.position, reason);
@@ -47,7 +48,7 @@ impl Chunk {
             let is_last = view.position + view.bytes.len() == self.bytes.len();
             if view.header.base_offset < next_offset
                 || end_offset < view.header.next_offset()
-                || is_last && !segment.is_in_place(&batch, segment.size())?
+                || is_last && !segment.is_in_order(&batch, segment.size())?
             {
                 return Err(segment.order_error(&batch));
             }
@@ -61,19 +62,20 @@ impl Chunk {
 }
 
 impl ReadBatch {
-    /// Passes the batch through what is known of transactions: aborted data, or a marker without data, may go.
+    /// Feeds the batch to `transactions`. Returns whether it is aborted data, or a marker whose transaction has no data
+    /// left.
     pub(super) fn is_discardable(&self, transactions: &mut CleanedTransactions) -> Result<bool, CleaningError> {
         if !self.header.is_control() {
             return Ok(transactions.on_data(&self.header));
         }
         Ok(match self.control_kind()? {
             Some(kind) => transactions.on_marker(&self.header, kind),
-            // Its marker was dropped before, and only its place was kept.
+            // An earlier pass removed the marker and kept the empty batch.
             None => true,
         })
     }
 
-    /// What a control batch says; `None` for an empty one.
+    /// The kind of a control batch, or `None` if it is empty.
     fn control_kind(&self) -> Result<Option<ControlKind>, CleaningError> {
         if self.header.record_count == 0 {
             return Ok(None);
@@ -81,14 +83,14 @@ impl ReadBatch {
         let failed = |error| CleaningError::Batch { offset: self.header.base_offset, error };
         let record = records(&self.bytes, MAX_UNCOMPRESSED_BYTES).map_err(failed)?.next();
         let key = record.transpose().map_err(failed)?.and_then(|record| record.key);
-        // Without a key it is nobody's marker.
+        // A control record without a valid key is not a transaction marker.
         Ok(Some(key.and_then(|key| ControlKind::from_key(&key)).unwrap_or(ControlKind::Other(-1))))
     }
 }
 
 impl CleaningPass {
-    /// Whole batches from the cursor on, which moves behind them; `None` before the segment `end`, which is
-    /// at most the active one.
+    /// Reads whole batches at the cursor, and advances it. Returns `None` when it reaches the segment with index `end`,
+    /// which is at most the active segment's.
     pub(super) fn read_chunk(&mut self, cursor: &mut Cursor, end: usize) -> Result<Option<Chunk>, CleaningError> {
         loop {
             if cursor.segment >= end {
@@ -109,7 +111,7 @@ impl CleaningPass {
     }
 }
 
-/// Whole batches from `position` on: as many as fit the buffer, and one at least.
+/// Reads as many whole batches from `position` as fit the buffer, and at least one.
 fn read_batches(segment: &Segment, position: u64, size: u64, buffer_bytes: usize) -> Result<Bytes, StorageError> {
     const SMALLEST_BUFFER: usize = 4096;
     let corrupt = |error: BatchError| StorageError::corrupt(segment.path(), position, error.to_string());

@@ -74,7 +74,7 @@ fn with_an_abort() -> Fixture {
 }
 
 #[test]
-fn a_lost_or_damaged_index_is_rebuilt_in_kafkas_format() {
+fn lost_or_corrupt_transaction_index_is_rebuilt_in_kafkas_format() {
     let Fixture { directory: _directory, mut log } = with_an_abort();
     log.close().expect("closed");
     let index = log.directory().join("00000000000000000001.txnindex");
@@ -82,7 +82,7 @@ fn a_lost_or_damaged_index_is_rebuilt_in_kafkas_format() {
     assert_eq!(files(&log, "txnindex").len(), 2);
     for path in files(&log, "txnindex") {
         for contents in [None, Some(&[][..]), Some(&[0; 34][..])] {
-            contents.map_or_else(|| fs::remove_file(&path), |contents| fs::write(&path, contents)).expect("damaged");
+            contents.map_or_else(|| fs::remove_file(&path), |contents| fs::write(&path, contents)).expect("corrupted");
             assert_eq!(read_committed(&reopen(&log)), [1, 3, 5]);
             assert_eq!(fs::read(&index).expect("rebuilt"), entry);
         }
@@ -111,7 +111,7 @@ fn a_move_keeps_aborted_and_open_transactions() {
 }
 
 #[test]
-fn trap_25_a_marker_stays_until_every_replica_has_it() {
+fn transaction_marker_is_kept_until_every_replica_has_it() {
     let Fixture { directory: _directory, mut log } = with_an_abort();
     (0..4).for_each(|day| compact_stable(&mut log, day, Offset(2)));
     assert!(show(&log).contains("2!") && !show(&log).contains("aborted"), "{}", show(&log));
@@ -124,7 +124,7 @@ fn trap_25_a_marker_stays_until_every_replica_has_it() {
 }
 
 #[test]
-fn trap_25_an_abort_marker_beyond_the_last_stable_offset_counts() {
+fn abort_marker_past_the_last_stable_offset_applies_to_earlier_data() {
     let Fixture { directory: _directory, mut log } = fixture();
     append(&mut log, "a=committed");
     append_transactional(&mut log, 1, "a=aborted");

@@ -1,4 +1,4 @@
-//! Which logs are known to hold what was acknowledged.
+//! Which logs count as possibly incomplete, across restarts, moves and missing directories.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ async fn directory() -> tempfile::TempDir {
     for name in names() {
         create(&log_dir, &name);
     }
-    assert_eq!(doubtful(&log_dir), [false, false]);
+    assert_eq!(incomplete(&log_dir), [false, false]);
     directory
 }
 
@@ -39,105 +39,106 @@ async fn open(path: &Path, clean_shutdown: bool) -> Arc<LogDir> {
     log_dir
 }
 
-fn doubtful(log_dir: &LogDir) -> [bool; 2] {
-    names().map(|name| log_dir.is_doubtful(&name))
+fn incomplete(log_dir: &LogDir) -> [bool; 2] {
+    names().map(|name| log_dir.is_possibly_incomplete(&name))
 }
 
-async fn doubtful_after(directory: &tempfile::TempDir, clean_shutdown: bool) -> [bool; 2] {
-    doubtful(&*open(directory.path(), clean_shutdown).await)
+async fn incomplete_after(directory: &tempfile::TempDir, clean_shutdown: bool) -> [bool; 2] {
+    incomplete(&*open(directory.path(), clean_shutdown).await)
 }
 
 #[tokio::test]
-async fn a_log_that_was_cut_stays_doubtful_until_it_is_in_sync() {
+async fn log_truncated_by_recovery_is_possibly_incomplete_until_in_sync() {
     let directory = directory().await;
-    assert_eq!(doubtful_after(&directory, false).await, [false, false], "nothing was cut");
+    assert_eq!(incomplete_after(&directory, false).await, [false, false], "nothing was truncated");
     let path = directory.path().join("t-0/00000000000000000000.log");
     let mut bytes = fs::read(&path).expect("the segment");
     *bytes.last_mut().expect("it is not empty") ^= 1;
     fs::write(&path, bytes).expect("the segment");
-    assert_eq!(doubtful_after(&directory, false).await, [true, false]);
-    assert_eq!(doubtful_after(&directory, false).await, [true, false], "there is nothing left to cut");
-    assert_eq!(doubtful_after(&directory, true).await, [true, false]);
+    assert_eq!(incomplete_after(&directory, false).await, [true, false]);
+    assert_eq!(incomplete_after(&directory, false).await, [true, false], "the mark outlives the truncation");
+    assert_eq!(incomplete_after(&directory, true).await, [true, false]);
     let log_dir = open(directory.path(), false).await;
-    log_dir.trust_again(&BTreeSet::from(names())).expect("written");
-    assert_eq!(doubtful(&log_dir), [false, false]);
+    log_dir.mark_complete(&BTreeSet::from(names())).expect("written");
+    assert_eq!(incomplete(&log_dir), [false, false]);
     drop(log_dir);
-    assert_eq!(doubtful_after(&directory, false).await, [false, false]);
+    assert_eq!(incomplete_after(&directory, false).await, [false, false]);
 }
 
 #[tokio::test]
-async fn without_a_voucher_a_crash_leaves_everything_in_doubt() {
+async fn crash_without_the_flushed_marker_marks_every_log() {
     for clean_shutdown in [true, false] {
         let directory = directory().await;
         let log_dir = open(directory.path(), false).await;
-        log_dir.withdraw_voucher().expect("removed");
-        assert_eq!(doubtful(&log_dir), [false, false], "what is here now was on disk");
+        log_dir.remove_flushed_marker().expect("removed");
+        assert_eq!(incomplete(&log_dir), [false, false], "the existing records are on disk");
         drop(log_dir);
-        assert_eq!(doubtful_after(&directory, clean_shutdown).await, [!clean_shutdown; 2]);
+        assert_eq!(incomplete_after(&directory, clean_shutdown).await, [!clean_shutdown; 2]);
         assert_eq!(
-            doubtful_after(&directory, true).await,
+            incomplete_after(&directory, true).await,
             [!clean_shutdown; 2],
-            "a clean shutdown brings nothing back"
+            "a clean shutdown does not remove the marks"
         );
     }
 }
 
-/// A crash while logs are loaded, after a cut that was not noted.
+/// Otherwise a crash during loading could hide a truncation that was not recorded yet.
 #[tokio::test]
-async fn loading_takes_the_voucher_away_first() {
+async fn loading_removes_the_flushed_marker_first() {
     let directory = directory().await;
     let log_dir = Arc::new(LogDir::open(directory.path()).expect("opened"));
     drop(log_dir);
-    let voucher = directory.path().join("vltava-flushed");
-    assert!(fs::metadata(&voucher).is_ok());
+    let marker = directory.path().join("vltava-flushed");
+    assert!(fs::metadata(&marker).is_ok());
     let log_dir = Arc::new(LogDir::open(directory.path()).expect("opened"));
     let was_there = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let seen = Arc::clone(&was_there);
     let config = move |_: &PartitionName| {
-        seen.fetch_or(fs::metadata(&voucher).is_ok(), std::sync::atomic::Ordering::AcqRel);
+        seen.fetch_or(fs::metadata(&marker).is_ok(), std::sync::atomic::Ordering::AcqRel);
         Arc::new(config())
     };
     log_dir.load(2, false, config).await.expect("readable");
     assert!(!was_there.load(std::sync::atomic::Ordering::Acquire));
 }
 
-/// An earlier release kept no notes; or they are gone.
+/// The marks file is missing, then malformed.
 #[tokio::test]
-async fn without_notes_everything_is_doubtful() {
+async fn lost_marks_make_every_log_possibly_incomplete() {
     let directory = directory().await;
     fs::remove_file(directory.path().join("vltava-doubtful-replicas")).expect("removed");
-    assert_eq!(doubtful_after(&directory, true).await, [true, true]);
+    assert_eq!(incomplete_after(&directory, true).await, [true, true]);
     fs::write(directory.path().join("vltava-doubtful-replicas"), b"?").expect("written");
-    assert_eq!(doubtful_after(&directory, true).await, [true, true]);
+    assert_eq!(incomplete_after(&directory, true).await, [true, true]);
 }
 
-/// They are fetched from where they end, as ever.
+/// Such logs resume fetching from their end offset, as usual.
 #[tokio::test]
-async fn logs_of_an_earlier_release_are_doubtful_and_not_begun_anew() {
+async fn logs_of_an_earlier_release_are_possibly_incomplete_but_not_reset() {
     let directory = directory().await;
-    for note in ["vltava-doubtful-replicas", "vltava-last-start", "vltava-flushed"] {
-        fs::remove_file(directory.path().join(note)).expect("removed");
+    for file in ["vltava-doubtful-replicas", "vltava-last-start", "vltava-flushed"] {
+        fs::remove_file(directory.path().join(file)).expect("removed");
     }
     let log_dir = open(directory.path(), true).await;
-    assert_eq!(doubtful(&log_dir), [true, true]);
-    assert_eq!(names().map(|name| log_dir.is_begun_anew(&name)), [false, false]);
+    assert_eq!(incomplete(&log_dir), [true, true]);
+    assert_eq!(names().map(|name| log_dir.is_marked_reset(&name)), [false, false]);
 }
 
-/// A log that was cut lacks its end at most; one that was begun anew may lack deletions, and be fetched once more.
+/// The kind of mark moves too. A truncated log lacks only its end. A reset log may also have missed tombstones, and may
+/// be fetched again.
 #[tokio::test]
-async fn a_log_takes_its_doubt_along_when_it_moves() {
+async fn moved_log_inherits_its_mark() {
     let (from, to) = (directory().await, directory().await);
-    open(from.path(), false).await.withdraw_voucher().expect("removed");
+    open(from.path(), false).await.remove_flushed_marker().expect("removed");
     let (source, target) = (open(from.path(), false).await, open(to.path(), false).await);
-    source.doubt(&names()[1]).expect("written");
+    source.mark_reset(&names()[1]).expect("written");
     for name in names() {
-        target.doubt_as(&source, &name).expect("written");
+        target.inherit_incomplete_mark(&source, &name).expect("written");
     }
-    assert_eq!(doubtful(&target), [true, true]);
-    assert_eq!(names().map(|name| target.is_begun_anew(&name)), [false, true]);
+    assert_eq!(incomplete(&target), [true, true]);
+    assert_eq!(names().map(|name| target.is_marked_reset(&name)), [false, true]);
 }
 
-/// As a broker does it. New directories get ids.
+/// Opens and loads the directories as a broker does. New directories get ids.
 async fn open_all(paths: &[PathBuf]) -> LogManager {
     let (logs, failed) = LogManager::open(paths);
     assert!(failed.is_empty(), "{failed:?}");
@@ -149,29 +150,30 @@ async fn open_all(paths: &[PathBuf]) -> LogManager {
         }
         log_dir.load(2, false, |_| Arc::new(config())).await.expect("readable");
     }
-    name_all(&logs, logs.known_directories());
+    write_siblings(&logs, logs.known_directories());
     logs
 }
 
-/// Each directory names those that are here, and `others`.
-fn name_all(logs: &LogManager, others: BTreeSet<DirectoryId>) {
+/// Writes the ids of the online directories and `others` to each directory.
+fn write_siblings(logs: &LogManager, others: BTreeSet<DirectoryId>) {
     let all = logs.online().iter().map(|log_dir| log_dir.directory_id()).chain(others).collect();
     logs.online().iter().for_each(|log_dir| log_dir.write_siblings(&all).expect("written"));
 }
 
-/// Its disk was not mounted, or not configured. The replica went on elsewhere, and has acknowledged more since.
+/// The directory was not mounted or not configured. Its replica may have continued elsewhere, and acknowledged more
+/// records.
 #[tokio::test]
-async fn logs_of_a_directory_that_was_away_are_doubtful() {
+async fn logs_of_a_directory_that_missed_a_start_are_possibly_incomplete() {
     for is_replaced in [false, true] {
         let home = tempfile::tempdir().expect("a temporary directory");
         let paths = ["a", "b"].map(|name| home.path().join(name));
         let [name, _] = names();
         let logs = open_all(&paths).await;
         create(&logs.online()[1], &name);
-        name_all(&logs, BTreeSet::new());
+        write_siblings(&logs, BTreeSet::new());
         drop(logs);
         let logs = open_all(&paths).await;
-        assert!(!logs.online()[1].is_doubtful(&name), "both were there");
+        assert!(!logs.online()[1].is_possibly_incomplete(&name), "no directory was missing");
         drop(logs);
         if is_replaced {
             let kept = home.path().join("kept");
@@ -183,26 +185,26 @@ async fn logs_of_a_directory_that_was_away_are_doubtful() {
             drop(open_all(&paths[..1]).await);
         }
         let logs = open_all(&paths).await;
-        assert!(logs.online()[1].is_doubtful(&name));
-        // It may have what was deleted since, unless a newer copy would be here.
-        assert_eq!(logs.online()[1].is_begun_anew(&name), is_replaced);
+        assert!(logs.online()[1].is_possibly_incomplete(&name));
+        // If the replacement directory is gone, it may hold a newer copy with tombstones that this log missed.
+        assert_eq!(logs.online()[1].is_marked_reset(&name), is_replaced);
     }
 }
 
-/// They may stand for others that were replaced, all at once.
+/// They may be replacements for directories that were all lost at once.
 #[tokio::test]
-async fn new_directories_may_not_be_all_until_every_replica_is_accounted_for() {
+async fn new_directories_may_be_replacements_until_every_replica_is_accounted_for() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let paths = ["a", "b"].map(|name| home.path().join(name));
     for _ in 0..2 {
         assert!(open_all(&paths).await.may_miss_directories());
     }
-    name_all(&open_all(&paths).await, BTreeSet::new());
+    write_siblings(&open_all(&paths).await, BTreeSet::new());
     assert!(!open_all(&paths).await.may_miss_directories());
 }
 
 #[tokio::test]
-async fn a_new_directory_casts_no_doubt_on_others() {
+async fn adding_a_directory_marks_no_log() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let paths = ["a", "b"].map(|name| home.path().join(name));
     let [name, _] = names();
@@ -210,12 +212,12 @@ async fn a_new_directory_casts_no_doubt_on_others() {
     create(&logs.online()[0], &name);
     drop(logs);
     let logs = open_all(&paths).await;
-    assert!(!logs.online()[0].is_doubtful(&name));
+    assert!(!logs.online()[0].is_possibly_incomplete(&name));
 }
 
-/// One of them takes longer to load than the other.
+/// One directory finishes loading, and the other does not.
 #[tokio::test]
-async fn a_start_that_ends_early_casts_no_doubt_on_directories_that_were_loaded() {
+async fn interrupted_start_marks_only_the_directories_that_were_not_loaded() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let paths = ["a", "b"].map(|name| home.path().join(name));
     let [first, second] = names();
@@ -223,7 +225,7 @@ async fn a_start_that_ends_early_casts_no_doubt_on_directories_that_were_loaded(
     create(&logs.online()[0], &first);
     create(&logs.online()[1], &second);
     drop(logs);
-    // Opening a log removes such files, and fails here.
+    // Recovery removes `.tmp` files, and fails on a directory of that name.
     let obstacle = paths[1].join("t-1/partition.metadata.tmp");
     fs::create_dir(&obstacle).expect("created");
     let (logs, _) = LogManager::open(&paths);
@@ -233,18 +235,18 @@ async fn a_start_that_ends_early_casts_no_doubt_on_directories_that_were_loaded(
     drop(logs);
     fs::remove_dir(&obstacle).expect("removed");
     let logs = open_all(&paths).await;
-    assert!(!logs.online()[0].is_doubtful(&first));
-    assert!(logs.online()[1].is_doubtful(&second), "nobody knows what was cut");
+    assert!(!logs.online()[0].is_possibly_incomplete(&first));
+    assert!(logs.online()[1].is_possibly_incomplete(&second), "recovery may have truncated it");
 }
 
 #[tokio::test]
-async fn a_log_that_is_deleted_leaves_no_doubt_behind() {
+async fn deleting_a_log_removes_its_mark() {
     let directory = directory().await;
     let log_dir = open(directory.path(), false).await;
     let [first, second] = names();
-    log_dir.doubt(&first).expect("written");
-    assert_eq!(doubtful(&log_dir), [true, false]);
-    log_dir.doubt(&second).expect("written");
+    log_dir.mark_reset(&first).expect("written");
+    assert_eq!(incomplete(&log_dir), [true, false]);
+    log_dir.mark_reset(&second).expect("written");
     log_dir.delete_directory(&directory.path().join("t-0"), vltava_types::TimestampMs(0)).expect("deleted");
-    assert_eq!(doubtful(&log_dir), [false, true]);
+    assert_eq!(incomplete(&log_dir), [false, true]);
 }

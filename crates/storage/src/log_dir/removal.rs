@@ -1,0 +1,86 @@
+//! Takes logs out of a log directory, by renaming their directories and removing their checkpoint entries.
+//!
+//! A checkpoint file has a line for every partition, so a batch of logs shares one sync of the log directory and one
+//! write of each file. The renames are made durable first. A crash between the two steps leaves entries without a log,
+//! which [`LogDir::create`] removes before it reuses the name. The opposite order could leave a log without its log
+//! start offset.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use vltava_host::fs;
+use vltava_types::TimestampMs;
+
+use super::{DELETE_SUFFIX, LogDir, STRAY_SUFFIX, unique_name};
+use crate::error::AtPath;
+use crate::segment::Segment;
+use crate::{Log, PartitionName, StorageError};
+
+/// A batch of logs that leave a log directory. Nothing is durable, and no log may take one of their names, until
+/// [`Removal::finish`] has returned.
+#[must_use = "the removal is not durable until it is finished"]
+pub struct Removal<'a> {
+    log_dir: &'a LogDir,
+    has_renamed: bool,
+    /// The renamed directories of deleted logs, with the time of their deletion.
+    deleted: Vec<(TimestampMs, PathBuf)>,
+    /// The partitions whose checkpoint entries are to be removed.
+    partitions: BTreeSet<PartitionName>,
+}
+
+impl LogDir {
+    /// Begins to remove a batch of logs.
+    pub const fn begin_removal(&self) -> Removal<'_> {
+        Removal { log_dir: self, has_renamed: false, deleted: Vec::new(), partitions: BTreeSet::new() }
+    }
+}
+
+impl Removal<'_> {
+    /// Adds a log as [`LogDir::delete`] deletes it. After an error the log stays, and the batch can go on.
+    pub fn delete(&mut self, log: &Log, now: TimestampMs) -> Result<(), StorageError> {
+        Segment::keep_all_open(&log.segments)?;
+        log.deletion_guard.mark_deleted();
+        self.delete_directory(&log.directory, now)
+    }
+
+    /// Adds a log as [`LogDir::set_aside`] renames it, and returns the new path. Its checkpoint entries are removed
+    /// too, so that the next start does not report it as lost.
+    pub fn set_aside(&mut self, log: &Log) -> Result<PathBuf, StorageError> {
+        let renamed = self.rename(&log.directory, STRAY_SUFFIX)?;
+        self.partitions.extend(name_of(&log.directory).parse().ok());
+        Ok(renamed)
+    }
+
+    /// Makes the renames durable, then removes the checkpoint entries. A full disk keeps the entries, which is no
+    /// error.
+    pub fn finish(self) -> Result<(), StorageError> {
+        if !self.has_renamed {
+            return Ok(());
+        }
+        self.log_dir.sync()?;
+        self.log_dir.deleted.lock().extend(self.deleted);
+        match self.log_dir.forget_all(&self.partitions) {
+            Err(error) if error.is_full() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    pub(super) fn delete_directory(&mut self, directory: &Path, now: TimestampMs) -> Result<(), StorageError> {
+        let renamed = self.rename(directory, DELETE_SUFFIX)?;
+        self.deleted.push((now, renamed));
+        self.partitions.extend(name_of(directory).parse().ok());
+        Ok(())
+    }
+
+    pub(super) fn rename(&mut self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
+        let renamed = self.log_dir.path.join(unique_name(name_of(directory), suffix));
+        self.log_dir.release_from_journal(directory)?;
+        fs::rename(directory, &renamed).at_or_full(directory)?;
+        self.has_renamed = true;
+        Ok(renamed)
+    }
+}
+
+fn name_of(directory: &Path) -> &str {
+    directory.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
