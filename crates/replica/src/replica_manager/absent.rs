@@ -1,64 +1,68 @@
-//! Replicas whose logs are not where they should be.
+//! Decides what to do for an assigned replica whose log does not exist.
 //!
-//! An empty log in the place of a full one must not count as what it replaces: as a leader it would have the others cut
-//! off what they hold. So it is begun only when the controller counts on this replica no more, which it does
-//! once it hears that the replica is offline; and if this was the last copy, never.
+//! An empty log must not pass for the full log that it replaces: as a leader it would make the followers truncate their
+//! records. So the broker reports the replica as offline, and creates the empty log only after the controller can no
+//! longer elect it. If the missing log was the last copy, that never happens.
 
 use vltava_storage::LoadFailure;
 
-/// A log that start-up missed.
+/// A log that start-up expected and could not load.
 pub(super) enum Absent {
-    /// Its directory is gone.
+    /// The partition's directory is missing.
     Lost,
-    /// Its directory is there, and cannot be opened.
-    Damaged(LoadFailure),
+    /// The partition's directory exists, but the log cannot be opened.
+    Unreadable(LoadFailure),
 }
 
-/// What is known of a log that is not there.
+/// Why a replica has no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Absence {
-    /// The replica has just been placed here.
-    NeverHere,
-    Gone,
-    /// A directory is missing that held logs, and this one may have been among them.
-    PerhapsGone,
-    /// A configured directory is offline, and the log may be in it.
-    Elsewhere,
+pub(super) enum MissingLogCause {
+    /// The replica has just been assigned to this broker.
+    NewReplica,
+    /// The log existed, and is missing or unreadable.
+    Lost,
+    /// A log directory is missing, and may have held the log.
+    PossiblyLost,
+    /// A configured log directory is offline, and may hold the log.
+    OfflineLogDir,
 }
 
 /// What to do for a replica without a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(super) enum MissingLogAction {
     Create,
-    /// Create an empty log that counts for nothing until the leader has filled it.
-    BeginAnew,
+    /// Create an empty log that counts as incomplete until the replica has fetched the leader's records.
+    Reset,
     /// Report the replica as offline.
-    Wait,
+    StayOffline,
 }
 
-/// `is_counted_on`: the controller has this replica as the leader, or may yet elect it.
-pub(super) const fn remedy(absence: Absence, is_counted_on: bool) -> Remedy {
-    match (absence, is_counted_on) {
-        (Absence::NeverHere, _) | (Absence::PerhapsGone, false) => Remedy::Create,
-        (Absence::Gone, false) => Remedy::BeginAnew,
-        // The directory may come back, with what is in it.
-        (Absence::Gone | Absence::PerhapsGone, true) | (Absence::Elsewhere, _) => Remedy::Wait,
+/// `is_leader_candidate` is true if this replica is the leader or the controller may still elect it.
+pub(super) const fn action_for(cause: MissingLogCause, is_leader_candidate: bool) -> MissingLogAction {
+    use MissingLogCause::{Lost, NewReplica, OfflineLogDir, PossiblyLost};
+    match (cause, is_leader_candidate) {
+        (NewReplica, _) | (PossiblyLost, false) => MissingLogAction::Create,
+        (Lost, false) => MissingLogAction::Reset,
+        // The directory may return with the log.
+        (Lost | PossiblyLost, true) | (OfflineLogDir, _) => MissingLogAction::StayOffline,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Absence, Remedy, remedy};
+    use super::MissingLogAction::{Create, Reset, StayOffline};
+    use super::MissingLogCause::{Lost, NewReplica, OfflineLogDir, PossiblyLost};
+    use super::action_for;
 
     #[test]
-    fn an_empty_log_never_stands_for_one_that_is_counted_on() {
-        for is_counted_on in [false, true] {
-            assert_eq!(remedy(Absence::NeverHere, is_counted_on), Remedy::Create);
-            assert_eq!(remedy(Absence::Elsewhere, is_counted_on), Remedy::Wait);
+    fn an_empty_log_never_replaces_an_electable_replica() {
+        for is_leader_candidate in [false, true] {
+            assert_eq!(action_for(NewReplica, is_leader_candidate), Create);
+            assert_eq!(action_for(OfflineLogDir, is_leader_candidate), StayOffline);
         }
-        assert_eq!(remedy(Absence::Gone, true), Remedy::Wait);
-        assert_eq!(remedy(Absence::PerhapsGone, true), Remedy::Wait);
-        assert_eq!(remedy(Absence::PerhapsGone, false), Remedy::Create);
-        assert_eq!(remedy(Absence::Gone, false), Remedy::BeginAnew);
+        assert_eq!(action_for(Lost, true), StayOffline);
+        assert_eq!(action_for(PossiblyLost, true), StayOffline);
+        assert_eq!(action_for(PossiblyLost, false), Create);
+        assert_eq!(action_for(Lost, false), Reset);
     }
 }

@@ -1,79 +1,107 @@
-//! Telling the controller how far logs reach of partitions without a leader: it may elect by that.
+//! Reports the log ends of leaderless partitions to the controller, which may need them to elect a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use vltava_metadata::PartitionImage;
 use vltava_metadata::controller::LogEnd;
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition};
 
-use super::ReplicaManager;
+use super::hosted_partitions::HostedPartitions;
+use super::local_broker::LocalBroker;
+use crate::partition::PartitionContext;
 
-/// The partitions that the controller has to hear of, with their leader epochs. What is new goes first, and without a pause.
-/// All are told again in turns, one heartbeat after another: there may be thousands that nobody can lead for days.
+pub(super) struct LogEndReporter {
+    broker: Arc<LocalBroker>,
+    /// Triggers a heartbeat.
+    offline_changed: Arc<Notify>,
+    partitions: Arc<HostedPartitions>,
+    queue: Mutex<ReportQueue>,
+}
+
+impl LogEndReporter {
+    pub fn new(broker: &Arc<LocalBroker>, context: &PartitionContext, partitions: &Arc<HostedPartitions>) -> Arc<Self> {
+        Arc::new(Self {
+            broker: Arc::clone(broker),
+            offline_changed: Arc::clone(&context.offline_changed),
+            partitions: Arc::clone(partitions),
+            queue: Mutex::default(),
+        })
+    }
+
+    /// Starts or stops reporting a partition that has just taken its role from `state`.
+    pub fn on_role_set(&self, partition: TopicPartition, state: &PartitionImage) {
+        let mut queue = self.queue.lock();
+        if !state.awaits_log_ends() {
+            queue.remove(partition);
+        } else if queue.insert(partition, state.leader_epoch) {
+            self.offline_changed.notify_one();
+        }
+    }
+
+    pub fn forget(&self, partition: TopicPartition) {
+        self.queue.lock().remove(partition);
+    }
+
+    /// The log ends for one heartbeat.
+    pub fn next_report(&self) -> Vec<LogEnd> {
+        let controller = *self.broker.controller.leader().borrow();
+        let (next, has_unreported) = self.queue.lock().next(controller, LogEnd::MAX_IN_HEARTBEAT);
+        if has_unreported {
+            self.offline_changed.notify_one();
+        }
+        next.into_iter().filter_map(|(id, leader_epoch)| self.partitions.get(id)?.log_end(leader_epoch)).collect()
+    }
+}
+
+/// The order in which leaderless partitions are reported.
+///
+/// Unreported partitions go first, without a pause between heartbeats. After that all are repeated round-robin, a batch
+/// per heartbeat, because thousands of partitions may stay leaderless for days.
 #[derive(Default)]
-pub(super) struct AwaitedEnds {
-    awaited: BTreeMap<TopicPartition, LeaderEpoch>,
-    untold: BTreeSet<TopicPartition>,
-    told_again_up_to: Option<TopicPartition>,
-    /// Another controller knows of nothing yet.
+struct ReportQueue {
+    leaderless: BTreeMap<TopicPartition, LeaderEpoch>,
+    unreported: BTreeSet<TopicPartition>,
+    last_repeated: Option<TopicPartition>,
+    /// The controller that received the reports. A new controller needs all of them again.
     controller: Option<BrokerId>,
 }
 
-impl AwaitedEnds {
-    pub(super) fn forget(&mut self, partition: TopicPartition) {
-        self.awaited.remove(&partition);
-        self.untold.remove(&partition);
-    }
-
-    /// Returns whether there is something new to tell.
-    fn expect(&mut self, partition: TopicPartition, leader_epoch: LeaderEpoch) -> bool {
-        let is_new = self.awaited.insert(partition, leader_epoch) != Some(leader_epoch);
+impl ReportQueue {
+    /// Returns whether the partition or its leader epoch is new.
+    fn insert(&mut self, partition: TopicPartition, leader_epoch: LeaderEpoch) -> bool {
+        let is_new = self.leaderless.insert(partition, leader_epoch) != Some(leader_epoch);
         if is_new {
-            self.untold.insert(partition);
+            self.unreported.insert(partition);
         }
         is_new
     }
 
-    /// What to tell this controller next, at most `max`. Returns whether there is more that is new.
+    fn remove(&mut self, partition: TopicPartition) {
+        self.leaderless.remove(&partition);
+        self.unreported.remove(&partition);
+    }
+
+    /// Returns at most `max` partitions to report to `controller`, and whether unreported ones remain.
     fn next(&mut self, controller: Option<BrokerId>, max: usize) -> (Vec<(TopicPartition, LeaderEpoch)>, bool) {
         if self.controller != controller {
             self.controller = controller;
-            self.untold = self.awaited.keys().copied().collect();
+            self.unreported = self.leaderless.keys().copied().collect();
         }
-        let mut next: Vec<_> = self.untold.iter().take(max).map(|id| (*id, self.awaited[id])).collect();
+        let mut next: Vec<_> = self.unreported.iter().take(max).map(|id| (*id, self.leaderless[id])).collect();
         if next.is_empty() {
-            let after = self.told_again_up_to.map_or(Bound::Unbounded, Bound::Excluded);
-            next = self.awaited.range((after, Bound::Unbounded)).take(max).map(|(id, epoch)| (*id, *epoch)).collect();
-            self.told_again_up_to = next.last().map(|(id, _)| *id).filter(|_| next.len() == max);
+            let after = self.last_repeated.map_or(Bound::Unbounded, Bound::Excluded);
+            let repeated = self.leaderless.range((after, Bound::Unbounded)).take(max);
+            next = repeated.map(|(id, epoch)| (*id, *epoch)).collect();
+            self.last_repeated = next.last().map(|(id, _)| *id).filter(|_| next.len() == max);
         }
         for (id, _) in &next {
-            self.untold.remove(id);
+            self.unreported.remove(id);
         }
-        (next, !self.untold.is_empty())
-    }
-}
-
-impl ReplicaManager {
-    /// The partition's role is as `wanted` says.
-    pub(super) fn expect_log_end(&self, partition: TopicPartition, wanted: &PartitionImage) {
-        let mut awaited = self.awaited_ends.lock();
-        if !wanted.awaits_log_ends() {
-            awaited.forget(partition);
-        } else if awaited.expect(partition, wanted.leader_epoch) {
-            self.surroundings.offline_changed.notify_one();
-        }
-    }
-
-    /// How far logs reach of partitions that have no leader, for heartbeats. The others are told of in the next ones.
-    #[must_use]
-    pub fn log_ends(&self) -> Vec<LogEnd> {
-        let controller = *self.controller.leader().borrow();
-        let (next, is_more_new) = self.awaited_ends.lock().next(controller, LogEnd::MAX_IN_HEARTBEAT);
-        if is_more_new {
-            self.surroundings.offline_changed.notify_one();
-        }
-        next.into_iter().filter_map(|(id, leader_epoch)| self.partition(id)?.log_end(leader_epoch)).collect()
+        (next, !self.unreported.is_empty())
     }
 }
 
@@ -84,27 +112,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_new_goes_first_and_the_rest_has_its_turn() {
+    fn unreported_partitions_go_first_and_the_rest_are_repeated_round_robin() {
         let partition = |index| TopicPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(index) };
-        let mut awaited = AwaitedEnds::default();
-        let next_for = |awaited: &mut AwaitedEnds, controller| {
-            let (next, is_more_new) = awaited.next(Some(BrokerId(controller)), 2);
-            (next.into_iter().map(|(id, _)| id.partition.value()).collect::<Vec<_>>(), is_more_new)
+        let mut queue = ReportQueue::default();
+        let next_for = |queue: &mut ReportQueue, controller| {
+            let (next, has_unreported) = queue.next(Some(BrokerId(controller)), 2);
+            (next.into_iter().map(|(id, _)| id.partition.value()).collect::<Vec<_>>(), has_unreported)
         };
-        let next = |awaited: &mut AwaitedEnds| next_for(awaited, 1);
-        assert_eq!(next(&mut awaited), (vec![], false));
-        assert!((0..5).all(|index| awaited.expect(partition(index), LeaderEpoch(1))));
-        assert!(!awaited.expect(partition(0), LeaderEpoch(1)));
+        let next = |queue: &mut ReportQueue| next_for(queue, 1);
+        assert_eq!(next(&mut queue), (vec![], false));
+        assert!((0..5).all(|index| queue.insert(partition(index), LeaderEpoch(1))));
+        assert!(!queue.insert(partition(0), LeaderEpoch(1)));
         for expected in [(vec![0, 1], true), (vec![2, 3], true), (vec![4], false)] {
-            assert_eq!(next(&mut awaited), expected);
+            assert_eq!(next(&mut queue), expected);
         }
-        for again in [vec![0, 1], vec![2, 3], vec![4], vec![0, 1]] {
-            assert_eq!(next(&mut awaited), (again, false));
+        for repeated in [vec![0, 1], vec![2, 3], vec![4], vec![0, 1]] {
+            assert_eq!(next(&mut queue), (repeated, false));
         }
-        assert!(awaited.expect(partition(4), LeaderEpoch(2)), "an end is new in each leader epoch");
-        assert_eq!(next(&mut awaited), (vec![4], false));
-        awaited.forget(partition(2));
-        assert_eq!(next(&mut awaited), (vec![3, 4], false));
-        assert_eq!(next_for(&mut awaited, 2), (vec![0, 1], true), "all is new to another controller");
+        assert!(queue.insert(partition(4), LeaderEpoch(2)), "each leader epoch needs a new report");
+        assert_eq!(next(&mut queue), (vec![4], false));
+        queue.remove(partition(2));
+        assert_eq!(next(&mut queue), (vec![3, 4], false));
+        assert_eq!(next_for(&mut queue, 2), (vec![0, 1], true), "a new controller gets every report again");
     }
 }

@@ -24,7 +24,7 @@ use vltava_replication::{FetchPosition, FollowerSubscription};
 
 use crate::coordinator_log::CoordinatorLog;
 use crate::dirty_set::DirtySet;
-use crate::partition::{Acks, AppendError, Isolation, Reach, ReadRequest};
+use crate::partition::{Acks, AppendError, Isolation, ReadSource, ReadRequest};
 use cluster::{Cluster, append, batch, checkpointed_log_starts, partition_of, produce, read_all, until};
 
 const MIN_ISR_2: (&str, &str) = ("min.insync.replicas", "2");
@@ -218,7 +218,7 @@ async fn trap_03_nothing_of_another_epoch_passes_in_either_direction() {
         assert_eq!(leader.on_follower_subscribed(&stray, &dirty, 2), Err(code));
         let stored = leader.on_follower_acknowledged(BrokerId(1), asked, &stored_to(1, 1), &dirty);
         assert_eq!(stored, Err(code));
-        assert!(leader.read_for_follower(asked, Offset(0), 1000, Reach::Disk).is_err());
+        assert!(leader.read_for_follower(asked, Offset(0), 1000, ReadSource::Disk).is_err());
     }
 }
 
@@ -309,7 +309,7 @@ async fn trap_08_a_follower_whose_stream_broke_is_not_let_in() {
     let end = leader.log_end_offset().value();
     let subscribed = leader.on_follower_subscribed(&subscription(2, registered, epoch, end), &dirty, 1);
     assert_eq!(subscribed, Ok(FetchPosition::Matches));
-    leader.on_follower_left(BrokerId(2), &dirty, 1);
+    leader.on_follower_unsubscribed(BrokerId(2), &dirty, 1);
     cluster.unfence(2);
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(cluster.image_of(id).isr, [BrokerId(1)]);
@@ -359,7 +359,7 @@ async fn trap_10_what_is_left_in_an_earlier_stream_does_not_silence_the_last_one
     assert_eq!(leader.on_follower_subscribed(&in_last, &last, 1), Ok(FetchPosition::Matches));
     let refused = leader.on_follower_subscribed(&in_earlier, &earlier, 1);
     assert_eq!(refused, Err(ErrorCode::InvalidFetchSessionEpoch));
-    leader.on_follower_left(BrokerId(2), &earlier, 1);
+    leader.on_follower_unsubscribed(BrokerId(2), &earlier, 1);
     last.take();
     append(&leader, Acks::Leader, &batch(&["b"])).expect("it leads");
     assert!(last.take().contains(&1), "there is something new for it");
@@ -851,7 +851,7 @@ async fn trap_26_damaged_records_are_not_taken_from_a_leader() {
     let mut damaged = sound.to_vec();
     *damaged.last_mut().expect("it is not empty") ^= 1;
     let refused = follower.on_leader_records(epoch, &damaged.into(), Offset(1), Offset(0), false);
-    assert!(matches!(refused, Err(crate::partition::LeaderNewsError::Damaged(_))), "{refused:?}");
+    assert!(matches!(refused, Err(crate::partition::LeaderUpdateError::Damaged(_))), "{refused:?}");
     let torn = sound.slice(..sound.len() - 1);
     assert!(follower.on_leader_records(epoch, &torn, Offset(1), Offset(0), false).is_err());
     let stale = LeaderEpoch(epoch.value() - 1);
@@ -953,7 +953,7 @@ async fn trap_26_a_replica_that_begins_anew_asks_whoever_leads_by_now() {
 
     follower.follow(Some(BrokerId(3)), epoch);
     cluster.broker(1).manager.fetchers.follow(BrokerId(3), &follower);
-    cluster.broker(1).manager.repair(&earlier, &follower);
+    cluster.broker(1).repairer().repair(&earlier, &follower);
     until("it has fetched everything again", || follower.high_watermark() == Offset(1)).await;
     assert_eq!(read_all(&follower), ["a"]);
 }
@@ -1031,7 +1031,7 @@ async fn trap_12_a_disk_that_lost_records_is_not_trusted_for_its_marker() {
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     produce(&cluster.leader(id).await, &["a"]).await.expect("it leads");
     produce(&cluster.leader(id).await, &["b"]).await.expect("it leads");
-    let log_dir = cluster.broker(1).manager.disks[0].log_dir.path().to_owned();
+    let log_dir = cluster.broker(1).manager.log_dirs.disks()[0].log_dir.path().to_owned();
     assert!(cluster.shut_down(1).await);
     let path = log_dir.join("t-0/00000000000000000000.log");
     let bytes = vltava_host::fs::read(&path).expect("the segment");

@@ -1,30 +1,32 @@
-//! What the log cleaner tells of itself.
+//! The log cleaner's metrics.
 
 use tokio::time::Instant;
 use vltava_storage::CleaningStats;
 
-/// As the cleaner last knew it; counts since the broker started.
+/// The state of the log cleaner as of its last run. Counters are totals since the broker started.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanerStatus {
-    /// Compacted logs that cannot be cleaned, until something is taken back from them or the settings change.
+    /// Compacted logs that cannot be cleaned until they are truncated or the cleaner's settings change.
     pub uncleanable_partitions: usize,
-    /// Of their segments.
+    /// The total size of the uncleanable logs.
     pub uncleanable_bytes: u64,
-    /// Of all logs that could be cleaned, the largest share that never was.
+    /// The highest dirty ratio among the cleanable logs.
     pub max_dirty_ratio: f64,
-    /// When it last looked for a log to clean, which it does not while all its threads are at work. A cleaner that is
-    /// switched off looks too, and finds nothing.
+    /// When the cleaner last searched for a log to clean. It does not search while all its threads are busy. A disabled
+    /// cleaner still updates this.
     pub last_run: Instant,
-    /// Passes that got to their end, and what they read and wrote.
+    /// Completed passes.
     pub passes: u64,
+    /// Bytes that completed passes read.
     pub bytes_read: u64,
+    /// Bytes that completed passes wrote.
     pub bytes_written: u64,
-    /// How much of its offset map the last of them used, of what it may have.
+    /// The share of the offset map's capacity that the last completed pass used.
     pub buffer_utilization: f64,
 }
 
 impl CleanerStatus {
-    pub(in crate::replica_manager) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             uncleanable_partitions: 0,
             uncleanable_bytes: 0,
@@ -37,7 +39,7 @@ impl CleanerStatus {
         }
     }
 
-    /// A pass got to its end; the map could have held `max_keys`.
+    /// Records a completed pass whose offset map could hold `max_keys`.
     pub(super) fn on_cleaned(&mut self, stats: &CleaningStats, max_keys: usize) {
         self.passes += 1;
         self.bytes_read += stats.bytes_read;

@@ -4,18 +4,18 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use vltava_host::{fs, task};
-use vltava_peer::replica::{FollowerFrame, Hello, LeaderFrames, News, Subscribe, Update, follow};
+use vltava_peer::replica::{FollowerFrame, Hello, LeaderFrames, UpdateKind, Subscribe, Update, follow};
 use vltava_peer::{Plane, client};
 use vltava_types::{BrokerId, Offset, PartitionIndex, TopicPartition};
 
 use super::cluster::{Cluster, append, batch, partition_of, produce, until};
 use super::subscription;
-use crate::partition::{Acks, Partition, Reach};
+use crate::partition::{Acks, Partition, ReadSource};
 
 /// The updates of one frame, with whether each brings records.
 async fn next(updates: &mut LeaderFrames) -> Vec<(u32, bool)> {
     let frame = tokio::time::timeout(Duration::from_secs(20), updates.next()).await.expect("the leader has news");
-    let brings_records = |update: &Update| matches!(&update.news, News::Records(records) if !records.is_empty());
+    let brings_records = |update: &Update| matches!(&update.news, UpdateKind::Records(records) if !records.is_empty());
     let frame = frame.expect("the stream goes on").expect("the stream is whole");
     frame.updates.iter().map(|update| (update.id, brings_records(update))).collect()
 }
@@ -33,7 +33,7 @@ fn what_a_follower_missed_is_read_from_the_disk_beside_all_else() {
         // As when nobody has used its files for a while: they are closed, and to open them may take the disk.
         until("it is flushed", || leader_of_missed.with_log(|log, _| log.begin_flush().is_none()) == Some(true)).await;
         (0..2).for_each(|_| leader_of_missed.close_unused_files());
-        cluster.broker(1).manager.surroundings.batch_cache.expire(i64::MAX);
+        cluster.broker(1).manager.context.batch_cache.expire(i64::MAX);
 
         // The only thread that may wait for disks does so until `disk` is dropped.
         let (disk, hangs) = mpsc::channel::<()>();
@@ -75,14 +75,14 @@ async fn records_that_the_system_has_forgotten_are_left_to_who_may_wait_for_the_
         let read = leader.read_for_follower(epoch, Offset(0), 1 << 20, reach).expect("the log is readable");
         read.map(|read| read.next_offset)
     };
-    assert_eq!(read(Reach::PageCache), Some(Offset(1)));
-    let directory = cluster.broker(1).manager.disks[0].log_dir.path().join("t-0");
+    assert_eq!(read(ReadSource::PageCache), Some(Offset(1)));
+    let directory = cluster.broker(1).manager.log_dirs.disks()[0].log_dir.path().join("t-0");
     let file = fs::OpenOptions::new().read(true).open(directory.join("00000000000000000000.log")).expect("there");
     let length = file.metadata().expect("it is open").len();
     fs::drop_from_cache(&file, 0, length).expect("the disk works");
     // Some file systems are in memory only.
     if !fs::is_in_memory(&file, 0, usize::try_from(length).expect("it is short")) {
-        assert_eq!(read(Reach::PageCache), None);
+        assert_eq!(read(ReadSource::PageCache), None);
     }
-    assert_eq!(read(Reach::Disk), Some(Offset(1)));
+    assert_eq!(read(ReadSource::Disk), Some(Offset(1)));
 }

@@ -24,7 +24,7 @@ use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, Pa
 use vltava_peer::server::{self, Acceptor, PlaneServer, Routes};
 use vltava_peer::{Plane, replica};
 use vltava_protocol::batch::{BatchBuilder, Origin, batches, records};
-use vltava_replication::CutOff;
+use vltava_replication::IsolatedBroker;
 use vltava_storage::{LogDir, LogManager, MetaProperties, StorageError};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, Offset, PartitionIndex, TimestampMs, TopicId,
@@ -34,6 +34,7 @@ use vltava_types::{
 use crate::controller::{Controller, ControllerUnavailable, QuorumStatus, Voters};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Isolation, Partition, ReadRequest};
 use crate::replica_manager::ReplicaManager;
+use crate::replica_manager::repair::Repairer;
 use vltava_config::BrokerConfig;
 
 /// How long anything may take that should happen at once.
@@ -213,12 +214,10 @@ impl Cluster {
     pub(super) async fn kill(&mut self, id: i32) {
         let broker = self.brokers.remove(&BrokerId(id)).expect("it runs");
         self.quorum.links.lock().retain(|link| !Arc::ptr_eq(link, &broker.link));
-        for task in broker.manager.tasks.lock().drain(..) {
-            task.abort();
-        }
+        broker.manager.tasks.abort_all();
         broker.manager.fetchers.stop();
         broker.accepting.abort();
-        let directories: Vec<_> = broker.manager.disks.iter().map(|disk| disk.log_dir.path().to_owned()).collect();
+        let directories: Vec<_> = broker.manager.log_dirs.disks().iter().map(|disk| disk.log_dir.path().to_owned()).collect();
         drop(broker);
         // The last tasks release the directories one by one. A start would take one that is still locked for failed.
         for directory in directories.iter().filter(|directory| directory.exists()) {
@@ -252,11 +251,11 @@ impl Cluster {
 
     /// Waits until a broker whose session has run out has looked for the others, with all of a look after this call.
     pub(super) async fn until_looked(&self, id: i32) {
-        let surroundings = &self.broker(id).manager.surroundings;
+        let context = &self.broker(id).manager.context;
         for _ in 0..2 {
-            let before = surroundings.cut_off();
-            let is_new = |seen: &Arc<CutOff>| before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, seen));
-            until("it has looked", || surroundings.cut_off().as_ref().is_some_and(is_new)).await;
+            let before = context.isolated();
+            let is_new = |seen: &Arc<IsolatedBroker>| before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, seen));
+            until("it has looked", || context.isolated().as_ref().is_some_and(is_new)).await;
         }
     }
 
@@ -409,7 +408,7 @@ impl Cluster {
         .await;
         let offset = self.quorum.image().offset;
         for broker in self.brokers.values().filter(|broker| broker.link.brings_images()) {
-            until("the broker knows the isr", || broker.manager.assigned.borrow().offset >= offset).await;
+            until("the broker knows the isr", || broker.manager.assigned_images().borrow().offset >= offset).await;
         }
     }
 
@@ -469,6 +468,11 @@ impl Broker {
         manager.on_registered(broker_epoch);
         until_unfenced(quorum, id, &manager).await;
         Self { manager, link, accepting, _server: server }
+    }
+
+    /// Lets a test run a repair with an image of its choice.
+    pub(super) fn repairer(&self) -> Repairer {
+        Repairer::new(&self.manager.broker, &self.manager.fetchers)
     }
 }
 
@@ -545,7 +549,7 @@ pub(super) async fn produce(partition: &Arc<Partition>, values: &[&str]) -> Resu
 
 /// The file of a broker's first log directory; empty if it is missing.
 pub(super) fn checkpointed_log_starts(manager: &ReplicaManager) -> String {
-    let path = manager.disks[0].log_dir.path().join("log-start-offset-checkpoint");
+    let path = manager.log_dirs.disks()[0].log_dir.path().join("log-start-offset-checkpoint");
     vltava_host::fs::read_to_string(path).unwrap_or_default()
 }
 

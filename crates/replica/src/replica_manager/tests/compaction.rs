@@ -293,7 +293,7 @@ async fn a_replica_that_is_filled_keeps_its_log_while_a_reassignment_has_yet_to_
     cluster.reassign(id, &[1, 2, 3, 4]);
     cluster.until_isr(id, &[1, 2, 3]).await;
     let replica = cluster.replica(3, id).await;
-    until("that is noted", || !replica.disk().log_dir.is_begun_anew(replica.name())).await;
+    until("that is noted", || !replica.disk().log_dir.is_marked_reset(replica.name())).await;
     drop(replica);
 
     assert!(cluster.shut_down(3).await);

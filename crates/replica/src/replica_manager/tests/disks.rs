@@ -449,7 +449,7 @@ async fn a_failed_directory_leaves_the_others_serving_until_the_metadata_fails()
     fail(&in_a);
     let failed = cluster.broker(1).manager.failed();
     let reason = tokio::time::timeout(Duration::from_secs(5), failed).await.expect("the metadata is in a");
-    assert!(reason.contains("the metadata is in it"), "{reason}");
+    assert!(reason.contains("it holds the metadata log"), "{reason}");
 }
 
 /// Nobody knows that it has failed before the log is to be created.
@@ -478,7 +478,7 @@ async fn trap_12_a_log_that_was_closed_at_the_end_is_not_taken_for_one_that_was_
     cluster.leader(id).await;
     let manager = &cluster.broker(1).manager;
     assert!(manager.shut_down().await);
-    manager.create(&BTreeMap::from([(id, true)]), &Arc::new(cluster.quorum.image())).await;
+    manager.jobs.applier.open_logs(&BTreeMap::from([(id, true)]), &cluster.quorum.image()).await;
     assert_eq!(places_of(&cluster, 1), ["b"]);
 }
 
@@ -517,7 +517,7 @@ fn places_of(cluster: &Cluster, broker: i32) -> Vec<String> {
 
 async fn until_only_in(cluster: &Cluster, broker: i32, place: &str) {
     until("the replica has moved", || places_of(cluster, broker) == [place]).await;
-    until("the move is over", || cluster.broker(broker).manager.relocations.lock().is_empty()).await;
+    until("the move is over", || cluster.broker(broker).manager.mover.is_idle()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -770,7 +770,7 @@ async fn one_after_the_other(
 }
 
 pub(super) fn disks_of(cluster: &Cluster, broker: i32) -> Vec<Arc<Disk>> {
-    cluster.broker(broker).manager.disks.clone()
+    cluster.broker(broker).manager.log_dirs.disks().to_vec()
 }
 
 /// A copy on this disk that has everything.
@@ -794,7 +794,7 @@ async fn trap_12_settings_that_arrive_during_a_move_withdraw_the_voucher_of_the_
     assert!(fs::metadata(&voucher).is_ok());
     let properties = [("vltava.durability".to_owned(), "page-cache".to_owned())].into();
     let configs = Configs { image: &cluster.quorum.image(), broker_id: BrokerId(1), properties: &properties };
-    let config = Arc::new(PartitionConfig::new(configs.topic(id.topic_id), &cluster.broker(1).manager.config));
+    let config = Arc::new(PartitionConfig::new(configs.topic(id.topic_id), &cluster.broker(1).manager.broker.config));
     let copy = copied(&leader, &b);
     let (moved, configured) = (Arc::clone(&leader), Arc::clone(&leader));
     let finish = move || assert!(moved.relocate(copy, &b).expect("the disks work").is_none());
@@ -817,7 +817,7 @@ async fn trap_19_a_log_start_that_moves_with_its_log_is_checkpointed_where_that_
     let copy = copied(&leader, &a);
     let (moved, manager, target) = (Arc::clone(&leader), Arc::clone(&cluster.broker(1).manager), Arc::clone(&a));
     let finish = move || assert!(moved.relocate(copy, &target).expect("the disks work").is_none());
-    one_after_the_other(&leader, finish, move || assert!(manager.checkpoint_log_starts(&b))).await;
+    one_after_the_other(&leader, finish, move || assert!(manager.jobs.checkpointer.checkpoint_log_starts(&b))).await;
     assert!(leader.log_start_to_checkpoint(&a).is_some(), "nobody has written it to the file of this disk");
 }
 
@@ -984,9 +984,9 @@ async fn trap_11_a_disk_that_is_back_does_not_make_what_was_written_in_its_place
 
 /// Waits until a broker trusts its logs again.
 async fn until_in_sync(cluster: &Cluster, broker: i32) {
-    let log_dir = &cluster.broker(broker).manager.disks[0].log_dir;
+    let log_dir = &cluster.broker(broker).manager.log_dirs.disks()[0].log_dir;
     let names = ["flushed-0", "cut-0"].map(|name| name.parse().expect("a name"));
-    until("its logs are in sync", || !names.iter().any(|name| log_dir.is_doubtful(name))).await;
+    until("its logs are in sync", || !names.iter().any(|name| log_dir.is_possibly_incomplete(name))).await;
 }
 
 /// A restart would fill it once more. A controlled shutdown has it leave the ISR first.
@@ -995,8 +995,8 @@ async fn a_replica_that_is_in_sync_again_is_soon_trusted() {
     let cluster = Cluster::start(1, &[]).await;
     let leader = cluster.leader(partition_of(cluster.create_topic("t", &[&[1]], &[]))).await;
     let disk = leader.disk();
-    disk.log_dir.doubt(leader.name()).expect("written");
-    until("it is trusted", || !disk.log_dir.is_doubtful(leader.name())).await;
+    disk.log_dir.mark_reset(leader.name()).expect("written");
+    until("it is trusted", || !disk.log_dir.is_possibly_incomplete(leader.name())).await;
 }
 
 /// In `flush` mode whoever is back first is enough, unless recovery has cut its log: now, or in a start before.
@@ -1047,8 +1047,8 @@ async fn trap_12_what_is_in_the_page_cache_makes_no_log_whole() {
     produce(&cluster.leader(id).await, &["a"]).await.expect("it leads");
     cluster.kill_and_fence(1).await;
     cluster.start_broker(1).await;
-    let log_dir = &cluster.broker(1).manager.disks[0].log_dir;
-    assert!(log_dir.is_doubtful(&"t-0".parse().expect("a name")));
+    let log_dir = &cluster.broker(1).manager.log_dirs.disks()[0].log_dir;
+    assert!(log_dir.is_possibly_incomplete(&"t-0".parse().expect("a name")));
     // The controller has nobody else to elect.
     until("it leads", || {
         cluster.report_offline(1);
@@ -1064,7 +1064,7 @@ async fn what_is_to_be_deleted_when_a_broker_stops_is_not_kept_aside() {
     let topic = cluster.create_topic("t", &[&[1][..]; 100], &[]);
     let manager = Arc::clone(&cluster.broker(1).manager);
     until("all are there", || manager.partitions().len() == 100).await;
-    let log_dir = manager.disks[0].log_dir.path().to_owned();
+    let log_dir = manager.log_dirs.disks()[0].log_dir.path().to_owned();
     cluster.delete_topic(topic);
     until("it is known", || manager.partitions().is_empty()).await;
     drop(manager);

@@ -85,7 +85,7 @@ async fn what_can_be_read_of_a_damaged_log_is_flushed_when_it_is_served_again() 
     follower.on_corrupt(&StorageError::Corrupt { path: "t-0".into(), position: 0, reason: "on purpose".to_owned() });
     until("it is on disk", || {
         // The leader's copy is better, so that the follower gives its own up again.
-        follower.refuse_damage();
+        follower.serve_as_last_copy();
         follower.recovery_point() == Offset(1)
     })
     .await;
@@ -98,11 +98,11 @@ async fn what_a_start_could_not_flush_is_flushed_later() {
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[PAGE_CACHE]));
     let disk = cluster.leader(id).await.disk();
     let manager = &cluster.broker(1).manager;
-    let config = manager.partition_config(&cluster.quorum.image(), id.topic_id);
+    let config = manager.broker.partition_config(&cluster.quorum.image(), id.topic_id);
     let name = PartitionName::new("found", id.partition);
     let mut log = disk.log_dir.create(&name, id.topic_id, Arc::clone(&config.log)).expect("created");
     log.append_as_leader(&batch(&["a"])).expect("appended");
-    let found = Partition::new(id, name, log, Offset(0), config, disk, Arc::clone(&manager.surroundings));
+    let found = Partition::new(id, name, log, Offset(0), config, disk, Arc::clone(&manager.context));
     until("it is on disk", || found.recovery_point() == Offset(1)).await;
 }
 

@@ -26,7 +26,7 @@ async fn a_replica_that_recovers_while_a_heartbeat_is_assembled_is_elected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_stays_online_while_it_waits_for_its_election() {
     let (cluster, replica) = leaderless_last_copy().await;
-    cluster.broker(1).manager.reconsider_damage(&cluster.quorum.image(), &replica);
+    cluster.broker(1).repairer().recheck_last_copy(&cluster.quorum.image(), &replica);
     assert!(replica.is_online());
 }
 
@@ -38,7 +38,7 @@ async fn leaderless_last_copy() -> (Cluster, Arc<Partition>) {
     produce(&replica, &["a"]).await.expect("it leads");
     cluster.heartbeat(1, vec![id]);
     let (manager, offset) = (&cluster.broker(1).manager, cluster.quorum.image().offset);
-    until("the broker knows that nobody leads", || manager.applied.borrow().offset >= offset).await;
+    until("the broker knows that nobody leads", || manager.applied_images().borrow().offset >= offset).await;
     replica.on_corrupt(&StorageError::Corrupt { path: "t-0".into(), position: 0, reason: "on purpose".to_owned() });
     until("it is online as the last copy", || replica.is_last_copy()).await;
     (cluster, replica)

@@ -27,7 +27,7 @@ async fn a_shutdown_deletes_the_logs_of_a_deletion_in_progress() {
     cluster.delete_topic(topic_id);
     until("the deletion has begun", || manager.partitions().is_empty()).await;
     shut_down_and_release(manager, lock).await;
-    assert_eq!(undeleted_logs(manager.disks[0].log_dir.path()), [""; 0]);
+    assert_eq!(undeleted_logs(manager.log_dirs.disks()[0].log_dir.path()), [""; 0]);
 }
 
 /// Otherwise the clean-shutdown marker would cover a log that is still open.
@@ -35,15 +35,11 @@ async fn a_shutdown_deletes_the_logs_of_a_deletion_in_progress() {
 async fn a_shutdown_closes_the_log_of_a_creation_in_progress() {
     let cluster = Cluster::start(1, &[]).await;
     let manager = &cluster.broker(1).manager;
-    let holder = Arc::clone(manager);
-    let lock = hold(move |wait| {
-        let _needed_for_creation = holder.absent.lock();
-        wait();
-    })
-    .await;
+    let opener = Arc::clone(manager.jobs.applier.opener());
+    let lock = hold(move |wait| opener.block_creations(wait)).await;
 
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
-    until("the creation has begun", || manager.assigned.borrow().topic(id.topic_id).is_some()).await;
+    until("the creation has begun", || manager.assigned_images().borrow().topic(id.topic_id).is_some()).await;
     shut_down_and_release(manager, lock).await;
     let partition = manager.partition(id).expect("the creation ended before the shutdown");
     assert!(partition.take_log().is_none(), "the log is still open");

@@ -95,7 +95,7 @@ async fn lag_counts_neither_trailing_markers_nor_their_age() {
     let cluster = Cluster::start(1, &[]).await;
     let leader = cluster.leader(partition_of(cluster.create_topic("t", &[&[1]], &[]))).await;
     let standing =
-        |offset| leader.standing(Offset(offset), true).map(|found| (found.high_watermark.0, found.timestamp));
+        |offset| leader.lag_info(Offset(offset), true).map(|found| (found.high_watermark.0, found.timestamp));
     open(&leader, 1).await;
     open(&leader, 2).await;
     abort(&leader, 1).await;

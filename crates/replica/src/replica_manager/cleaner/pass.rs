@@ -1,0 +1,124 @@
+//! Drives one compaction pass over one log, step by step and within the cleaner's I/O limit.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use vltava_host::{clock, task};
+use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, Throttle};
+
+use crate::cleaner_config::CleanerConfig;
+use crate::partition::{AfterFailure, Partition};
+
+/// How a pass ended.
+pub(super) enum Outcome {
+    Cleaned(CleaningStats),
+    TryLater,
+    Uncleanable,
+}
+
+/// Limits what all passes together read and write.
+pub(super) struct IoBudget {
+    throttle: Mutex<Throttle>,
+    /// The origin of the throttle's clock.
+    started: Instant,
+}
+
+impl IoBudget {
+    pub fn new() -> Self {
+        Self { throttle: Mutex::default(), started: Instant::now() }
+    }
+}
+
+/// The result of one step.
+enum Progress {
+    /// Bytes read and written.
+    Worked(u64),
+    /// The disk has no space for the next segment. The segments replaced so far free some when their files are removed.
+    DiskFull,
+    /// A source segment is gone, so the rest of the pass is not worth finishing.
+    LogChanged,
+    Done,
+}
+
+/// Runs a pass to its end.
+pub(super) async fn clean(
+    partition: &Arc<Partition>,
+    mut pass: CleaningPass,
+    config: &CleanerConfig,
+    budget: &IoBudget,
+) -> Outcome {
+    let started = Instant::now();
+    loop {
+        let owner = Arc::clone(partition);
+        let (returned, progress) = task::blocking(move || {
+            let progress = step(&owner, &mut pass);
+            (pass, progress)
+        })
+        .await;
+        pass = returned;
+        match progress {
+            Ok(Progress::Worked(bytes)) => {
+                let now_ms = i64::try_from(budget.started.elapsed().as_millis()).unwrap_or(i64::MAX);
+                let pause = budget.throttle.lock().pause_after(bytes, config.max_bytes_per_second, now_ms);
+                if pause.is_zero() {
+                    tokio::task::yield_now().await;
+                } else {
+                    tokio::time::sleep(pause).await;
+                }
+            }
+            Ok(Progress::Done) => {
+                let stats = pass.stats();
+                tracing::info!(
+                    partition = %partition.name(), keys = stats.keys, bytes_before = stats.bytes_before,
+                    bytes_after = stats.bytes_after, elapsed = ?started.elapsed(), "compacted the log"
+                );
+                return Outcome::Cleaned(stats);
+            }
+            Ok(Progress::DiskFull) => {
+                tracing::warn!(partition = %partition.name(), "not enough free space to compact the log; will retry");
+                return abandon(pass, Outcome::TryLater).await;
+            }
+            Ok(Progress::LogChanged) => return abandon(pass, Outcome::TryLater).await,
+            Err(error) => {
+                let after = partition.on_cleaning_failed(&error);
+                if after == AfterFailure::Uncleanable {
+                    tracing::error!(
+                        partition = %partition.name(), %error,
+                        "the log cannot be compacted and grows until this is resolved"
+                    );
+                    return abandon(pass, Outcome::Uncleanable).await;
+                }
+                return abandon(pass, Outcome::TryLater).await;
+            }
+        }
+    }
+}
+
+fn step(partition: &Partition, pass: &mut CleaningPass) -> Result<Progress, CleaningError> {
+    if !partition.has_space_to_clean(pass.free_space_needed()) {
+        return Ok(Progress::DiskFull);
+    }
+    Ok(match pass.step()? {
+        CleaningStep::Worked { bytes } => Progress::Worked(bytes),
+        CleaningStep::Replace(cleaned) => {
+            if partition.replace_segments(&cleaned, clock::now())? {
+                Progress::Worked(0)
+            } else {
+                Progress::LogChanged
+            }
+        }
+        CleaningStep::Done(cleaned) => {
+            partition.on_cleaned(&cleaned);
+            Progress::Done
+        }
+    })
+}
+
+async fn abandon(pass: CleaningPass, outcome: Outcome) -> Outcome {
+    // If this fails, the files are removed when the log is next opened.
+    if let Err(error) = task::blocking(move || pass.abandon()).await {
+        tracing::debug!(%error, "cannot remove the files of an abandoned compaction");
+    }
+    outcome
+}

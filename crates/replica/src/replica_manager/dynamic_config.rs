@@ -1,0 +1,48 @@
+//! Broker settings that can change at run time.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use vltava_config::BrokerConfig;
+use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::Configs;
+use vltava_types::BrokerId;
+
+use crate::cleaner_config::CleanerConfig;
+
+/// Reads each setting from the last applied image, with the broker's properties as the fallback.
+#[derive(Clone)]
+pub(super) struct DynamicConfig {
+    config: Arc<BrokerConfig>,
+    applied: watch::Receiver<Arc<ClusterImage>>,
+}
+
+impl DynamicConfig {
+    pub fn new(config: &Arc<BrokerConfig>, applied: &watch::Receiver<Arc<ClusterImage>>) -> Self {
+        Self { config: Arc::clone(config), applied: applied.clone() }
+    }
+
+    /// A numeric setting that has a default.
+    pub fn number(&self, name: &str) -> i64 {
+        let image = self.applied.borrow().clone();
+        self.config.with_image(&image).broker_number(name).expect("the config is a number with a default")
+    }
+
+    /// A limit of this broker, in bytes per second.
+    pub fn rate(&self, name: &str) -> u64 {
+        self.rate_of(self.config.node_id, name)
+    }
+
+    /// A limit of any broker, in bytes per second.
+    pub fn rate_of(&self, broker_id: BrokerId, name: &str) -> u64 {
+        let image = self.applied.borrow().clone();
+        let configs = Configs { image: &image, broker_id, properties: &self.config.properties };
+        configs.broker_number(name).unwrap_or(i64::MAX).max(0).unsigned_abs()
+    }
+
+    pub fn cleaner(&self) -> CleanerConfig {
+        let image = self.applied.borrow().clone();
+        let (broker_id, properties) = (self.config.node_id, &self.config.properties);
+        CleanerConfig::new(&Configs { image: &image, broker_id, properties })
+    }
+}

@@ -1,0 +1,103 @@
+//! The long-running jobs of a broker, and their schedule.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use vltava_host::task::{JoinHandle, blocking, critical, spawn};
+
+use super::apply::ImageApplier;
+use super::checkpoints::Checkpointer;
+use super::cleaner::LogCleaner;
+use super::hosted_partitions::HostedPartitions;
+use super::isolation::IsolationDetector;
+use super::local_broker::LocalBroker;
+use super::log_dir_failure::LogDirFailureHandler;
+use super::log_dirs::{FREE_SPACE_INTERVAL, LogDirs};
+use super::maintenance::Maintenance;
+use super::scrub::Scrubber;
+use super::tasks::every;
+use crate::isr;
+use crate::partition::PartitionContext;
+
+/// Bounds of the interval between two ticks of the active partitions.
+const MIN_TICK: Duration = Duration::from_millis(50);
+const MAX_TICK: Duration = Duration::from_millis(500);
+
+/// How often the disks are checked for flushes that hang.
+const HUNG_DISK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often the logs of in-sync replicas are marked as complete.
+///
+/// It is short because the next start may reset a log that is not marked. The shutdown's own marking can come too late:
+/// a controlled shutdown removes the replica from the ISR first.
+const MARK_COMPLETE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The jobs that run from the broker's first registration until its shutdown.
+pub(super) struct Jobs {
+    pub applier: Arc<ImageApplier>,
+    pub isolation: Arc<IsolationDetector>,
+    pub maintenance: Arc<Maintenance>,
+    pub cleaner: Arc<LogCleaner>,
+    pub checkpointer: Arc<Checkpointer>,
+    pub scrubber: Arc<Scrubber>,
+    pub log_dir_failures: Arc<LogDirFailureHandler>,
+}
+
+impl Jobs {
+    /// Spawns the tasks of all jobs.
+    pub fn spawn(
+        &self,
+        broker: &Arc<LocalBroker>,
+        context: &Arc<PartitionContext>,
+        log_dirs: &Arc<LogDirs>,
+        partitions: &Arc<HostedPartitions>,
+    ) -> Vec<JoinHandle<()>> {
+        let Self { applier, isolation, maintenance, cleaner, checkpointer, scrubber, log_dir_failures } = self;
+        let storage = &broker.config.storage;
+        let tick_interval = (broker.config.replication.replica_lag_time_max / 2).clamp(MIN_TICK, MAX_TICK);
+        let checkpoint_interval =
+            storage.recovery_point_checkpoint_interval.min(storage.log_start_offset_checkpoint_interval);
+
+        let isr_changes = send_isr_changes(Arc::clone(broker), Arc::clone(context), Arc::downgrade(partitions));
+        let ticks = every(tick_interval, maintenance, |job| async move { job.tick() });
+        let retention = every(storage.retention_check_interval, maintenance, Maintenance::apply_retention);
+        let high_watermarks = every(storage.high_watermark_checkpoint_interval, checkpointer, |job| {
+            blocking(move || job.checkpoint_high_watermarks())
+        });
+        let checkpoints = every(checkpoint_interval, checkpointer, |job| blocking(move || job.checkpoint_logs()));
+        let complete_logs =
+            every(MARK_COMPLETE_INTERVAL, checkpointer, |job| blocking(move || job.mark_in_sync_logs_complete()));
+        let log_starts = Checkpointer::run_for_log_starts(Arc::downgrade(checkpointer), Arc::clone(context));
+        let free_space = every(FREE_SPACE_INTERVAL, log_dirs, |log_dirs| async move { log_dirs.refresh_free_space() });
+        // A task of its own, because the others may be waiting for the disk that hangs.
+        let hung_disks = every(HUNG_DISK_INTERVAL, maintenance, |job| async move { job.step_down_on_hung_disks() });
+        let failed_disks = LogDirFailureHandler::run(Arc::downgrade(log_dir_failures), log_dirs.disk_failure());
+
+        vec![
+            spawn(critical("images", ImageApplier::run(Arc::downgrade(applier)))),
+            spawn(critical("isr", isr_changes)),
+            spawn(IsolationDetector::run(Arc::downgrade(isolation))),
+            spawn(critical("replicas", ticks)),
+            spawn(retention),
+            spawn(LogCleaner::run(Arc::downgrade(cleaner))),
+            spawn(high_watermarks),
+            spawn(checkpoints),
+            spawn(complete_logs),
+            spawn(critical("log starts", log_starts)),
+            spawn(critical("space", free_space)),
+            spawn(critical("flushes", hung_disks)),
+            spawn(Scrubber::run(Arc::downgrade(scrubber))),
+            spawn(critical("failed disks", failed_disks)),
+        ]
+    }
+}
+
+async fn send_isr_changes(
+    broker: Arc<LocalBroker>,
+    context: Arc<PartitionContext>,
+    partitions: Weak<HostedPartitions>,
+) {
+    let controller = Arc::clone(&broker.controller);
+    let partition = move |id| partitions.upgrade()?.get(id);
+    isr::send_proposals(&context.isr_proposals, controller, broker.id(), || broker.epoch(), partition).await;
+}

@@ -1,0 +1,350 @@
+//! Gives each assigned replica its log: the one that start-up found, or a new one.
+//!
+//! The opener owns the logs that start-up found until an image claims them. It also remembers which logs start-up
+//! missed, so that it never creates an empty log for a replica that the controller may still elect (see `absent`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use vltava_host::task;
+use vltava_metadata::{ClusterImage, TopicImage};
+use vltava_storage::{LoadedLog, Log, LogDir, PartitionName};
+use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, mutation};
+
+use super::absent::{Absent, MissingLogAction, MissingLogCause, action_for};
+use super::hosted_partitions::{HostedPartitions, NotOpened};
+use super::image_diff::changed_partitions;
+use super::loading::FoundLogs;
+use super::local_broker::LocalBroker;
+use super::log_dirs::LogDirs;
+use super::log_remover::{LogRemover, UnwantedLog};
+use crate::partition::{Partition, PartitionContext};
+use crate::partition_config::PartitionConfig;
+
+/// How many logs are created concurrently.
+const CREATE_THREADS: usize = 4;
+
+/// With this many logs, they are counted at most once per [`LOG_COUNT_INTERVAL`]. Creations in between are added.
+const MANY_LOGS: usize = 1000;
+const LOG_COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Assigned replicas that have no log yet. The value is true if the assignment may predate this run of the broker.
+pub(super) type MissingLogs = BTreeMap<TopicPartition, bool>;
+
+pub(super) struct LogOpener {
+    broker: Arc<LocalBroker>,
+    context: Arc<PartitionContext>,
+    log_dirs: Arc<LogDirs>,
+    partitions: Arc<HostedPartitions>,
+    remover: Arc<LogRemover>,
+    /// Logs that start-up found and that no image has claimed yet. `None` once a shutdown has taken them.
+    found: Mutex<Option<FoundLogs>>,
+    /// Logs that start-up expected and did not find, or could not open.
+    absent: Mutex<BTreeMap<PartitionName, Absent>>,
+    log_counts: Mutex<LogCounts>,
+}
+
+/// How many logs each directory has. Removals and moves since `counted_at` are not reflected.
+#[derive(Default)]
+struct LogCounts {
+    by_directory: BTreeMap<DirectoryId, usize>,
+    counted_at: Option<Instant>,
+}
+
+/// What an image says about a replica that needs a log.
+struct Replica {
+    id: TopicPartition,
+    name: PartitionName,
+    config: Arc<PartitionConfig>,
+    is_leader_candidate: bool,
+    /// The assignment may predate this run of the broker, so the replica may have had a log.
+    may_have_existed: bool,
+    /// The current leader epoch, if a reassignment is adding the replica.
+    added_in: Option<LeaderEpoch>,
+}
+
+impl LogOpener {
+    pub fn new(
+        broker: &Arc<LocalBroker>,
+        context: &Arc<PartitionContext>,
+        log_dirs: &Arc<LogDirs>,
+        partitions: &Arc<HostedPartitions>,
+        remover: &Arc<LogRemover>,
+        found: FoundLogs,
+        absent: BTreeMap<PartitionName, Absent>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            broker: Arc::clone(broker),
+            context: Arc::clone(context),
+            log_dirs: Arc::clone(log_dirs),
+            partitions: Arc::clone(partitions),
+            remover: Arc::clone(remover),
+            found: Mutex::new(Some(found)),
+            absent: Mutex::new(absent),
+            log_counts: Mutex::default(),
+        })
+    }
+
+    /// The assigned replicas without a log, among the partitions that changed from `before` to `image`.
+    pub fn missing_logs(&self, before: &ClusterImage, image: &ClusterImage) -> MissingLogs {
+        let is_first_image = before.brokers.is_empty();
+        let is_missing = |id: &TopicPartition| {
+            self.broker.assignment(*id, image).is_some()
+                && self.partitions.get(*id).is_none()
+                && self.partitions.why_not_opened(*id) != Some(NotOpened::Unusable)
+        };
+        changed_partitions(before, image).into_iter().filter(is_missing).map(|id| (id, is_first_image)).collect()
+    }
+
+    /// The replicas whose creation failed and should be retried.
+    pub fn deferred_logs(&self) -> MissingLogs {
+        self.partitions.not_created().into_iter().map(|id| (id, false)).collect()
+    }
+
+    /// Opens or creates the logs that `image` still assigns here, and records each outcome in the hosted partitions.
+    /// Returns whether there was any such log.
+    pub async fn open_all(self: &Arc<Self>, missing: &MissingLogs, image: &ClusterImage) -> bool {
+        let replicas: Vec<Replica> = missing
+            .iter()
+            .filter(|(id, _)| self.partitions.get(**id).is_none())
+            .filter_map(|(&id, &may_have_existed)| self.describe(id, may_have_existed, image))
+            .collect();
+        if replicas.is_empty() {
+            return false;
+        }
+        self.refresh_log_counts();
+        // Creating a log mostly waits for the disk, which can create several at a time.
+        let opener = Arc::clone(self);
+        let open = move |replica: Replica| opener.partitions.record(replica.id, opener.open_or_create(replica));
+        task::blocking_each(CREATE_THREADS, replicas, open).await;
+        true
+    }
+
+    /// Passes the logs that the first image did not claim to the remover.
+    ///
+    /// Such a replica was reassigned or its topic was deleted while this broker was down. But the cluster may also have
+    /// lost its metadata, and then the log is all that is left. So the log of an unknown topic is only set aside.
+    pub fn discard_unclaimed(&self, image: &ClusterImage) {
+        let unclaimed = self.found.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        for ((partition, topic_id), LoadedLog { log, log_dir, .. }) in unclaimed {
+            // Topics are never renamed and never shrink, so the broker did not create this directory.
+            let is_copy = |topic: &Arc<TopicImage>| {
+                topic.name != partition.topic || topic.partition(partition.partition).is_none()
+            };
+            if image.topic(topic_id).is_some_and(is_copy) {
+                tracing::warn!(path = %log.directory().display(), "ignoring a copy of another partition's directory");
+            } else if let Some(disk) = self.log_dirs.disk_of(&log_dir).cloned() {
+                let is_stray = image.topic(topic_id).is_none();
+                self.remover.enqueue(UnwantedLog { partition, log, disk, is_stray });
+            }
+        }
+    }
+
+    /// Once every replica has its log, a missing directory can hold nothing that this broker needs.
+    pub async fn forget_missing_directories_if_all_open(&self) {
+        if !self.log_dirs.has_forgotten_missing_directories() && self.partitions.are_all_opened() {
+            self.log_dirs.forget_missing_directories().await;
+        }
+    }
+
+    /// Takes the unclaimed logs, for a shutdown. No log is opened or created afterwards.
+    pub fn close(&self) -> FoundLogs {
+        self.found.lock().take().unwrap_or_default()
+    }
+
+    fn describe(&self, id: TopicPartition, may_have_existed: bool, image: &ClusterImage) -> Option<Replica> {
+        let topic = image.topic(id.topic_id)?;
+        let assignment = self.broker.assignment(id, image)?;
+        let known_from_last_attempt = matches!(
+            self.partitions.why_not_opened(id),
+            Some(NotOpened::Absent | NotOpened::NotCreated { may_have_existed: true })
+        );
+        Some(Replica {
+            id,
+            name: PartitionName::new(topic.name.clone(), id.partition),
+            config: self.broker.partition_config(image, id.topic_id),
+            is_leader_candidate: self.broker.is_leader_candidate(assignment),
+            may_have_existed: may_have_existed || known_from_last_attempt,
+            added_in: assignment.adding_replicas.contains(&self.broker.id()).then_some(assignment.leader_epoch),
+        })
+    }
+
+    /// Claims the log that start-up found, or creates one.
+    fn open_or_create(&self, replica: Replica) -> Result<Arc<Partition>, NotOpened> {
+        let name = &replica.name;
+        // The name may still be taken by an earlier log of this replica, or of a deleted topic.
+        self.remover.remove_queued(name);
+        let (found, of_deleted_topics) = self.take_found(name, replica.id.topic_id).ok_or(replica.not_created())?;
+        self.remover.remove_or_enqueue(of_deleted_topics.into_iter().filter_map(
+            |LoadedLog { log, log_dir, .. }| {
+                // A recreated topic must not inherit records.
+                tracing::warn!(partition = %name, topic_id = %log.topic_id(), "removing a deleted topic's log");
+                let disk = self.log_dirs.disk_of(&log_dir).cloned()?;
+                Some(UnwantedLog { partition: name.clone(), log, disk, is_stray: false })
+            },
+        ));
+        let corruption = found.as_ref().and_then(LoadedLog::corruption);
+        let is_stale = found.as_ref().is_some_and(|found| replica.may_have_missed_tombstones(found));
+        let (log, high_watermark, log_dir, is_reset) = match found {
+            Some(found) => {
+                // If another directory reported the log as lost, it has moved from there.
+                self.absent.lock().retain(|absent, why| absent != name || !matches!(why, Absent::Lost));
+                (found.log, found.high_watermark, found.log_dir, false)
+            }
+            None => {
+                let is_reset = self.check_creation(&replica)? == MissingLogAction::Reset;
+                self.set_unreadable_log_aside(name)?;
+                let (log, log_dir) = self.create(&replica, is_reset)?;
+                (log, Offset(0), log_dir, is_reset)
+            }
+        };
+        let disk = Arc::clone(self.log_dirs.disk_of(&log_dir).ok_or(NotOpened::Unusable)?);
+        let Replica { id, name, config, .. } = replica;
+        let partition = Partition::new(id, name, log, high_watermark, config, disk, Arc::clone(&self.context));
+        partition.set_stale(is_stale);
+        if is_reset {
+            tracing::warn!(partition = %partition.name(), "the log is lost; fetching it again from the leader");
+            partition.on_missing_log_replaced();
+        }
+        if let Some(corruption) = corruption {
+            partition.on_corrupt(&corruption);
+        }
+        Ok(partition)
+    }
+
+    /// Takes the logs of this name that start-up found: that of the topic, and those of deleted topics. Returns `None`
+    /// during a shutdown, when the found logs are closed and must not be mistaken for missing.
+    fn take_found(&self, name: &PartitionName, topic_id: TopicId) -> Option<(Option<LoadedLog>, Vec<LoadedLog>)> {
+        let mut found = self.found.lock();
+        let of_name = (name.clone(), TopicId::ZERO)..=(name.clone(), TopicId(Uuid([u8::MAX; 16])));
+        let logs: Vec<LoadedLog> = found.as_mut()?.extract_if(of_name, |_, _| true).map(|(_, log)| log).collect();
+        drop(found);
+        let has_topic_id = |log: &LoadedLog| log.log.topic_id() == topic_id || mutation::is_off("trap-31");
+        let (mut own, others): (Vec<_>, Vec<_>) = logs.into_iter().partition(has_topic_id);
+        Some((own.pop(), others))
+    }
+
+    /// Fails if the replica must not get an empty log now.
+    fn check_creation(&self, replica: &Replica) -> Result<MissingLogAction, NotOpened> {
+        let Replica { name, is_leader_candidate, .. } = replica;
+        if self.remover.is_queued(name) {
+            // The earlier log could not be removed. A new one in another directory would duplicate its name.
+            return Err(replica.not_created());
+        }
+        let cause = if replica.may_have_existed { self.why_not_found(name) } else { MissingLogCause::NewReplica };
+        match action_for(cause, *is_leader_candidate) {
+            MissingLogAction::StayOffline => {
+                tracing::error!(partition = %name, ?cause, is_leader_candidate, "the replica is offline: it has no log");
+                Err(NotOpened::Absent)
+            }
+            action => Ok(action),
+        }
+    }
+
+    fn why_not_found(&self, name: &PartitionName) -> MissingLogCause {
+        if self.absent.lock().contains_key(name) {
+            MissingLogCause::Lost
+        } else if self.log_dirs.has_unloaded_directories() {
+            MissingLogCause::OfflineLogDir
+        } else if self.log_dirs.may_miss_directories() {
+            MissingLogCause::PossiblyLost
+        } else {
+            MissingLogCause::NewReplica
+        }
+    }
+
+    /// Renames the directory of a log that could not be opened, so that a new log can take its name.
+    fn set_unreadable_log_aside(&self, name: &PartitionName) -> Result<(), NotOpened> {
+        let Some(Absent::Unreadable(failure)) = self.absent.lock().remove(name) else { return Ok(()) };
+        let mut log_dirs = self.log_dirs.disks().iter().map(|disk| &disk.log_dir);
+        let log_dir = log_dirs.find(|log_dir| failure.directory.starts_with(log_dir.path()));
+        match log_dir.ok_or(NotOpened::Unusable)?.set_aside(&failure.directory) {
+            Ok(path) => {
+                let (error, path) = (&failure.error, path.display());
+                tracing::warn!(partition = %name, %error, %path, "set a corrupt log aside");
+                Ok(())
+            }
+            Err(error) => {
+                tracing::error!(partition = %name, %error, "cannot set a corrupt log aside");
+                Err(NotOpened::Unusable)
+            }
+        }
+    }
+
+    /// Creates an empty log in the directory that has the fewest.
+    fn create(&self, replica: &Replica, is_reset: bool) -> Result<(Log, Arc<LogDir>), NotOpened> {
+        let Replica { id, name, config, .. } = replica;
+        let log_dir = {
+            let log_counts = &mut self.log_counts.lock().by_directory;
+            let log_dir = self.log_dirs.for_new_log(log_counts).ok_or(NotOpened::Unusable)?;
+            *log_counts.entry(log_dir.directory_id()).or_default() += 1;
+            log_dir
+        };
+        let created = log_dir.create(name, id.topic_id, Arc::clone(&config.log)).and_then(|log| {
+            // The log counts as possibly incomplete if it may replace an earlier one, or if it must be copied from a
+            // single leader (see `RoleAssigner::mark_stale_replicas`).
+            if replica.may_have_existed || replica.must_copy_from_one_leader() {
+                log_dir.mark_reset(name)?;
+            }
+            Ok(log)
+        });
+        let error = match created {
+            Ok(log) => return Ok((log, log_dir)),
+            Err(error) => error,
+        };
+        if let Some(disk) = self.log_dirs.disk_of(&log_dir) {
+            disk.on_error(&error);
+        }
+        let is_retry = matches!(self.partitions.why_not_opened(*id), Some(NotOpened::NotCreated { .. }));
+        if !is_retry {
+            tracing::error!(partition = %name, %error, "cannot create the log");
+        }
+        self.log_counts.lock().by_directory.entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
+        if is_reset {
+            // The retry must reset the log too.
+            self.absent.lock().insert(name.clone(), Absent::Lost);
+        }
+        Err(replica.not_created())
+    }
+
+    /// Counting visits every partition and only serves to choose a directory, so it is skipped where possible.
+    fn refresh_log_counts(&self) {
+        let has_many = self.partitions.count() >= MANY_LOGS;
+        let is_recent = self.log_counts.lock().counted_at.is_some_and(|at| at.elapsed() < LOG_COUNT_INTERVAL);
+        if self.log_dirs.disks().len() == 1 || (has_many && is_recent) {
+            return;
+        }
+        let mut counts = BTreeMap::new();
+        let mut count = |log_dir: &LogDir| *counts.entry(log_dir.directory_id()).or_default() += 1;
+        self.partitions.for_each(|partition| count(&partition.disk().log_dir));
+        self.found.lock().iter().flat_map(BTreeMap::values).for_each(|found| count(&found.log_dir));
+        *self.log_counts.lock() = LogCounts { by_directory: counts, counted_at: Some(Instant::now()) };
+    }
+
+    /// Blocks every creation of a log while `work` runs.
+    #[cfg(test)]
+    pub fn block_creations(&self, work: impl FnOnce()) {
+        let _needed_for_creation = self.absent.lock();
+        work();
+    }
+}
+
+impl Replica {
+    const fn not_created(&self) -> NotOpened {
+        NotOpened::NotCreated { may_have_existed: self.may_have_existed }
+    }
+
+    fn must_copy_from_one_leader(&self) -> bool {
+        self.config.topic.is_compacted && !self.is_leader_candidate
+    }
+
+    /// While the broker was down, the leader may have changed, or the replica may have been removed and added again.
+    fn may_have_missed_tombstones(&self, found: &LoadedLog) -> bool {
+        let last_epoch = found.log.epochs().latest().map(|latest| latest.epoch);
+        let was_added_since = self.added_in.is_some() && self.added_in != last_epoch;
+        self.must_copy_from_one_leader() && (found.log_dir.is_marked_reset(&self.name) || was_added_since)
+    }
+}

@@ -1,0 +1,76 @@
+//! Serves other brokers' requests to the partitions that this broker leads: replica streams and consumer lag queries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use vltava_config::ReplicaSelector;
+use vltava_host::task;
+use vltava_peer::CallError;
+use vltava_peer::positions::{LagInfo, Position, PositionsRequest};
+use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame};
+use vltava_types::{BrokerId, ErrorCode};
+
+use super::dynamic_config::DynamicConfig;
+use super::hosted_partitions::HostedPartitions;
+use super::local_broker::LocalBroker;
+use crate::partition::Partition;
+use crate::quota::Quota;
+use crate::replica_stream::{self, Rates, Throttle};
+
+pub(super) struct PeerRequests {
+    broker: Arc<LocalBroker>,
+    config: DynamicConfig,
+    partitions: Arc<HostedPartitions>,
+    /// Limits what all streams together send to replicas that are not in sync.
+    leader_quota: Quota,
+}
+
+impl PeerRequests {
+    pub fn new(broker: &Arc<LocalBroker>, config: &DynamicConfig, partitions: &Arc<HostedPartitions>) -> Self {
+        Self {
+            broker: Arc::clone(broker),
+            config: config.clone(),
+            partitions: Arc::clone(partitions),
+            leader_quota: Quota::default(),
+        }
+    }
+
+    /// Serves one follower's replica stream until it ends.
+    pub async fn serve_follower(&self, hello: Hello, frames: FollowerFrames, updates: mpsc::Sender<LeaderFrame>) {
+        if !self.is_recipient(hello.leader, &hello.cluster_id) {
+            tracing::warn!(?hello, "rejected a replica stream that is addressed to another broker");
+            return;
+        }
+        tracing::debug!(follower = %hello.follower, "a follower opened its stream");
+        let rates = || Rates {
+            leader: self.config.rate("leader.replication.throttled.rate"),
+            follower: self.config.rate_of(hello.follower, "follower.replication.throttled.rate"),
+        };
+        let throttle = Throttle { leader: &self.leader_quota, follower: Quota::default(), rates: &rates };
+        let has_follower_reads = self.broker.config.replication.replica_selector == ReplicaSelector::RackAware;
+        let delay = if has_follower_reads { Duration::ZERO } else { replica_stream::HIGH_WATERMARK_DELAY };
+        replica_stream::serve(&hello, frames, updates, &|id| self.partitions.get(id), throttle, delay).await;
+    }
+
+    /// Looks up consumer positions in the logs, for a group coordinator's lag metrics.
+    pub async fn find_positions(
+        &self,
+        request: PositionsRequest,
+    ) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
+        if !self.is_recipient(request.leader, &request.cluster_id) {
+            return Err(CallError::Refused("the request is addressed to another broker".to_owned()));
+        }
+        let lookups: Vec<(Position, Option<Arc<Partition>>)> =
+            request.positions.into_iter().map(|position| (position, self.partitions.get(position.partition))).collect();
+        let look_up = |(position, partition): (Position, Option<Arc<Partition>>)| {
+            let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            partition.lag_info(position.offset, position.with_timestamp)
+        };
+        Ok(task::blocking(move || lookups.into_iter().map(look_up).collect()).await)
+    }
+
+    fn is_recipient(&self, broker_id: BrokerId, cluster_id: &str) -> bool {
+        broker_id == self.broker.id() && cluster_id == self.broker.committed_image().cluster_id
+    }
+}
