@@ -50,7 +50,7 @@ use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{FullReplica, LogEnd};
 use vltava_peer::CallError;
-use vltava_peer::positions::{PositionsHandler, PositionsRequest, LagInfo};
+use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_storage::{LogManager, StorageError};
 use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, MetadataOffset, TopicPartition};
@@ -179,8 +179,8 @@ impl ReplicaManager {
         }
     }
 
-    /// The epoch in the clean-shutdown markers, which the broker sends when it registers. It is [`BrokerEpoch::NONE`] if
-    /// any directory was shut down uncleanly or has lost records.
+    /// The epoch in the clean-shutdown markers, which the broker sends when it registers. It is [`BrokerEpoch::NONE`]
+    /// if any directory was shut down uncleanly or has lost records.
     #[must_use]
     pub const fn previous_broker_epoch(&self) -> BrokerEpoch {
         self.previous_broker_epoch

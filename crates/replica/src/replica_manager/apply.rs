@@ -34,8 +34,8 @@ pub(super) struct ImageApplier {
     mover: Arc<LogMover>,
     assigned: watch::Sender<Arc<ClusterImage>>,
     applied: watch::Sender<Arc<ClusterImage>>,
-    /// Has one permit, which the task holds while it works. Logs then pass between the opener, the hosted partitions and
-    /// the remover, and may be in none of them. A shutdown takes the permit and closes the semaphore.
+    /// Has one permit, which the task holds while it works. Logs then pass between the opener, the hosted partitions
+    /// and the remover, and may be in none of them. A shutdown takes the permit and closes the semaphore.
     applying: Semaphore,
 }
 

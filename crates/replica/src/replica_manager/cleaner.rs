@@ -36,8 +36,8 @@ struct Scheduler {
     in_progress: BTreeMap<TopicPartition, JoinHandle<()>>,
     /// Logs that cannot be cleaned, with their truncation counts. No other change of a log makes it cleanable again.
     uncleanable: BTreeMap<TopicPartition, u64>,
-    /// Logs whose last pass was abandoned, with the end of their backoff. Without it, a log on a full disk would at once
-    /// be chosen as the dirtiest again.
+    /// Logs whose last pass was abandoned, with the end of their backoff. Without it, a log on a full disk would at
+    /// once be chosen as the dirtiest again.
     backing_off: BTreeMap<TopicPartition, Instant>,
     config: Option<CleanerConfig>,
     status: Arc<Mutex<CleanerStatus>>,
@@ -77,7 +77,9 @@ impl LogCleaner {
                     let cleaning = AssertUnwindSafe(clean(&partition, pass, &config, &budget)).catch_unwind().await;
                     // A pass that sent no outcome would occupy its cleaner thread forever.
                     let outcome = cleaning.unwrap_or_else(|_| {
-                        tracing::error!(partition = %partition.name(), "the log cannot be compacted: the cleaner panicked");
+                        tracing::error!(
+                            partition = %partition.name(), "the log cannot be compacted: the cleaner panicked"
+                        );
                         Outcome::Uncleanable
                     });
                     // The receiver is gone at shutdown.

@@ -21,8 +21,8 @@ pub(super) struct HostedPartitions {
 /// Why an assigned replica has no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NotOpened {
-    /// The disk was full or has failed. Creation is retried, on another disk after a failure. `may_have_existed` is true
-    /// if this broker may have had a log of the replica before.
+    /// The disk was full or has failed. Creation is retried, on another disk after a failure. `may_have_existed` is
+    /// true if this broker may have had a log of the replica before.
     NotCreated { may_have_existed: bool },
     /// The former log is missing, and an empty one must not replace it yet.
     Absent,

@@ -132,8 +132,8 @@ fn report_lost_logs(loaded: &Loaded) {
     }
 }
 
-/// Adds `log`. A log that was being moved when the last run ended may exist twice; then the newer one is used. The older
-/// one is deleted if the newer one is known to replace it, and set aside otherwise.
+/// Adds `log`. A log that was being moved when the last run ended may exist twice; then the newer one is used. The
+/// older one is deleted if the newer one is known to replace it, and set aside otherwise.
 fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
     let key = (log.partition.clone(), log.log.topic_id());
     let Some(other) = found.remove(&key) else {

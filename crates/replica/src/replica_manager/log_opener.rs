@@ -237,7 +237,9 @@ impl LogOpener {
         let cause = if replica.may_have_existed { self.why_not_found(name) } else { MissingLogCause::NewReplica };
         match action_for(cause, *is_leader_candidate) {
             MissingLogAction::StayOffline => {
-                tracing::error!(partition = %name, ?cause, is_leader_candidate, "the replica is offline: it has no log");
+                tracing::error!(
+                    partition = %name, ?cause, is_leader_candidate, "the replica is offline: it has no log"
+                );
                 Err(NotOpened::Absent)
             }
             action => Ok(action),

@@ -125,7 +125,8 @@ fn set_aside(partition: &PartitionName, log: &Log, disk: &Disk) -> Result<(), St
     let path = disk.log_dir.set_aside(log.directory())?;
     let path = path.display();
     tracing::warn!(
-        %partition, %path, "set aside the log of an unknown topic, which may have been deleted while this broker was down"
+        %partition, %path,
+        "set aside the log of an unknown topic, which may have been deleted while this broker was down"
     );
     // Without its checkpoint entries, the next start does not report the log as lost.
     match disk.log_dir.forget(partition) {

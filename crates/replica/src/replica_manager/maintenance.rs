@@ -78,7 +78,8 @@ impl Maintenance {
         .await;
     }
 
-    /// Gives up the leaderships on disks that hang, since a leader in `flush` mode commits nothing while its disk hangs.
+    /// Gives up the leaderships on disks that hang, since a leader in `flush` mode commits nothing while its disk
+    /// hangs.
     ///
     /// A leader steps down only if the other in-sync replicas are enough to continue. Below `min.insync.replicas` they
     /// could not commit either, and the controller would no longer count this replica as complete.

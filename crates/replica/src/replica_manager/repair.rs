@@ -22,7 +22,8 @@ impl Repairer {
         Self { broker: Arc::clone(broker), fetchers: Arc::clone(fetchers) }
     }
 
-    /// Takes a corrupt last copy offline once another copy exists. A follower does not know the ISR, so the image decides.
+    /// Takes a corrupt last copy offline once another copy exists. A follower does not know the ISR, so the image
+    /// decides.
     pub fn recheck_last_copy(&self, image: &ClusterImage, partition: &Partition) {
         if partition.is_last_copy() && !self.has_last_copy(image, partition.id()) {
             partition.stop_serving_if_other_copy();

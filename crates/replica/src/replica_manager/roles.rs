@@ -47,7 +47,8 @@ impl RoleAssigner {
         }
     }
 
-    /// Applies the changes from `before` to `image`. The logs of replicas that are no longer assigned go to the remover.
+    /// Applies the changes from `before` to `image`. The logs of replicas that are no longer assigned go to the
+    /// remover.
     pub fn assign(&self, before: &ClusterImage, image: &ClusterImage) {
         let changed = changed_partitions(before, image);
         if changed.len() >= MANY_CHANGES {

@@ -40,8 +40,8 @@ impl Scrubber {
         })
     }
 
-    /// Runs at most one round per interval, until the scrubber is dropped. The first round starts at once and at a random
-    /// partition, so that frequent restarts do not always skip the same partitions.
+    /// Runs at most one round per interval, until the scrubber is dropped. The first round starts at once and at a
+    /// random partition, so that frequent restarts do not always skip the same partitions.
     pub async fn run(scrubber: Weak<Self>) {
         let settings = scrubber.upgrade().and_then(|scrubber| Some((scrubber.interval?, scrubber.bytes_per_second)));
         let Some((interval, bytes_per_second)) = settings else { return };

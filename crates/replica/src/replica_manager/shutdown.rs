@@ -1,7 +1,7 @@
 //! Closes all logs at shutdown, in an order that is safe if the process crashes between any two steps.
 //!
 //! 1. Every log is flushed and closed.
-//! 2. Each directory's checkpoints are written. They name only offsets that are on disk by then.
+//! 2. Each directory's checkpoints are written, with the recovery points of the closed logs.
 //! 3. A directory gets its clean-shutdown marker if all its logs closed and its checkpoints were written. Without the
 //!    marker the next start recovers the logs, and the broker registers as after an unclean shutdown.
 //! 4. The logs that were queued for deletion are deleted. After a crash here, the next start finds them unclaimed.
@@ -91,8 +91,8 @@ impl LogCloser {
         .await
     }
 
-    /// Closes the logs that no image has claimed and those that are queued for removal. Also returns the logs to delete,
-    /// each of which the next start would otherwise keep as the last copy of an unknown topic.
+    /// Closes the logs that no image has claimed and those that are queued for removal. Also returns the logs to
+    /// delete, each of which the next start would otherwise keep as the last copy of an unknown topic.
     fn close_unhosted_logs(&self) -> (Vec<ClosedLog>, Vec<UnwantedLog>) {
         let mut closed = vec![];
         for mut found in self.opener.close().into_values() {

@@ -1,5 +1,5 @@
-//! Several brokers' replica managers in one process: real logs in temporary directories, real streams over loopback, and
-//! the real controller deciding at once instead of through a quorum.
+//! Several brokers' replica managers in one process. They use real logs in temporary directories, real streams over
+//! loopback, and the real controller, whose decisions commit at once instead of through a quorum.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,21 +37,21 @@ use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::repair::Repairer;
 use vltava_config::BrokerConfig;
 
-/// How long anything may take that should happen at once.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout for anything that should happen at once.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The controller, deciding at once.
+/// The controller, whose decisions commit at once.
 pub(super) struct Quorum {
     state: Mutex<(controller::Controller, ClusterImage)>,
     links: Mutex<Vec<Arc<Link>>>,
     started: Instant,
 }
 
-/// One broker's way to the controller, which can be cut.
+/// One broker's connection to the controller, which a test can disconnect.
 pub(super) struct Link {
     quorum: Arc<Quorum>,
     images: watch::Sender<Arc<ClusterImage>>,
-    is_cut: AtomicBool,
+    is_disconnected: AtomicBool,
     are_images_late: AtomicBool,
 }
 
@@ -76,7 +76,7 @@ impl Quorum {
         decision.response
     }
 
-    /// The process is known to be dead.
+    /// Fences the broker as if its process were known to be dead.
     pub(super) fn fence(&self, id: BrokerId) {
         let mut state = self.state.lock();
         let (controller, image) = &mut *state;
@@ -94,7 +94,7 @@ impl Quorum {
             image.replay(record);
         }
         image.offset.0 += 1;
-        for link in self.links.lock().iter().filter(|link| link.brings_images()) {
+        for link in self.links.lock().iter().filter(|link| link.delivers_images()) {
             link.images.send_replace(Arc::new(image.clone()));
         }
     }
@@ -104,7 +104,7 @@ impl Quorum {
         let link = Arc::new(Link {
             quorum: Arc::clone(self),
             images,
-            is_cut: AtomicBool::new(false),
+            is_disconnected: AtomicBool::new(false),
             are_images_late: AtomicBool::new(false),
         });
         self.links.lock().push(Arc::clone(&link));
@@ -113,23 +113,23 @@ impl Quorum {
 }
 
 impl Link {
-    /// Neither images nor calls pass any more.
-    pub(super) fn cut(&self) {
-        self.is_cut.store(true, Ordering::Release);
+    /// Blocks both images and calls.
+    pub(super) fn disconnect(&self) {
+        self.is_disconnected.store(true, Ordering::Release);
     }
 
-    /// Calls are answered, but what they have changed is not heard of.
+    /// Calls are still answered, but images are held back.
     pub(super) fn delay_images(&self) {
         self.are_images_late.store(true, Ordering::Release);
     }
 
-    fn brings_images(&self) -> bool {
-        !self.is_cut.load(Ordering::Acquire) && !self.are_images_late.load(Ordering::Acquire)
+    fn delivers_images(&self) -> bool {
+        !self.is_disconnected.load(Ordering::Acquire) && !self.are_images_late.load(Ordering::Acquire)
     }
 
-    /// One image brings everything that was missed.
-    pub(super) fn mend(&self) {
-        self.is_cut.store(false, Ordering::Release);
+    /// Restores the link. One image delivers all changes that the broker missed.
+    pub(super) fn reconnect(&self) {
+        self.is_disconnected.store(false, Ordering::Release);
         self.are_images_late.store(false, Ordering::Release);
         self.images.send_replace(Arc::new(self.quorum.image()));
     }
@@ -146,7 +146,7 @@ impl Controller for Link {
         _deadline: Instant,
     ) -> BoxFuture<'_, Result<ControllerResponse, ControllerUnavailable>> {
         async move {
-            if self.is_cut.load(Ordering::Acquire) {
+            if self.is_disconnected.load(Ordering::Acquire) {
                 return Err(ControllerUnavailable);
             }
             Ok(self.quorum.call(&request))
@@ -155,10 +155,10 @@ impl Controller for Link {
     }
 
     fn quorum_status(&self) -> QuorumStatus {
-        unimplemented!("nobody asks here")
+        unimplemented!("these tests do not describe the quorum")
     }
 
-    /// As if each broker voted too, on the port where it sends its replicas.
+    /// Treats each broker as a voter that listens on its replication port.
     fn voters(&self) -> Voters {
         let image = self.images.borrow();
         let endpoints: BTreeMap<_, _> =
@@ -174,7 +174,7 @@ pub(super) struct Cluster {
     brokers: BTreeMap<BrokerId, Broker>,
 }
 
-/// A running broker, as far as replication is concerned.
+/// The replication part of a running broker.
 pub(super) struct Broker {
     pub(super) manager: Arc<ReplicaManager>,
     pub(super) link: Arc<Link>,
@@ -183,7 +183,7 @@ pub(super) struct Broker {
 }
 
 impl Cluster {
-    /// Brokers 1 to `count`, unfenced. `properties` are Kafka's, as `name=value`.
+    /// Starts and unfences brokers 1 to `count`. `properties` are Kafka's, as `name=value`.
     pub(super) async fn start(count: i32, properties: &[&str]) -> Self {
         let split = |property: &&str| {
             let (name, value) = property.split_once('=').expect("name=value");
@@ -201,7 +201,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a broker on the disk that it had before. Returns the epoch that it claims to have shut down under.
+    /// Starts a broker on its existing directories. Returns the previous broker epoch that it registers with.
     pub(super) async fn start_broker(&mut self, id: i32) -> BrokerEpoch {
         let index = usize::try_from(id - 1).expect("ids begin at 1");
         let broker = Broker::start(BrokerId(id), self.directories[index].path(), &self.properties, &self.quorum).await;
@@ -210,16 +210,18 @@ impl Cluster {
         previous
     }
 
-    /// The process dies; the machine does not. Nobody is told.
+    /// Simulates a process crash that keeps the page cache. The controller is not informed.
     pub(super) async fn kill(&mut self, id: i32) {
-        let broker = self.brokers.remove(&BrokerId(id)).expect("it runs");
+        let broker = self.brokers.remove(&BrokerId(id)).expect("the broker is running");
         self.quorum.links.lock().retain(|link| !Arc::ptr_eq(link, &broker.link));
         broker.manager.tasks.abort_all();
         broker.manager.fetchers.stop();
         broker.accepting.abort();
-        let directories: Vec<_> = broker.manager.log_dirs.disks().iter().map(|disk| disk.log_dir.path().to_owned()).collect();
+        let directories: Vec<_> =
+            broker.manager.log_dirs.disks().iter().map(|disk| disk.log_dir.path().to_owned()).collect();
         drop(broker);
-        // The last tasks release the directories one by one. A start would take one that is still locked for failed.
+        // The last tasks release the directories one by one. A start would treat a directory that is still locked as
+        // failed.
         for directory in directories.iter().filter(|directory| directory.exists()) {
             let is_unlocked = || !matches!(LogDir::open(directory), Err(StorageError::Locked { .. }));
             until("the directory is unlocked", is_unlocked).await;
@@ -237,29 +239,29 @@ impl Cluster {
         clean
     }
 
-    /// Nothing passes between a broker and the controller any more, and the session runs out.
+    /// Disconnects a broker from the controller and expires its session.
     pub(super) fn end_session(&self, id: i32) {
-        self.broker(id).link.cut();
+        self.broker(id).link.disconnect();
         self.broker(id).manager.extend_lease(Instant::now());
     }
 
-    /// The controller answers the broker again.
+    /// Reconnects a broker to the controller and renews its session.
     pub(super) fn resume_session(&self, id: i32) {
-        self.broker(id).link.mend();
+        self.broker(id).link.reconnect();
         self.broker(id).manager.extend_lease(Instant::now() + Duration::from_secs(3600));
     }
 
-    /// Waits until a broker whose session has run out has looked for the others, with all of a look after this call.
-    pub(super) async fn until_looked(&self, id: i32) {
+    /// Waits until a broker without a session has completed a round of probes that began after this call.
+    pub(super) async fn until_probed(&self, id: i32) {
         let context = &self.broker(id).manager.context;
         for _ in 0..2 {
             let before = context.isolated();
             let is_new = |seen: &Arc<IsolatedBroker>| before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, seen));
-            until("it has looked", || context.isolated().as_ref().is_some_and(is_new)).await;
+            until("a round of probes has ended", || context.isolated().as_ref().is_some_and(is_new)).await;
         }
     }
 
-    /// The broker tells the controller which replicas do not work.
+    /// Sends a heartbeat with the broker's offline partitions.
     pub(super) fn report_offline(&self, id: i32) {
         self.heartbeat(id, self.broker(id).manager.offline_partitions());
     }
@@ -282,18 +284,18 @@ impl Cluster {
         manager.on_offline_known(&offline_partitions, reply.decided);
     }
 
-    /// The broker finds its replica damaged, and tells the controller of that and of the new beginning.
-    pub(super) async fn until_begun_anew(&self, broker: i32, id: TopicPartition) {
+    /// Waits until the broker finds its replica corrupt and has reset it, with a heartbeat after each of the two steps.
+    pub(super) async fn until_reset(&self, broker: i32, id: TopicPartition) {
         until("the loss is found", || self.broker(broker).manager.offline_partitions() == [id]).await;
         self.report_offline(broker);
-        until("it begins anew", || self.broker(broker).manager.offline_partitions().is_empty()).await;
+        until("the replica is reset and online", || self.broker(broker).manager.offline_partitions().is_empty()).await;
         self.report_offline(broker);
     }
 
-    /// A dead broker's last heartbeat arrives late.
+    /// Unfences a broker with a heartbeat, such as a dead broker's last one that arrives late.
     pub(super) fn unfence(&self, id: i32) {
         let image = self.quorum.image();
-        let broker = image.broker(BrokerId(id)).expect("it is registered");
+        let broker = image.broker(BrokerId(id)).expect("the broker is registered");
         self.quorum.call(&ControllerRequest::Heartbeat(Heartbeat {
             broker_id: broker.broker_id,
             broker_epoch: broker.broker_epoch,
@@ -378,22 +380,22 @@ impl Cluster {
         PartitionImage::clone(image.partition(id.topic_id, id.partition).expect("the partition exists"))
     }
 
-    /// The replica on a broker, as soon as it is hosted there.
+    /// Waits until the broker hosts the replica, and returns it.
     pub(super) async fn replica(&self, broker: i32, id: TopicPartition) -> Arc<Partition> {
         until("the replica is hosted", || self.broker(broker).manager.partition(id).is_some()).await;
-        self.broker(broker).manager.partition(id).expect("it is hosted")
+        self.broker(broker).manager.partition(id).expect("the replica is hosted")
     }
 
-    /// The replica on the leader, as soon as it knows that it leads.
+    /// Waits until the elected leader has taken its role, and returns its replica.
     pub(super) async fn leader(&self, id: TopicPartition) -> Arc<Partition> {
-        until("a leader leads", || {
+        until("the elected leader has taken its role", || {
             let image = self.image_of(id);
             image.leader.and_then(|leader| self.brokers.get(&leader)).is_some_and(|broker| {
                 broker.manager.partition(id).is_some_and(|p| p.leader_epoch() == Some(image.leader_epoch))
             })
         })
         .await;
-        let leader = self.image_of(id).leader.expect("it has a leader");
+        let leader = self.image_of(id).leader.expect("the partition has a leader");
         self.replica(leader.value(), id).await
     }
 
@@ -407,12 +409,12 @@ impl Cluster {
         })
         .await;
         let offset = self.quorum.image().offset;
-        for broker in self.brokers.values().filter(|broker| broker.link.brings_images()) {
+        for broker in self.brokers.values().filter(|broker| broker.link.delivers_images()) {
             until("the broker knows the isr", || broker.manager.assigned_images().borrow().offset >= offset).await;
         }
     }
 
-    /// Every running replica holds the same records, up to the same high watermark.
+    /// Waits until every running replica has committed `values`, and checks their records.
     pub(super) async fn until_equal(&self, id: TopicPartition, values: &[&str]) {
         let running = self.image_of(id).replicas.into_iter().filter(|replica| self.brokers.contains_key(replica));
         let running: Vec<BrokerId> = running.collect();
@@ -436,7 +438,7 @@ impl Cluster {
 impl Broker {
     async fn start(id: BrokerId, directory: &Path, properties: &[(String, String)], quorum: &Arc<Quorum>) -> Self {
         let listener = net::bind("127.0.0.1", 0).await.expect("a free port");
-        let port = listener.local_addr().expect("it is bound").port();
+        let port = listener.local_addr().expect("the listener is bound").port();
         let mut all: BTreeMap<String, String> = properties.iter().cloned().collect();
         all.insert("node.id".to_owned(), id.to_string());
         let names = all.get("log.dirs").map_or("logs", String::as_str).split(',');
@@ -501,7 +503,7 @@ fn register(
     }
 }
 
-/// The broker tells what it has applied until it knows its registration.
+/// Sends heartbeats until the broker has applied its registration and the controller unfences it.
 async fn until_unfenced(quorum: &Quorum, broker_id: BrokerId, manager: &ReplicaManager) {
     let heartbeat = || {
         let heartbeat = Heartbeat {
@@ -542,12 +544,12 @@ pub(super) fn append(partition: &Arc<Partition>, acks: Acks, batch: &Bytes) -> R
 /// Appends one batch and waits for all replicas.
 pub(super) async fn produce(partition: &Arc<Partition>, values: &[&str]) -> Result<Offset, ErrorCode> {
     let appended = append(partition, Acks::All, &batch(values)).map_err(|error| error.code())?;
-    let waited = tokio::time::timeout(PATIENCE, partition.wait_for_acks(Acks::All, &appended)).await;
+    let waited = tokio::time::timeout(TIMEOUT, partition.wait_for_acks(Acks::All, &appended)).await;
     waited.unwrap_or(Err(ErrorCode::RequestTimedOut))?;
     Ok(appended.base_offset)
 }
 
-/// The file of a broker's first log directory; empty if it is missing.
+/// The log start checkpoint of the broker's first log directory; empty if the file is missing.
 pub(super) fn checkpointed_log_starts(manager: &ReplicaManager) -> String {
     let path = manager.log_dirs.disks()[0].log_dir.path().join("log-start-offset-checkpoint");
     vltava_host::fs::read_to_string(path).unwrap_or_default()
@@ -573,10 +575,10 @@ pub(super) fn read_all(partition: &Partition) -> Vec<String> {
             return values;
         }
         for batch in batches(&read.records) {
-            let batch = batch.expect("whole batches are read");
-            batch.verify_crc().expect("batches are sound");
-            for record in records(&Bytes::copy_from_slice(batch.bytes), 1 << 20).expect("a codec that is known") {
-                let value = record.expect("records are sound").value.expect("test values are not null");
+            let batch = batch.expect("reads return whole batches");
+            batch.verify_crc().expect("the CRC matches");
+            for record in records(&Bytes::copy_from_slice(batch.bytes), 1 << 20).expect("the codec is supported") {
+                let value = record.expect("records are valid").value.expect("test values are not null");
                 values.push(String::from_utf8(value.to_vec()).expect("test values are text"));
             }
             offset = batch.header.next_offset();
@@ -584,10 +586,10 @@ pub(super) fn read_all(partition: &Partition) -> Vec<String> {
     }
 }
 
-pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited too long until {what}");
+pub(super) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Compaction while replicas come, go and change roles.
+//! Compaction while replicas stop, restart, are reassigned and change roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use vltava_protocol::batch::{BatchBuilder, batches, records};
 use vltava_types::{BrokerId, ErrorCode, Offset, TimestampMs};
 
 use super::cluster::{Cluster, append, partition_of, until};
-use super::disks::{copy_on, directory_of, disks_of};
+use super::disks::{copy_to_end, directory_of, disks_of};
 use super::{MIN_ISR_2, corrupt, from_offset};
 use crate::partition::{Acks, Partition, ReadRequest};
 
-/// Each of these rounds writes all keys, 100 KB.
+/// Each round writes all keys, 100 KB in total.
 const ROUNDS: i64 = 60;
 const KEYS: i64 = 10;
 
-const FORGETS_AT_ONCE: [(&str, &str); 4] = [
+const NO_TOMBSTONE_RETENTION: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "1048576"),
     ("min.cleanable.dirty.ratio", "0.01"),
@@ -35,33 +35,33 @@ fn round_of_keys(round: i64) -> Bytes {
     builder.build()
 }
 
-/// The value of a key that the rounds do not write, or its deletion.
-fn value_of_deleted(value: Option<&[u8]>) -> Bytes {
+/// A record for the key `deleted`, which the rounds do not write. `None` makes it a tombstone.
+fn record_of_deleted_key(value: Option<&[u8]>) -> Bytes {
     let mut builder = BatchBuilder::new();
     builder.append(TimestampMs(vltava_host::clock::now().value()), Some(b"deleted"), value, &[]);
     builder.build()
 }
 
 async fn write(leader: &Arc<Partition>, batch: &Bytes) {
-    let appended = append(leader, Acks::All, batch).expect("it leads");
+    let appended = append(leader, Acks::All, batch).expect("the replica is the leader");
     leader.wait_for_acks(Acks::All, &appended).await.expect("committed");
 }
 
 /// Deletes the only record, and writes until compaction has removed the tombstone.
-async fn delete_and_forget(leader: &Arc<Partition>) {
-    write(leader, &value_of_deleted(None)).await;
-    let is_deletion_forgotten = || {
+async fn delete_and_compact(leader: &Arc<Partition>) {
+    write(leader, &record_of_deleted_key(None)).await;
+    let is_tombstone_removed = || {
         let read = leader.read(&from_offset(1)).expect("readable");
-        let first = batches(&read.records).next().expect("there is more").expect("whole batches");
+        let first = batches(&read.records).next().expect("a later batch exists").expect("whole batches");
         first.header.base_offset > Offset(1)
     };
     let mut rounds = 0..1000;
-    while !is_deletion_forgotten() {
-        write(leader, &round_of_keys(rounds.next().expect("compaction is as fast"))).await;
+    while !is_tombstone_removed() {
+        write(leader, &round_of_keys(rounds.next().expect("compaction keeps up"))).await;
     }
 }
 
-/// The last round of each key, as a consumer of this replica has it, and the number of records it read.
+/// Reads the replica as a consumer would. Returns the last round of each key, and the number of records read.
 fn consume(partition: &Partition) -> (BTreeMap<Bytes, String>, usize) {
     let mut latest = BTreeMap::new();
     let mut count = 0;
@@ -90,7 +90,7 @@ fn consume(partition: &Partition) -> (BTreeMap<Bytes, String>, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_compact_by_themselves_through_elections_and_absences() {
+async fn replicas_compact_independently_across_elections_and_restarts() {
     let mut cluster = Cluster::start(3, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
     let configs =
         [MIN_ISR_2, ("cleanup.policy", "compact"), ("segment.bytes", "1048576"), ("min.cleanable.dirty.ratio", "0.01")];
@@ -98,7 +98,7 @@ async fn replicas_compact_by_themselves_through_elections_and_absences() {
     for round in 0..ROUNDS {
         match round {
             15 => cluster.kill_and_fence(3).await,
-            // It has missed what was compacted meanwhile, and gets what is left.
+            // Broker 3 fetches a log that was compacted while it was down.
             35 => {
                 cluster.start_broker(3).await;
                 cluster.until_isr(id, &[1, 2, 3]).await;
@@ -111,7 +111,7 @@ async fn replicas_compact_by_themselves_through_elections_and_absences() {
             _ => {}
         }
         let leader = cluster.leader(id).await;
-        let appended = append(&leader, Acks::All, &round_of_keys(round)).expect("it leads");
+        let appended = append(&leader, Acks::All, &round_of_keys(round)).expect("the replica is the leader");
         assert_eq!(appended.base_offset, Offset(round * KEYS), "no offset is used twice");
         leader.wait_for_acks(Acks::All, &appended).await.expect("committed");
     }
@@ -132,13 +132,13 @@ async fn replicas_compact_by_themselves_through_elections_and_absences() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_away_does_not_bring_back_what_was_deleted_meanwhile() {
+async fn a_replica_that_was_down_does_not_resurrect_a_deleted_key() {
     let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
     let leader = cluster.leader(id).await;
-    write(&leader, &value_of_deleted(Some(b"value"))).await;
+    write(&leader, &record_of_deleted_key(Some(b"value"))).await;
     cluster.kill_and_fence(2).await;
-    write(&leader, &value_of_deleted(None)).await;
+    write(&leader, &record_of_deleted_key(None)).await;
     for round in 0..ROUNDS {
         write(&leader, &round_of_keys(round)).await;
     }
@@ -152,51 +152,52 @@ async fn a_replica_that_was_away_does_not_bring_back_what_was_deleted_meanwhile(
     assert_eq!(latest.len(), usize::try_from(KEYS).expect("a few"));
 }
 
-/// As after a disk has lied about its flushes, or was put back from a backup.
+/// This happens when a disk loses flushed data or is restored from a backup.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_fell_back_does_not_bring_back_what_was_deleted_meanwhile() {
+async fn a_replica_that_reverted_to_an_old_log_does_not_resurrect_a_deleted_key() {
     let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
     let leader = cluster.leader(id).await;
-    write(&leader, &value_of_deleted(Some(b"value"))).await;
+    write(&leader, &record_of_deleted_key(Some(b"value"))).await;
     let directory = directory_of(&*cluster.replica(2, id).await);
-    let files = || fs::read_dir(&directory).expect("it is there").map(|file| file.expect("listed").path());
+    let files = || fs::read_dir(&directory).expect("the directory exists").map(|file| file.expect("listed").path());
     let backup: Vec<_> = files().filter_map(|path| Some((fs::read(&path).ok()?, path))).collect();
-    delete_and_forget(&leader).await;
+    delete_and_compact(&leader).await;
     cluster.kill_and_fence(2).await;
     files().for_each(|path| fs::remove_if_present(&path).expect("removed"));
     backup.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("written"));
     cluster.start_broker(2).await;
-    cluster.until_begun_anew(2, id).await;
+    cluster.until_reset(2, id).await;
     cluster.until_isr(id, &[1, 2]).await;
     let replica = cluster.replica(2, id).await;
     until("the replica has everything", || replica.high_watermark() == leader.high_watermark()).await;
     assert_eq!(consume(&replica).0.get(&b"deleted"[..]), None);
 }
 
-/// Nobody waits for it meanwhile, and it may hear of neither change: its broker is down, or sees the last image only.
+/// Compaction does not wait for the replica while it is unassigned. The replica may see neither change: its broker is
+/// down, or gets only the last image.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_taken_away_and_given_back_does_not_bring_back_what_was_deleted_meanwhile() {
+async fn a_replica_that_was_removed_and_added_again_does_not_resurrect_a_deleted_key() {
     for is_down in [true, false] {
         let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-        let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &FORGETS_AT_ONCE));
+        let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
         let leader = cluster.leader(id).await;
-        write(&leader, &value_of_deleted(Some(b"value"))).await;
+        write(&leader, &record_of_deleted_key(Some(b"value"))).await;
         if is_down {
             cluster.kill(2).await;
         } else {
-            cluster.broker(2).link.cut();
+            cluster.broker(2).link.disconnect();
         }
         cluster.quorum.fence(BrokerId(2));
         cluster.reassign(id, &[1]);
-        // Nothing more reaches 2 in the new epoch.
+        // In the new leader epoch broker 2 receives no more records.
         cluster.leader(id).await;
-        delete_and_forget(&leader).await;
+        delete_and_compact(&leader).await;
         cluster.reassign(id, &[1, 2]);
         if is_down {
             cluster.start_broker(2).await;
         } else {
-            cluster.broker(2).link.mend();
+            cluster.broker(2).link.reconnect();
             cluster.unfence(2);
         }
         cluster.until_isr(id, &[1, 2]).await;
@@ -206,13 +207,13 @@ async fn a_replica_that_was_taken_away_and_given_back_does_not_bring_back_what_w
     }
 }
 
-/// The first leader has compacted nothing yet. The second one has forgotten that a key was deleted, before this replica was there.
+/// The first leader has not compacted its log. The second one removed the tombstone before this replica existed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_two_leaders_fill_does_not_bring_back_what_was_deleted() {
+async fn a_replica_that_copies_from_two_leaders_does_not_resurrect_a_deleted_key() {
     for is_added in [true, false] {
         let mut cluster = Cluster::start(3, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
         cluster.alter_broker(1, ("log.cleaner.io.max.bytes.per.second", "1"));
-        // Who is not in sync gets a few batches.
+        // The throttle lets an out-of-sync replica fetch only a few batches.
         cluster.alter_broker(1, ("leader.replication.throttled.rate", "1"));
         let configs = [
             ("cleanup.policy", "compact"),
@@ -224,20 +225,20 @@ async fn a_replica_that_two_leaders_fill_does_not_bring_back_what_was_deleted() 
         let replicas: &[i32] = if is_added { &[1, 2] } else { &[1, 2, 3] };
         let id = partition_of(cluster.create_topic("t", &[replicas], &configs));
         let (first, second) = (cluster.leader(id).await, cluster.replica(2, id).await);
-        write(&first, &value_of_deleted(Some(b"value"))).await;
+        write(&first, &record_of_deleted_key(Some(b"value"))).await;
         for round in 0..10 {
             write(&first, &round_of_keys(round)).await;
         }
         let deleted_at = first.log_end_offset();
-        write(&first, &value_of_deleted(None)).await;
-        let is_deletion_forgotten = || {
+        write(&first, &record_of_deleted_key(None)).await;
+        let is_tombstone_removed = || {
             let request = ReadRequest { allow_follower: true, ..from_offset(deleted_at.value()) };
             let read = second.read(&request).expect("readable");
             batches(&read.records).next().is_some_and(|next| next.expect("whole").header.base_offset > deleted_at)
         };
         let mut rounds = 10..1000;
-        while !is_deletion_forgotten() {
-            write(&first, &round_of_keys(rounds.next().expect("compaction is as fast"))).await;
+        while !is_tombstone_removed() {
+            write(&first, &round_of_keys(rounds.next().expect("compaction keeps up"))).await;
         }
         if is_added {
             cluster.reassign(id, &[1, 2, 3]);
@@ -245,55 +246,55 @@ async fn a_replica_that_two_leaders_fill_does_not_bring_back_what_was_deleted() 
             let directory = cluster.replica(3, id).await.disk().log_dir.path().join("t-0");
             assert!(cluster.shut_down(3).await);
             cluster.quorum.fence(BrokerId(3));
-            until("1 knows that it is not in sync", || first.maximal_isr().len() == 2).await;
+            until("the leader knows that broker 3 left the isr", || first.maximal_isr().len() == 2).await;
             vltava_host::fs::remove_dir_all(&directory).expect("removed");
             cluster.start_broker(3).await;
         }
         let replica = cluster.replica(3, id).await;
-        until("it has the beginning", || replica.log_end_offset() > Offset(0)).await;
-        assert!(replica.log_end_offset() <= deleted_at, "the limit holds");
+        until("the replica has the first records", || replica.log_end_offset() > Offset(0)).await;
+        assert!(replica.log_end_offset() <= deleted_at, "the throttle holds");
         cluster.quorum.fence(BrokerId(1));
         cluster.until_isr(id, &[2, 3]).await;
-        until("it has everything", || replica.high_watermark() == second.high_watermark()).await;
+        until("the replica has everything", || replica.high_watermark() == second.high_watermark()).await;
         assert_eq!(consume(&replica).0.get(&b"deleted"[..]), None);
     }
 }
 
-/// It would never end if the leader now and then misses a session.
+/// Otherwise the copy would never complete if the leader loses its session from time to time.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fill_goes_on_when_the_same_leader_comes_back() {
+async fn a_first_copy_continues_when_the_same_leader_returns() {
     let cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("cleanup.policy", "compact")]));
-    write(&cluster.leader(id).await, &value_of_deleted(Some(b"value"))).await;
-    // Who is fenced replicates, and does not get into the ISR.
+    write(&cluster.leader(id).await, &record_of_deleted_key(Some(b"value"))).await;
+    // A fenced broker replicates, but does not join the ISR.
     cluster.quorum.fence(BrokerId(2));
     cluster.reassign(id, &[1, 2]);
     let replica = cluster.replica(2, id).await;
-    until("it has everything", || replica.log_end_offset() == Offset(1)).await;
+    until("the replica has everything", || replica.log_end_offset() == Offset(1)).await;
     cluster.quorum.fence(BrokerId(1));
-    until("2 knows that nobody leads", || replica.leadership().leader.is_none()).await;
+    until("broker 2 knows that the partition has no leader", || replica.leadership().leader.is_none()).await;
     cluster.unfence(1);
-    write(&cluster.leader(id).await, &value_of_deleted(None)).await;
-    until("it has the rest", || replica.log_end_offset() == Offset(2)).await;
+    write(&cluster.leader(id).await, &record_of_deleted_key(None)).await;
+    until("the replica has the tombstone", || replica.log_end_offset() == Offset(2)).await;
     assert_eq!(truncation_count(&replica), Some(0));
 }
 
-/// Whether it kept its log: one that is dropped is truncated.
+/// Shows whether the replica kept its log, because a reset counts as a truncation.
 fn truncation_count(partition: &Partition) -> Option<u64> {
     partition.with_log(|log, _| log.truncation_count())
 }
 
-/// It is still named as being added, and leaves the ISR for a moment.
+/// The replica is still listed as being added, and briefly leaves the ISR.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_is_filled_keeps_its_log_while_a_reassignment_has_yet_to_fill_others() {
+async fn a_caught_up_replica_keeps_its_log_while_the_reassignment_waits_for_others() {
     let mut cluster = Cluster::start(4, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[("cleanup.policy", "compact")]));
-    write(&cluster.leader(id).await, &value_of_deleted(Some(b"value"))).await;
+    write(&cluster.leader(id).await, &record_of_deleted_key(Some(b"value"))).await;
     cluster.kill_and_fence(4).await;
     cluster.reassign(id, &[1, 2, 3, 4]);
     cluster.until_isr(id, &[1, 2, 3]).await;
     let replica = cluster.replica(3, id).await;
-    until("that is noted", || !replica.disk().log_dir.is_marked_reset(replica.name())).await;
+    until("the reset mark is removed", || !replica.disk().log_dir.is_marked_reset(replica.name())).await;
     drop(replica);
 
     assert!(cluster.shut_down(3).await);
@@ -309,26 +310,26 @@ async fn a_replica_that_is_filled_keeps_its_log_while_a_reassignment_has_yet_to_
         let image = images.borrow();
         image.partition(id.topic_id, id.partition).is_some_and(|partition| partition.isr.contains(&BrokerId(3)))
     };
-    until("3 knows that it is not in sync", || !is_in_isr()).await;
+    until("broker 3 knows that it left the isr", || !is_in_isr()).await;
     cluster.quorum.fence(BrokerId(1));
-    until("3 follows the next leader", || replica.leadership().leader == Some(BrokerId(2))).await;
+    until("broker 3 follows the next leader", || replica.leadership().leader == Some(BrokerId(2))).await;
     cluster.unfence(3);
     cluster.until_isr(id, &[2, 3]).await;
     assert_eq!(truncation_count(&replica), Some(0), "under another leader");
 }
 
-/// All lose power while it is added, and the disk of the only one in sync does not come back.
+/// All brokers lose power while the replica is being added, and the disk of the only in-sync replica does not return.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_replica_keeps_what_it_has_until_there_is_a_leader_to_fetch_from() {
+async fn a_new_replica_keeps_its_log_until_a_leader_is_available() {
     let mut cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("cleanup.policy", "compact")]));
     let leader = cluster.leader(id).await;
-    write(&leader, &value_of_deleted(Some(b"value"))).await;
-    // Who is fenced replicates, and does not get into the ISR.
+    write(&leader, &record_of_deleted_key(Some(b"value"))).await;
+    // A fenced broker replicates, but does not join the ISR.
     cluster.quorum.fence(BrokerId(2));
     cluster.reassign(id, &[1, 2]);
     let replica = cluster.replica(2, id).await;
-    until("it has everything", || replica.high_watermark() == Offset(1)).await;
+    until("the replica has everything", || replica.high_watermark() == Offset(1)).await;
     drop((leader, replica));
     cluster.kill(1).await;
     cluster.kill(2).await;
@@ -336,65 +337,66 @@ async fn a_new_replica_keeps_what_it_has_until_there_is_a_leader_to_fetch_from()
     cluster.quorum.fence(BrokerId(1));
     cluster.elect_unclean(id);
     let leader = cluster.leader(id).await;
-    until("it commits by itself", || leader.high_watermark() == leader.log_end_offset()).await;
+    until("the new leader has committed its log", || leader.high_watermark() == leader.log_end_offset()).await;
     assert_eq!(consume(&leader).0.get(&b"deleted"[..]).map(String::as_str), Some("value"));
 }
 
-/// The copy has the record already, and would never hear of its deletion if that were forgotten meanwhile.
+/// The future log already has the record, and would miss its deletion if compaction removed the tombstone during the
+/// move.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_between_directories_does_not_bring_back_what_was_deleted_meanwhile() {
+async fn a_move_between_directories_does_not_resurrect_a_deleted_key() {
     let properties = ["log.dirs=a,b", "log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"];
     let cluster = Cluster::start(1, &properties).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1]], &FORGETS_AT_ONCE));
+    let id = partition_of(cluster.create_topic("t", &[&[1]], &NO_TOMBSTONE_RETENTION));
     let leader = cluster.leader(id).await;
-    write(&leader, &value_of_deleted(Some(b"value"))).await;
+    write(&leader, &record_of_deleted_key(Some(b"value"))).await;
     let target = Arc::clone(&disks_of(&cluster, 1)[1]);
-    let copy = copy_on(&leader, leader.begin_relocation(&target).expect("begun"));
-    write(&leader, &value_of_deleted(None)).await;
+    let copy = copy_to_end(&leader, leader.begin_relocation(&target).expect("the move starts"));
+    write(&leader, &record_of_deleted_key(None)).await;
     for round in 0..ROUNDS {
         write(&leader, &round_of_keys(round)).await;
     }
-    // The cleaner would need no more.
+    // Long enough for the cleaner to run, if it were allowed to.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let copy = copy_on(&leader, copy);
+    let copy = copy_to_end(&leader, copy);
     assert!(leader.relocate(copy, &target).expect("the disks work").is_none());
     let (latest, _) = consume(&leader);
     assert_eq!(latest.get(&b"deleted"[..]), None);
-    until("it is compacted afterwards", || leader.size_bytes() < 2 << 20).await;
+    until("the log is compacted after the move", || leader.size_bytes() < 2 << 20).await;
 }
 
-/// The power may fail before a newer value is on disk. What a swap has dropped for it is gone at once.
+/// A power loss could remove the newer value, while the swap has already removed the older one for good.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_on_disk_yet_takes_the_place_of_nothing() {
+async fn unflushed_records_do_not_supersede_older_values() {
     let cluster = Cluster::start(1, &["log.cleaner.enable=false"]).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("vltava.durability", "page-cache")];
     let id = partition_of(cluster.create_topic("t", &[&[1]], &configs));
     let leader = cluster.leader(id).await;
     let first = vltava_host::clock::now().value();
     for round in 0..20 {
-        // The last one begins a segment, and has those before it flushed, which takes a moment.
+        // The last append rolls the segment and starts a flush of the earlier ones, which takes a moment.
         for later in [0, 0, 10] {
             let mut builder = BatchBuilder::new();
             builder.append(TimestampMs(first + 20 * round + later), Some(b"key"), Some(b"value"), &[]);
-            append(&leader, Acks::Leader, &builder.build()).expect("it leads");
+            append(&leader, Acks::Leader, &builder.build()).expect("the replica is the leader");
         }
-        let (range, _) = leader.cleanable_range(vltava_host::clock::now()).expect("it is compacted");
+        let (range, _) = leader.cleanable_range(vltava_host::clock::now()).expect("the topic is compacted");
         assert!(range.end_offset <= leader.recovery_point(), "{range:?}");
     }
 }
 
-/// For `max.compaction.lag.ms` it reads the first header of each segment.
+/// For `max.compaction.lag.ms` the cleaner reads the first batch header of each segment.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_damage_that_the_cleaner_finds_leaves_the_rest_in_use() {
+async fn corruption_found_by_the_cleaner_leaves_the_other_batches_readable() {
     let cluster = Cluster::start(1, &["log.cleaner.enable=false"]).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("max.compaction.lag.ms", "1000")];
     let id = partition_of(cluster.create_topic("t", &[&[1]], &configs));
     let leader = cluster.leader(id).await;
     for _ in 0..2 {
-        write(&leader, &value_of_deleted(None)).await;
+        write(&leader, &record_of_deleted_key(None)).await;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // Its magic byte.
+    // This is the magic byte of the first batch.
     corrupt(&leader, 16);
     assert!(leader.cleanable_range(vltava_host::clock::now()).is_none());
     assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));

@@ -1,4 +1,4 @@
-//! Logs that are damaged or gone, and directories that fail.
+//! Corrupt and missing logs, failed log directories, and moves between directories.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use vltava_types::{
 };
 
 use super::cluster::{Cluster, append, batch, partition_of, produce, read_all, until};
-use super::{MIN_ISR_2, follower_with_one_more, from_offset};
+use super::{MIN_ISR_2, follower_with_uncommitted_record, from_offset};
 use crate::coordinator_log::CoordinatorLog;
 use crate::disk::Disk;
 use crate::partition::{Acks, Partition, ReadRequest};
@@ -35,7 +35,8 @@ fn flip_bit(path: &PathBuf, position: usize) {
     fs::write(path, bytes).expect("the file");
 }
 
-/// In a segment of a broker that was killed. The journal is removed, because its replay would repair the batch.
+/// Corrupts the last batch in a segment of a killed broker. Also removes the journal, whose replay would repair the
+/// batch.
 fn corrupt_last_batch(segment: &PathBuf) {
     flip_bit(segment, fs::read(segment).expect("the segment").len() - 1);
     let log_dir = segment.ancestors().nth(2).expect("the segment is in a log directory");
@@ -44,7 +45,7 @@ fn corrupt_last_batch(segment: &PathBuf) {
     }
 }
 
-/// A log whose flush ends when the other end of the channel is dropped, and with it the round of its disk.
+/// A log whose flush blocks the disk's flush round until the other end of the channel is dropped.
 struct HangingLog {
     is_being_flushed: AtomicBool,
     end: Mutex<mpsc::Receiver<()>>,
@@ -60,7 +61,7 @@ impl Flushable for HangingLog {
     fn end_flush(&self, _flush: &Flush) {}
 }
 
-/// Nothing more is flushed on the partition's disk until what this returns is dropped.
+/// Blocks all flushes on the partition's disk until the returned sender is dropped.
 pub(super) async fn hang_disk_of(partition: &Partition) -> mpsc::Sender<()> {
     let (hangs, end) = mpsc::channel();
     let log = Arc::new(HangingLog { is_being_flushed: AtomicBool::new(false), end: Mutex::new(end) });
@@ -76,12 +77,12 @@ fn fail(partition: &Partition) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_of_the_last_copy_all_is_served_that_can_be_read() {
+async fn the_readable_batches_of_a_corrupt_last_copy_are_served() {
     let cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
     for value in ["a", "b", "c"] {
-        produce(&leader, &[value]).await.expect("it leads");
+        produce(&leader, &[value]).await.expect("the replica is the leader");
     }
     let path = directory_of(&leader).join(FIRST_SEGMENT);
     let batch_size = fs::read(&path).expect("the segment").len() / 3;
@@ -90,7 +91,7 @@ async fn trap_26_of_the_last_copy_all_is_served_that_can_be_read() {
         let read = leader.read(&crate::partition::ReadRequest { max_bytes: 1 << 20, ..from_offset(offset) });
         read.map(|read| read.records.len() / batch_size)
     };
-    assert_eq!(records_from(0), Ok(1), "what lies before the damage is sound");
+    assert_eq!(records_from(0), Ok(1), "the batch before the corruption is served");
     assert_eq!(records_from(1), Err(ErrorCode::CorruptMessage));
     assert_eq!(records_from(2), Ok(1));
     let for_coordinator = CoordinatorLog::read(&*leader, Offset(1), 1 << 20);
@@ -102,21 +103,21 @@ async fn trap_26_of_the_last_copy_all_is_served_that_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_the_last_copy_goes_on_after_a_start_that_finds_the_damage() {
+async fn the_last_copy_keeps_serving_after_a_start_that_finds_the_corruption() {
     let mut cluster = Cluster::start(1, &["log.roll.ms=1"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
     for value in ["a", "b", "c"] {
-        produce(&leader, &[value]).await.expect("it leads");
+        produce(&leader, &[value]).await.expect("the replica is the leader");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let path = directory_of(&leader).join(FIRST_SEGMENT);
     drop(leader);
     assert!(cluster.shut_down(1).await);
-    // In the header of the segment's only batch.
+    // The bit is in the header of the segment's only batch.
     flip_bit(&path, 16);
     cluster.start_broker(1).await;
-    until("it leads again", || {
+    until("broker 1 leads again", || {
         cluster.report_offline(1);
         let is_online = cluster.broker(1).manager.offline_partitions().is_empty();
         is_online && cluster.image_of(id).leader == Some(BrokerId(1))
@@ -131,11 +132,11 @@ async fn trap_26_the_last_copy_goes_on_after_a_start_that_finds_the_damage() {
     drop(leader);
     let epoch = cluster.broker(1).manager.broker_epoch();
     assert!(cluster.shut_down(1).await);
-    assert_eq!(cluster.start_broker(1).await, epoch, "what is known costs other partitions nothing");
+    assert_eq!(cluster.start_broker(1).await, epoch, "known corruption does not make the shutdown unclean");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_the_last_copy_is_given_up_once_there_is_another() {
+async fn a_corrupt_last_copy_is_reset_once_another_copy_exists() {
     let mut cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
@@ -147,23 +148,24 @@ async fn trap_26_the_last_copy_is_given_up_once_there_is_another() {
     flip_bit(&directory_of(&leader).join(FIRST_SEGMENT), 66);
     assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
     let for_coordinator = CoordinatorLog::read(&*leader, Offset(0), 1 << 20);
-    assert_eq!(for_coordinator, Err(ErrorCode::CorruptMessage), "2 may bring it back");
+    assert_eq!(for_coordinator, Err(ErrorCode::CorruptMessage), "broker 2 may return with the record");
     assert_eq!(produce(&leader, &["b"]).await, Ok(Offset(1)));
-    // 2 has the damaged record from before, and gets the others.
+    // Broker 2 has an intact copy of the corrupt record, and fetches the later one.
     cluster.start_broker(2).await;
-    until("1 steps back", || {
+    until("broker 2 leads", || {
         cluster.report_offline(1);
         cluster.image_of(id).leader == Some(BrokerId(2))
     })
     .await;
-    until("1 has begun anew", || cluster.broker(1).manager.offline_partitions().is_empty()).await;
+    until("the replica on broker 1 is reset and online", || cluster.broker(1).manager.offline_partitions().is_empty())
+        .await;
     cluster.report_offline(1);
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &["a", "b"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_may_open_no_file_keeps_nobody_from_writing() {
+async fn a_read_that_runs_out_of_file_descriptors_does_not_block_writes() {
     let cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
@@ -172,41 +174,41 @@ async fn a_reader_that_may_open_no_file_keeps_nobody_from_writing() {
     assert_eq!(produce(&leader, &["a"]).await, Ok(Offset(0)));
 }
 
-/// Truncating a segment looks like an I/O error, which would take the whole directory offline.
+/// A read past the end of the file looks like an I/O error, which would take the whole directory offline.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_a_shortened_file_is_damage_and_no_failure_of_the_disk() {
+async fn a_shortened_segment_counts_as_corruption_and_not_as_a_disk_failure() {
     let cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
-    produce(&leader, &["a"]).await.expect("it leads");
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     fs::write(directory_of(&leader).join(FIRST_SEGMENT), b"").expect("the segment");
     assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
     assert!(cluster.broker(1).manager.offline_log_dirs().is_empty());
 }
 
-/// The leader would say the same again for ever, and the follower could never do it.
+/// Otherwise the leader would request the same truncation forever, and the follower could never perform it.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_a_log_whose_damage_keeps_it_from_being_cut_is_fetched_again() {
+async fn a_log_that_corruption_prevents_from_being_truncated_is_fetched_again() {
     let cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("both are in sync");
-    let epoch = leader.leader_epoch().expect("it leads");
-    let follower = follower_with_one_more(&cluster, id, epoch).await;
-    // The magic byte of the first batch, which a search for the second one begins with.
+    let epoch = leader.leader_epoch().expect("the replica is the leader");
+    let follower = follower_with_uncommitted_record(&cluster, id, epoch).await;
+    // This is the magic byte of the first batch, where the search for the second batch starts.
     flip_bit(&directory_of(&follower).join(FIRST_SEGMENT), 16);
     let diverging = EpochEndOffset { epoch, end_offset: Offset(1) };
     assert!(follower.on_leader_diverging(epoch, diverging).is_err());
     assert_eq!(cluster.broker(2).manager.offline_partitions(), [id]);
     cluster.report_offline(2);
-    until("it begins anew", || cluster.broker(2).manager.offline_partitions().is_empty()).await;
+    until("the replica is reset and online", || cluster.broker(2).manager.offline_partitions().is_empty()).await;
     cluster.report_offline(2);
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &["a"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_the_scrub_finds_what_nobody_reads() {
+async fn the_scrub_finds_corruption_in_segments_that_no_client_reads() {
     let properties = ["vltava.scrub.interval.ms=50", "log.roll.ms=1"];
     let cluster = Cluster::start(3, &properties).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[MIN_ISR_2]));
@@ -219,11 +221,12 @@ async fn trap_26_the_scrub_finds_what_nobody_reads() {
     let values: Vec<&str> = values.iter().map(String::as_str).collect();
     cluster.until_equal(id, &values).await;
     for broker in [2, 1] {
-        let damaged = cluster.replica(broker, id).await;
-        flip_bit(&directory_of(&damaged).join(FIRST_SEGMENT), 68);
-        until("the scrub finds it", || cluster.broker(broker).manager.offline_partitions() == [id]).await;
+        let corrupted = cluster.replica(broker, id).await;
+        flip_bit(&directory_of(&corrupted).join(FIRST_SEGMENT), 68);
+        until("the scrub finds the corruption", || cluster.broker(broker).manager.offline_partitions() == [id]).await;
         cluster.report_offline(broker);
-        until("it begins anew", || cluster.broker(broker).manager.offline_partitions().is_empty()).await;
+        until("the replica is reset and online", || cluster.broker(broker).manager.offline_partitions().is_empty())
+            .await;
         cluster.report_offline(broker);
         cluster.until_isr(id, &[1, 2, 3]).await;
         cluster.until_equal(id, &values).await;
@@ -231,59 +234,59 @@ async fn trap_26_the_scrub_finds_what_nobody_reads() {
     }
 }
 
-/// At this rate a segment takes minutes, and retention has deleted all of them by then.
+/// At this rate the scrub needs minutes for one segment, and retention deletes all segments meanwhile.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_scrub_keeps_the_room_of_no_more_than_one_deleted_segment() {
+async fn a_scrub_keeps_at_most_one_deleted_segment_open() {
     let properties =
         ["vltava.scrub.interval.ms=50", "vltava.scrub.bytes.per.second=1", "log.segment.delete.delay.ms=0"];
     let cluster = Cluster::start(1, &properties).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("retention.ms", "1000"), ("segment.ms", "1")]));
     let leader = cluster.leader(id).await;
     let last = append_segments(&leader, 20);
-    until("they are on disk", || leader.recovery_point() == Offset(20)).await;
+    until("all records are flushed", || leader.recovery_point() == Offset(20)).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     leader.clean_up(TimestampMs(last.value() + 10_000), i64::MAX).expect("the disk works");
     assert_eq!(leader.log_start_offset(), Offset(20));
     let directory = directory_of(&leader);
-    until("the others are let go", || open_deleted_files(&directory) <= 3).await;
+    until("the other segments are closed", || open_deleted_files(&directory) <= 3).await;
 }
 
-/// Otherwise the files of a log to which nothing is appended any more would stay open.
+/// Otherwise the files of a log that gets no more appends would stay open.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_retention_leaves_is_flushed() {
+async fn a_log_is_flushed_after_retention() {
     let cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("retention.ms", "1000"), ("segment.ms", "1")]));
     let leader = cluster.leader(id).await;
     let last = append_segments(&leader, 3);
     let is_flushed = || leader.with_log(|log, _| log.begin_flush().is_none()) == Some(true);
-    until("all is on disk", is_flushed).await;
+    until("the log is flushed", is_flushed).await;
     leader.clean_up(TimestampMs(last.value() + 10_000), i64::MAX).expect("the disk works");
     assert_eq!(leader.log_start_offset(), Offset(3));
-    until("all is on disk again", is_flushed).await;
+    until("the log is flushed again", is_flushed).await;
 }
 
-/// So many records, each in a segment of its own if `segment.ms` is small. Returns the last one's timestamp.
+/// Appends `count` records, each in its own segment if `segment.ms` is small. Returns the last record's timestamp.
 fn append_segments(leader: &Arc<Partition>, count: i64) -> TimestampMs {
     let first = vltava_host::clock::now().value();
     let timestamps = (1..=count).map(|i| TimestampMs(first + 10 * i));
     timestamps.fold(TimestampMs(first), |_, timestamp| {
         let mut builder = BatchBuilder::new();
         builder.append(timestamp, None, Some(b"v"), &[]);
-        append(leader, Acks::Leader, &builder.build()).expect("it leads");
+        append(leader, Acks::Leader, &builder.build()).expect("the replica is the leader");
         timestamp
     })
 }
 
-/// The files of a log that this process has open though they are deleted.
+/// Counts the deleted files of a log that this process still has open.
 fn open_deleted_files(directory: &Path) -> usize {
-    let descriptors = fs::read_dir("/proc/self/fd").expect("it is Linux").flatten();
+    let descriptors = fs::read_dir("/proc/self/fd").expect("procfs is mounted").flatten();
     let files = descriptors.filter_map(|descriptor| descriptor.path().read_link().ok());
     files.filter(|file| file.starts_with(directory) && file.to_string_lossy().ends_with(" (deleted)")).count()
 }
 
-/// What is left begins later than the leader's log, and does not tell so (long run 4483).
+/// The remaining log starts later than the leader's, and nothing in the log itself shows that.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_a_replica_that_lost_its_first_records_fetches_them_too() {
+async fn a_replica_that_lost_its_first_records_fetches_them_too() {
     let mut cluster = Cluster::start(2, &["log.roll.ms=1"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
@@ -293,28 +296,28 @@ async fn trap_26_a_replica_that_lost_its_first_records_fetches_them_too() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     cluster.until_equal(id, &values).await;
-    let damaged = cluster.replica(2, id).await;
-    let directory = directory_of(&damaged);
-    drop(damaged);
+    let corrupted = cluster.replica(2, id).await;
+    let directory = directory_of(&corrupted);
+    drop(corrupted);
     assert!(cluster.shut_down(2).await);
     for lost in [0, 3] {
         fs::remove_file(directory.join(format!("{lost:020}.log"))).expect("a segment for each record");
     }
-    // Before the controller hears of it, the broker is shut down once more, and writes its checkpoints.
+    // The broker shuts down and writes its checkpoints before the controller learns of the loss.
     for _ in 0..2 {
         cluster.start_broker(2).await;
         until("the loss is found", || cluster.broker(2).manager.offline_partitions() == [id]).await;
         assert!(cluster.shut_down(2).await);
     }
     cluster.start_broker(2).await;
-    cluster.until_begun_anew(2, id).await;
+    cluster.until_reset(2, id).await;
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &values).await;
 }
 
-/// By itself the log looks like one whose oldest segment retention has deleted.
+/// On its own, the log looks as if retention had deleted its oldest segment.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_nothing_else() {
+async fn the_leader_detects_a_follower_that_lost_only_its_first_segment() {
     let mut cluster = Cluster::start(2, &["log.roll.ms=1"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
@@ -326,26 +329,26 @@ async fn trap_26_the_leader_finds_that_a_replica_lost_its_first_segment_and_noth
     let directory = directory_of(&*cluster.replica(2, id).await);
     cluster.kill_and_fence(2).await;
     fs::remove_file(directory.join(format!("{:020}.log", 0))).expect("a segment for each record");
-    // A run without a leader, whose end writes all checkpoints, makes it no less of a loss.
+    // The loss must survive a run without a leader, whose shutdown rewrites all checkpoints.
     drop(leader);
     assert!(cluster.shut_down(1).await);
     cluster.start_broker(2).await;
     let read = cluster.replica(2, id).await.read(&ReadRequest { allow_follower: true, ..from_offset(0) });
-    assert_eq!(read.map(drop), Err(ErrorCode::NotLeaderOrFollower), "nobody is to skip what it lacks");
+    assert_eq!(read.map(drop), Err(ErrorCode::NotLeaderOrFollower), "no consumer may skip the missing records");
     assert!(cluster.shut_down(2).await);
     cluster.start_broker(1).await;
-    assert_eq!(cluster.start_broker(2).await, BrokerEpoch::NONE, "it may not count as whole");
-    cluster.until_begun_anew(2, id).await;
+    assert_eq!(cluster.start_broker(2).await, BrokerEpoch::NONE, "the log must not count as complete");
+    cluster.until_reset(2, id).await;
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &values).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_log_never_stands_for_the_last_copy() {
+async fn an_empty_log_never_replaces_the_last_copy() {
     let mut cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
-    produce(&leader, &["a"]).await.expect("it leads");
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     let directory = directory_of(&leader);
     drop(leader);
     for _ in 0..2 {
@@ -354,14 +357,14 @@ async fn an_empty_log_never_stands_for_the_last_copy() {
         cluster.start_broker(1).await;
         let other =
             partition_of(cluster.create_topic(&format!("u{}", cluster.broker(1).manager.broker_epoch()), &[&[1]], &[]));
-        produce(&cluster.leader(other).await, &["new"]).await.expect("others go on");
+        produce(&cluster.leader(other).await, &["new"]).await.expect("other partitions work");
         assert_eq!(cluster.broker(1).manager.offline_partitions(), [id]);
-        assert!(fs::metadata(&directory).is_err(), "an empty log would have its offsets used again");
+        assert!(fs::metadata(&directory).is_err(), "an empty log would reuse offsets");
     }
     // Once the topic is deleted, its name is free.
     cluster.delete_topic(id.topic_id);
     let again = partition_of(cluster.create_topic("t", &[&[1]], &[]));
-    produce(&cluster.leader(again).await, &["b"]).await.expect("it leads");
+    produce(&cluster.leader(again).await, &["b"]).await.expect("the replica is the leader");
     assert_eq!(read_all(&*cluster.leader(again).await), ["b"]);
 }
 
@@ -380,7 +383,7 @@ async fn a_lost_or_unreadable_log_is_fetched_again() {
             fs::write(directory.join("partition.metadata"), b"rubbish").expect("written");
         }
         cluster.start_broker(2).await;
-        until("it begins anew", || cluster.broker(2).manager.partition(id).is_some()).await;
+        until("the replica has a new log", || cluster.broker(2).manager.partition(id).is_some()).await;
         cluster.until_isr(id, &[1, 2, 3]).await;
         cluster.until_equal(id, &["a", "b"]).await;
     }
@@ -401,19 +404,19 @@ async fn a_failed_directory_leaves_the_others_serving_until_the_metadata_fails()
     let manager = Arc::clone(&cluster.broker(1).manager);
     for index in 0..4 {
         let leader = cluster.leader(partition(id, index)).await;
-        produce(&leader, &["a"]).await.expect("it leads");
+        produce(&leader, &["a"]).await.expect("the replica is the leader");
     }
     let counts: Vec<usize> = manager.log_dirs().iter().map(|log_dir| log_dir.partitions.len()).collect();
-    assert_eq!(counts, [2, 2], "each directory gets as many");
+    assert_eq!(counts, [2, 2], "the logs are spread evenly");
     let in_b = |index: &i32| {
-        let hosted = manager.partition(partition(id, *index)).expect("it is hosted");
+        let hosted = manager.partition(partition(id, *index)).expect("the replica is hosted");
         hosted.disk().log_dir.path().ends_with("b")
     };
     let (b, a): (Vec<i32>, Vec<i32>) = (0..4).partition(in_b);
-    fail(&manager.partition(partition(id, b[0])).expect("it is hosted"));
+    fail(&manager.partition(partition(id, b[0])).expect("the replica is hosted"));
     until("b is offline", || manager.offline_log_dirs().len() == 1).await;
     for index in &b {
-        let hosted = manager.partition(partition(id, *index)).expect("it is hosted");
+        let hosted = manager.partition(partition(id, *index)).expect("the replica is hosted");
         let refused = append(&hosted, Acks::Leader, &batch(&["b"])).expect_err("its directory failed");
         assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
     }
@@ -422,10 +425,10 @@ async fn a_failed_directory_leaves_the_others_serving_until_the_metadata_fails()
     assert_eq!(online, [true, false]);
     assert_eq!(manager.offline_partitions(), [partition(id, b[0]), partition(id, b[1])]);
     let failed = tokio::time::timeout(Duration::from_millis(100), manager.failed()).await;
-    assert!(failed.is_err(), "the broker goes on: {failed:?}");
+    assert!(failed.is_err(), "the broker keeps running: {failed:?}");
     drop(manager);
 
-    // With b out of reach, what was in it is not begun anew somewhere else: it may come back.
+    // While b is inaccessible, its logs are not recreated elsewhere, because the directory may return.
     let in_b = directory_of(&*cluster.replica(1, partition(id, b[0])).await);
     let path_of_b = in_b.parent().expect("a log directory").to_owned();
     cluster.kill(1).await;
@@ -435,7 +438,7 @@ async fn a_failed_directory_leaves_the_others_serving_until_the_metadata_fails()
     cluster.start_broker(1).await;
     let manager = Arc::clone(&cluster.broker(1).manager);
     assert_eq!(cluster.leader(partition(id, a[0])).await.log_end_offset(), Offset(2));
-    until("the rest is offline", || manager.offline_partitions().len() == 2).await;
+    until("the replicas of b are offline", || manager.offline_partitions().len() == 2).await;
     assert_eq!(manager.log_dirs().iter().map(|log_dir| log_dir.online).collect::<Vec<_>>(), [true, false]);
     drop(manager);
     cluster.kill(1).await;
@@ -452,9 +455,9 @@ async fn a_failed_directory_leaves_the_others_serving_until_the_metadata_fails()
     assert!(reason.contains("it holds the metadata log"), "{reason}");
 }
 
-/// Nobody knows that it has failed before the log is to be created.
+/// The failure is first noticed when the log is created.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_whose_disk_fails_when_it_is_created_gets_its_log_on_another_one() {
+async fn a_log_whose_creation_fails_its_disk_is_created_on_another_disk() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let other = cluster.leader(partition_of(cluster.create_topic("other", &[&[1]], &[]))).await;
     let path_of_b = other.disk().log_dir.path().with_file_name("b");
@@ -464,33 +467,33 @@ async fn a_partition_whose_disk_fails_when_it_is_created_gets_its_log_on_another
     assert!(leader.disk().log_dir.path().ends_with("a"), "b is offline");
 }
 
-/// The threads that open the logs of an image go on for a while when the broker stops.
+/// The threads that open an image's logs may still be running when the broker stops.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_12_a_log_that_was_closed_at_the_end_is_not_taken_for_one_that_was_never_there() {
+async fn a_log_closed_by_a_shutdown_is_not_mistaken_for_a_missing_log() {
     let mut cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     cluster.leader(partition_of(cluster.create_topic("other", &[&[1]], &[]))).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     cluster.leader(id).await;
-    assert_eq!(places_of(&cluster, 1), ["b"], "the other one is in a");
-    // From the second run on it is known that no directory is missing.
+    assert_eq!(log_dirs_holding(&cluster, 1), ["b"], "the other topic is in directory a");
+    // From the second run on, the broker knows that no directory is missing.
     assert!(cluster.shut_down(1).await);
     cluster.start_broker(1).await;
     cluster.leader(id).await;
     let manager = &cluster.broker(1).manager;
     assert!(manager.shut_down().await);
     manager.jobs.applier.open_logs(&BTreeMap::from([(id, true)]), &cluster.quorum.image()).await;
-    assert_eq!(places_of(&cluster, 1), ["b"]);
+    assert_eq!(log_dirs_holding(&cluster, 1), ["b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_31_a_directory_that_comes_back_with_an_earlier_topics_log_costs_the_later_one_nothing() {
+async fn a_returning_directory_with_a_deleted_topics_log_does_not_affect_the_recreated_topic() {
     let mut cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     cluster.leader(partition_of(cluster.create_topic("other", &[&[1]], &[]))).await;
     let earlier = cluster.create_topic("t", &[&[1]], &[]);
     let leader = cluster.leader(partition_of(earlier)).await;
-    assert!(leader.disk().log_dir.path().ends_with("b"), "the other one is in a");
+    assert!(leader.disk().log_dir.path().ends_with("b"), "the other topic is in directory a");
     for value in ["x", "y", "z"] {
-        produce(&leader, &[value]).await.expect("it leads");
+        produce(&leader, &[value]).await.expect("the replica is the leader");
     }
     fail(&leader);
     until("b is offline", || cluster.broker(1).manager.offline_log_dirs().len() == 1).await;
@@ -499,24 +502,24 @@ async fn trap_31_a_directory_that_comes_back_with_an_earlier_topics_log_costs_th
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
     assert!(leader.disk().log_dir.path().ends_with("a"), "b is offline");
-    produce(&leader, &["new"]).await.expect("it leads");
+    produce(&leader, &["new"]).await.expect("the replica is the leader");
     drop(leader);
     cluster.kill(1).await;
     cluster.start_broker(1).await;
     assert_eq!(read_all(&*cluster.leader(id).await), ["new"]);
-    until("the earlier log is gone", || places_of(&cluster, 1) == ["a"]).await;
+    until("the earlier log is gone", || log_dirs_holding(&cluster, 1) == ["a"]).await;
 }
 
-/// Where the logs of t-0 lie on a broker: the names of the log directories.
-fn places_of(cluster: &Cluster, broker: i32) -> Vec<String> {
+/// The names of the broker's log directories that hold a log of t-0.
+fn log_dirs_holding(cluster: &Cluster, broker: i32) -> Vec<String> {
     let manager = &cluster.broker(broker).manager;
     let holds = |path: &&PathBuf| fs::metadata(path.join("t-0")).is_ok();
     let paths: Vec<PathBuf> = manager.log_dirs().into_iter().map(|log_dir| log_dir.path).collect();
     paths.iter().filter(holds).map(|path| path.file_name().expect("a name").to_string_lossy().into_owned()).collect()
 }
 
-async fn until_only_in(cluster: &Cluster, broker: i32, place: &str) {
-    until("the replica has moved", || places_of(cluster, broker) == [place]).await;
+async fn until_only_in(cluster: &Cluster, broker: i32, log_dir_name: &str) {
+    until("the replica has moved", || log_dirs_holding(cluster, broker) == [log_dir_name]).await;
     until("the move is over", || cluster.broker(broker).manager.mover.is_idle()).await;
 }
 
@@ -529,30 +532,34 @@ async fn replicas_move_between_directories_while_they_serve() {
     for value in &values {
         produce(&leader, &[value]).await.expect("both are in sync");
     }
-    let path_of = |cluster: &Cluster, broker: i32, place: &str| {
+    let path_of = |cluster: &Cluster, broker: i32, log_dir_name: &str| {
         let log_dirs = cluster.broker(broker).manager.log_dirs();
-        log_dirs.into_iter().map(|log_dir| log_dir.path).find(|path| path.ends_with(place)).expect("it is configured")
+        log_dirs
+            .into_iter()
+            .map(|log_dir| log_dir.path)
+            .find(|path| path.ends_with(log_dir_name))
+            .expect("the directory is configured")
     };
-    let alter = |cluster: &Cluster, broker: i32, place: &str| {
-        let path = path_of(cluster, broker, place);
+    let alter = |cluster: &Cluster, broker: i32, log_dir_name: &str| {
+        let path = path_of(cluster, broker, log_dir_name);
         cluster.broker(broker).manager.alter_log_dir(id, &path)
     };
     assert_eq!(
         cluster.broker(1).manager.alter_log_dir(id, &PathBuf::from("/elsewhere")),
         Err(ErrorCode::LogDirNotFound)
     );
-    assert_eq!(places_of(&cluster, 1), ["a"]);
-    for (round, place) in ["b", "a", "b"].into_iter().enumerate() {
-        assert_eq!(alter(&cluster, 1, place), Ok(()));
-        assert_eq!(alter(&cluster, 2, place), Ok(()));
-        // Records go on arriving on their way.
+    assert_eq!(log_dirs_holding(&cluster, 1), ["a"]);
+    for (round, log_dir_name) in ["b", "a", "b"].into_iter().enumerate() {
+        assert_eq!(alter(&cluster, 1, log_dir_name), Ok(()));
+        assert_eq!(alter(&cluster, 2, log_dir_name), Ok(()));
+        // Records keep arriving during the move.
         for i in 0..20 {
             let value = format!("round {round}, {i}");
             produce(&leader, &[&value]).await.expect("both are in sync");
             values.push(value);
         }
-        until_only_in(&cluster, 1, place).await;
-        until_only_in(&cluster, 2, place).await;
+        until_only_in(&cluster, 1, log_dir_name).await;
+        until_only_in(&cluster, 2, log_dir_name).await;
         assert_eq!(cluster.broker(1).manager.offline_partitions(), []);
     }
     let expected: Vec<&str> = values.iter().map(String::as_str).collect();
@@ -560,11 +567,11 @@ async fn replicas_move_between_directories_while_they_serve() {
     assert_eq!(cluster.image_of(id).isr, [BrokerId(1), BrokerId(2)]);
     drop(leader);
 
-    // A crash in the middle of a move: the copy is begun again.
+    // After a crash during a move, the copy starts again.
     let a = path_of(&cluster, 2, "a");
     cluster.kill_and_fence(2).await;
     fs::create_dir_all(a.join(format!("t-0.{:032x}-future", 7))).expect("created");
-    // A crash after it, too: the old directory is still there.
+    // Further down, a crash after the switch leaves the old directory behind.
     cluster.start_broker(2).await;
     until_only_in(&cluster, 2, "a").await;
     cluster.until_isr(id, &[1, 2]).await;
@@ -587,9 +594,9 @@ async fn replicas_move_between_directories_while_they_serve() {
     cluster.until_equal(id, &[expected, vec!["last"]].concat()).await;
 }
 
-/// No error comes, and nothing is committed as long as the leader waits for its own disk.
+/// A disk that hangs returns no error, and the leader commits nothing while it waits for its own flush.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_disk_hangs_has_another_one_lead() {
+async fn a_leader_whose_disk_hangs_steps_down() {
     let cluster = Cluster::start(2, &["replica.lag.time.max.ms=2000"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let last_copy = partition_of(cluster.create_topic("last", &[&[1]], &[]));
@@ -598,45 +605,45 @@ async fn a_leader_whose_disk_hangs_has_another_one_lead() {
     produce(&leader, &["a"]).await.expect("both are in sync");
     let hangs = hang_disk_of(&leader).await;
     let offline = || cluster.broker(1).manager.offline_partitions();
-    until("others are to lead where there are any", || offline() == [id]).await;
+    until("only the partition with another replica is offline", || offline() == [id]).await;
     let refused = leader.read(&from_offset(0)).map(drop);
-    assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower), "another one may have committed more");
+    assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower), "another leader may have committed more");
 
     cluster.report_offline(1);
     assert_eq!(cluster.image_of(id).leader, Some(BrokerId(2)));
     let next = cluster.leader(id).await;
-    until("1 knows who leads", || offline().is_empty()).await;
+    until("broker 1 knows the new leader", || offline().is_empty()).await;
     cluster.report_offline(1);
-    assert_eq!(produce(&next, &["b"]).await, Ok(Offset(1)), "1 is not waited for");
+    assert_eq!(produce(&next, &["b"]).await, Ok(Offset(1)), "the leader does not wait for broker 1");
     drop(hangs);
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &["a", "b"]).await;
 }
 
-/// The others may have left the ISR since, and this may be the only good copy.
+/// The other replicas may have left the ISR meanwhile, so this may be the only complete copy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_disk_hangs_goes_on_as_long_as_it_cannot_know_who_is_in_sync() {
+async fn a_leader_whose_disk_hangs_does_not_step_down_without_a_session() {
     let cluster = Cluster::start(2, &["replica.lag.time.max.ms=300"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     cluster.end_session(1);
     let _hangs = hang_disk_of(&leader).await;
-    until("that is noticed", || leader.disk().hangs()).await;
-    // Disks are looked at twice a second.
+    until("the disk counts as hung", || leader.disk().hangs()).await;
+    // Disks are checked twice a second.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(cluster.broker(1).manager.offline_partitions().is_empty());
 }
 
-/// As long as the disk takes for what is done under a partition's lock, which may be longer than a session.
+/// The partition lock is held over disk I/O, which may take longer than a session.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_heartbeat_does_not_wait_for_a_partition_that_is_busy() {
+async fn a_heartbeat_does_not_wait_for_a_locked_partition() {
     let cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
     let manager = Arc::clone(&cluster.broker(1).manager);
-    let (told, offline) = std::sync::mpsc::channel();
+    let (reported, offline) = std::sync::mpsc::channel();
     leader.with_log(|_, _| {
-        task::spawn(async move { told.send(manager.offline_partitions()) });
+        task::spawn(async move { reported.send(manager.offline_partitions()) });
         assert_eq!(offline.recv_timeout(Duration::from_secs(5)), Ok(vec![]));
     });
     drop(leader.take_log());
@@ -644,12 +651,13 @@ async fn a_heartbeat_does_not_wait_for_a_partition_that_is_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn others_use_the_log_between_two_segments_that_retention_deletes() {
+async fn retention_releases_the_partition_lock_between_segments() {
     let cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("retention.ms", "1000"), ("segment.ms", "1")]));
     let leader = cluster.leader(id).await;
-    let segments = |partition: &Partition| partition.with_log(|log, _| log.segments().len()).expect("it works");
-    // They may be too late a few times, on a busy machine.
+    let segments =
+        |partition: &Partition| partition.with_log(|log, _| log.segments().len()).expect("the replica is online");
+    // On a busy machine the observer may be too late a few times.
     for _ in 0..10 {
         let last = append_segments(&leader, 100);
         until("all are committed", || leader.high_watermark() == leader.log_end_offset()).await;
@@ -665,86 +673,87 @@ async fn others_use_the_log_between_two_segments_that_retention_deletes() {
             seen.send(left)
         });
         leader.clean_up(TimestampMs(last.value() + 10_000), i64::MAX).expect("the disk works");
-        if saw.recv().expect("it ends") > 1 {
+        if saw.recv().expect("the task ends") > 1 {
             return;
         }
     }
-    panic!("nobody sees that only a part of them is gone");
+    panic!("the observer never saw the log with only some segments deleted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_whose_rest_has_become_large_is_copied_on_while_others_use_the_log() {
+async fn a_move_with_a_large_remainder_keeps_copying_outside_the_lock() {
     let cluster = Cluster::start(2, &["log.dirs=a,b"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("both are in sync");
     let target = |broker: i32| Arc::clone(&disks_of(&cluster, broker)[1]);
-    let copy = copied(&leader, &target(1));
+    let copy = complete_copy(&leader, &target(1));
     let value = "x".repeat(500_000);
     for _ in 0..6 {
         produce(&leader, &[&value]).await.expect("both are in sync");
     }
     let copy = leader.relocate(copy, &target(1)).expect("the disks work").expect("there is more to copy");
-    assert!(leader.relocate(copy_on(&leader, copy), &target(1)).expect("the disks work").is_none());
+    assert!(leader.relocate(copy_to_end(&leader, copy), &target(1)).expect("the disks work").is_none());
     assert!(leader.disk().log_dir.path().ends_with("b"));
 
-    // A log that was truncated is copied anew.
+    // After a truncation the copy starts over.
     let follower = cluster.replica(2, id).await;
-    until("it follows", || follower.high_watermark() == Offset(7)).await;
-    let copy = copied(&follower, &target(2));
+    until("the follower has caught up", || follower.high_watermark() == Offset(7)).await;
+    let copy = complete_copy(&follower, &target(2));
     cluster.broker(2).manager.fetchers.stop();
-    let epoch = leader.leader_epoch().expect("it leads");
-    follower.on_leader_out_of_range(epoch, Offset(20), Offset(21)).expect("it follows");
-    let copy = follower.relocate(copy, &target(2)).expect("the disks work").expect("it begins again");
-    assert!(follower.relocate(copy_on(&follower, copy), &target(2)).expect("the disks work").is_none());
+    let epoch = leader.leader_epoch().expect("the replica is the leader");
+    follower.on_leader_out_of_range(epoch, Offset(20), Offset(21)).expect("the replica is a follower");
+    let copy = follower.relocate(copy, &target(2)).expect("the disks work").expect("the copy starts over");
+    assert!(follower.relocate(copy_to_end(&follower, copy), &target(2)).expect("the disks work").is_none());
     assert_eq!(follower.log_start_offset(), Offset(20));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_keeps_to_its_limit() {
+async fn a_move_obeys_its_rate_limit() {
     let properties = ["log.dirs=a,b", "replica.alter.log.dirs.io.max.bytes.per.second=1"];
     let cluster = Cluster::start(1, &properties).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
-    produce(&leader, &["x".repeat(1000).as_str()]).await.expect("it leads");
+    produce(&leader, &["x".repeat(1000).as_str()]).await.expect("the replica is the leader");
     let b = Arc::clone(&disks_of(&cluster, 1)[1]);
-    cluster.broker(1).manager.alter_log_dir(id, b.log_dir.path()).expect("it works");
+    cluster.broker(1).manager.alter_log_dir(id, b.log_dir.path()).expect("the move starts");
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert!(leader.disk().log_dir.path().ends_with("a"), "it takes a quarter of an hour");
+    assert!(leader.disk().log_dir.path().ends_with("a"), "the move takes a quarter of an hour");
 }
 
-/// Each time that something is copied, something has come since.
+/// New records arrive after every copy step.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_ends_while_records_go_on_arriving() {
+async fn a_move_completes_while_records_keep_arriving() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
     let b = Arc::clone(&disks_of(&cluster, 1)[1]);
-    let mut copy = leader.begin_relocation(&b).expect("begun");
+    let mut copy = leader.begin_relocation(&b).expect("the move starts");
     let value = "x".repeat(500_000);
-    produce(&leader, &[&value]).await.expect("it leads");
+    produce(&leader, &[&value]).await.expect("the replica is the leader");
     assert!(leader.copy_to(&mut copy).expect("copied").is_everything);
-    produce(&leader, &[&value]).await.expect("it leads");
+    produce(&leader, &[&value]).await.expect("the replica is the leader");
     assert!(leader.relocate(copy, &b).expect("the disks work").is_none());
     assert!(leader.disk().log_dir.path().ends_with("b"));
 }
 
-/// A failure would be taken for one of the disk that the log has left, and the next flush would find nothing amiss.
+/// Otherwise a failed flush would be attributed to the old disk, and the next flush would succeed without the data.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_27_a_log_that_was_moved_is_flushed_for_the_disk_that_it_is_on() {
+async fn a_moved_log_is_flushed_only_by_its_new_disk() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("vltava.durability", "page-cache")]));
     let leader = cluster.leader(id).await;
-    // Settings that arrive have everything flushed once.
+    // Applying the topic's settings flushes the log once.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let [a, b]: [Arc<Disk>; 2] = disks_of(&cluster, 1).try_into().unwrap_or_else(|_| panic!("there are two"));
-    assert!(leader.relocate(copied(&leader, &b), &b).expect("the disks work").is_none());
-    produce(&leader, &["a"]).await.expect("it leads");
+    assert!(leader.relocate(complete_copy(&leader, &b), &b).expect("the disks work").is_none());
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     assert!(leader.begin_flush(a.log_dir.path()).is_none());
     assert!(leader.begin_flush(b.log_dir.path()).is_some());
 }
 
-/// Has both wait for the partition's lock. They get it in this order, unless the first is descheduled for a long time.
+/// Makes both closures wait for the partition lock. They get it in this order, unless the first is descheduled for a
+/// long time.
 async fn one_after_the_other(
     partition: &Partition,
     first: impl FnOnce() + Send + 'static,
@@ -764,8 +773,8 @@ async fn one_after_the_other(
             task
         })
     });
-    for task in tasks.expect("it works") {
-        task.await.expect("it does not panic");
+    for task in tasks.expect("the replica is online") {
+        task.await.expect("the task does not panic");
     }
 }
 
@@ -773,75 +782,75 @@ pub(super) fn disks_of(cluster: &Cluster, broker: i32) -> Vec<Arc<Disk>> {
     cluster.broker(broker).manager.log_dirs.disks().to_vec()
 }
 
-/// A copy on this disk that has everything.
-fn copied(partition: &Partition, target: &Disk) -> FutureLog {
-    copy_on(partition, partition.begin_relocation(target).expect("begun"))
+/// Creates a complete future log on `target`.
+fn complete_copy(partition: &Partition, target: &Disk) -> FutureLog {
+    copy_to_end(partition, partition.begin_relocation(target).expect("the move starts"))
 }
 
-pub(super) fn copy_on(partition: &Partition, mut copy: FutureLog) -> FutureLog {
+pub(super) fn copy_to_end(partition: &Partition, mut copy: FutureLog) -> FutureLog {
     while !partition.copy_to(&mut copy).expect("copied").is_everything {}
     copy
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_12_settings_that_arrive_during_a_move_withdraw_the_voucher_of_the_disk_that_it_ends_on() {
+async fn switching_to_page_cache_mode_during_a_move_removes_the_targets_flushed_marker() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
-    produce(&leader, &["a"]).await.expect("it leads");
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     let b = Arc::clone(&disks_of(&cluster, 1)[1]);
-    let voucher = b.log_dir.path().join("vltava-flushed");
-    assert!(fs::metadata(&voucher).is_ok());
+    let flushed_marker = b.log_dir.path().join("vltava-flushed");
+    assert!(fs::metadata(&flushed_marker).is_ok());
     let properties = [("vltava.durability".to_owned(), "page-cache".to_owned())].into();
     let configs = Configs { image: &cluster.quorum.image(), broker_id: BrokerId(1), properties: &properties };
     let config = Arc::new(PartitionConfig::new(configs.topic(id.topic_id), &cluster.broker(1).manager.broker.config));
-    let copy = copied(&leader, &b);
+    let copy = complete_copy(&leader, &b);
     let (moved, configured) = (Arc::clone(&leader), Arc::clone(&leader));
     let finish = move || assert!(moved.relocate(copy, &b).expect("the disks work").is_none());
     one_after_the_other(&leader, finish, move || configured.on_config(config)).await;
-    assert!(fs::metadata(&voucher).is_err(), "what is acknowledged may be in the page cache");
+    assert!(fs::metadata(&flushed_marker).is_err(), "acknowledged records may be in the page cache only");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::await_holding_lock, reason = "it holds up the broker's own checkpoints, which wait on another thread")]
-async fn trap_19_a_log_start_that_moves_with_its_log_is_checkpointed_where_that_is() {
+#[expect(clippy::await_holding_lock, reason = "blocks the broker's own checkpoints, which wait on another thread")]
+async fn a_moved_logs_start_offset_is_checkpointed_on_its_new_disk() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("retention.ms", "1000")]));
     let leader = cluster.leader(id).await;
-    produce(&leader, &["a"]).await.expect("it leads");
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     let [a, b]: [Arc<Disk>; 2] = disks_of(&cluster, 1).try_into().unwrap_or_else(|_| panic!("there are two"));
-    assert!(leader.relocate(copied(&leader, &b), &b).expect("the disks work").is_none());
-    // The broker would checkpoint what retention does at once, beginning with this disk.
-    let _held_up = a.log_start_checkpoint.lock();
+    assert!(leader.relocate(complete_copy(&leader, &b), &b).expect("the disks work").is_none());
+    // The broker would otherwise checkpoint the new log start at once, beginning with this disk.
+    let _blocked = a.log_start_checkpoint.lock();
     leader.clean_up(TimestampMs(vltava_host::clock::now().value() + 10_000), i64::MAX).expect("the disk works");
-    let copy = copied(&leader, &a);
+    let copy = complete_copy(&leader, &a);
     let (moved, manager, target) = (Arc::clone(&leader), Arc::clone(&cluster.broker(1).manager), Arc::clone(&a));
     let finish = move || assert!(moved.relocate(copy, &target).expect("the disks work").is_none());
     one_after_the_other(&leader, finish, move || assert!(manager.jobs.checkpointer.checkpoint_log_starts(&b))).await;
-    assert!(leader.log_start_to_checkpoint(&a).is_some(), "nobody has written it to the file of this disk");
+    assert!(leader.log_start_to_checkpoint(&a).is_some(), "the log start is not yet in this disk's checkpoint");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_that_waits_for_another_one_finds_the_log_where_that_has_brought_it() {
+async fn a_move_that_waits_for_another_move_starts_from_that_moves_target() {
     let cluster = Cluster::start(1, &["log.dirs=a,b,c"]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[]));
     let leader = cluster.leader(id).await;
-    produce(&leader, &["a"]).await.expect("it leads");
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     let disks = disks_of(&cluster, 1);
     for (first, second) in [(1, 2), (0, 0)] {
         let finish = |target: &Arc<Disk>| {
-            let (moved, target, copy) = (Arc::clone(&leader), Arc::clone(target), copied(&leader, target));
+            let (moved, target, copy) = (Arc::clone(&leader), Arc::clone(target), complete_copy(&leader, target));
             move || {
                 let mut unfinished = moved.relocate(copy, &target).expect("the disks work");
                 while let Some(copy) = unfinished {
-                    unfinished = moved.relocate(copy_on(&moved, copy), &target).expect("the disks work");
+                    unfinished = moved.relocate(copy_to_end(&moved, copy), &target).expect("the disks work");
                 }
             }
         };
         one_after_the_other(&leader, finish(&disks[first]), finish(&disks[second])).await;
         let last = [first, second].into_iter().find(|index| Arc::ptr_eq(&disks[*index], &leader.disk()));
         let path = disks[last.expect("the log is on one of the targets")].log_dir.path();
-        assert_eq!(places_of(&cluster, 1), [path.file_name().expect("a name").to_string_lossy()]);
+        assert_eq!(log_dirs_holding(&cluster, 1), [path.file_name().expect("a name").to_string_lossy()]);
         for disk in disks.iter().filter(|disk| disk.log_dir.path() != path) {
             let points = fs::read_to_string(disk.log_dir.path().join("recovery-point-offset-checkpoint"));
             assert!(!points.unwrap_or_default().contains("t 0"), "{}", disk.log_dir.path().display());
@@ -850,36 +859,37 @@ async fn a_move_that_waits_for_another_one_finds_the_log_where_that_has_brought_
     assert_eq!(read_all(&leader), ["a"]);
 }
 
-/// Logs are compared by it, and another replica may have records of an epoch in between.
+/// The controller compares logs by their last epoch, and another replica may have records of an epoch in between.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_11_a_log_ends_with_its_last_record_whoever_has_led_since() {
+async fn a_reported_log_end_has_the_epoch_of_the_last_record() {
     let cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("both are in sync");
-    let written = leader.leader_epoch().expect("it leads");
+    let written = leader.leader_epoch().expect("the replica is the leader");
     cluster.quorum.fence(BrokerId(1));
     let leader = cluster.leader(id).await;
-    let epoch = leader.leader_epoch().expect("it leads");
+    let epoch = leader.leader_epoch().expect("the replica is the leader");
     assert!(written < epoch);
-    let told = async || {
-        let mut told = None;
-        until("nobody is busy with it", || {
-            told = leader.log_end(epoch).map(|end| (end.last_epoch, end.log_end_offset));
-            told.is_some()
+    let reported = async || {
+        let mut reported = None;
+        until("the partition is not locked", || {
+            reported = leader.log_end(epoch).map(|end| (end.last_epoch, end.log_end_offset));
+            reported.is_some()
         })
         .await;
-        told
+        reported
     };
-    assert_eq!(told().await, Some((written, Offset(1))));
-    until("it is committed", || leader.high_watermark() == Offset(1)).await;
+    assert_eq!(reported().await, Some((written, Offset(1))));
+    until("the record is committed", || leader.high_watermark() == Offset(1)).await;
     assert_eq!(leader.delete_records_before(None), Ok(Offset(1)));
-    assert_eq!(told().await, Some((LeaderEpoch::NONE, Offset(1))), "there is no record");
+    assert_eq!(reported().await, Some((LeaderEpoch::NONE, Offset(1))), "there is no record");
 }
 
-/// Both lose power, and recovery cuts the log of the one that is back first: it waits for the other.
+/// Both brokers lose power, and recovery truncates the log of the one that returns first. The controller waits for the
+/// other.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_11_of_logs_after_unclean_shutdowns_the_furthest_leads() {
+async fn after_unclean_shutdowns_the_replica_with_the_longest_log_is_elected() {
     let mut cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[MIN_ISR_2]));
     let leader = cluster.leader(id).await;
@@ -893,25 +903,25 @@ async fn trap_11_of_logs_after_unclean_shutdowns_the_furthest_leads() {
     cluster.kill_and_fence(1).await;
     corrupt_last_batch(&path);
     cluster.start_broker(1).await;
-    until("1 tells its end", || !cluster.broker(1).manager.log_ends().is_empty()).await;
+    until("broker 1 reports its log end", || !cluster.broker(1).manager.log_ends().is_empty()).await;
     cluster.report_offline(1);
-    assert_eq!(cluster.replica(1, id).await.log_end_offset(), Offset(2), "it was cut");
+    assert_eq!(cluster.replica(1, id).await.log_end_offset(), Offset(2), "recovery truncated the log");
     assert_eq!(cluster.image_of(id).leader, None);
 
     cluster.start_broker(2).await;
-    until("2 tells its end", || !cluster.broker(2).manager.log_ends().is_empty()).await;
+    until("broker 2 reports its log end", || !cluster.broker(2).manager.log_ends().is_empty()).await;
     cluster.report_offline(2);
     cluster.report_offline(1);
     assert_eq!(cluster.image_of(id).leader, Some(BrokerId(2)));
     cluster.until_isr(id, &[1, 2]).await;
     cluster.until_equal(id, &["a", "b", "c"]).await;
-    until("there is nothing more to tell", || cluster.broker(1).manager.log_ends().is_empty()).await;
+    until("broker 1 stops reporting log ends", || cluster.broker(1).manager.log_ends().is_empty()).await;
 }
 
-/// The last one in sync comes back with an empty disk in the place of the one that had the log. What it had acknowledged may be
-/// on the disk that was taken out, and the other replica may hold everything.
+/// The last in-sync replica returns with an empty disk in place of the one that held its log. The acknowledged records
+/// may be on the removed disk, and the other replica may have all of them.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_11_a_replaced_disk_does_not_make_the_last_copy_an_empty_one() {
+async fn a_replaced_disk_does_not_turn_the_last_copy_into_an_empty_log() {
     let mut cluster = Cluster::start(2, &["log.dirs=a,b"]).await;
     cluster.leader(partition_of(cluster.create_topic("other", &[&[2]], &[]))).await;
     let id = partition_of(cluster.create_topic("t", &[&[2, 1]], &[]));
@@ -919,29 +929,29 @@ async fn trap_11_a_replaced_disk_does_not_make_the_last_copy_an_empty_one() {
     produce(&leader, &["a"]).await.expect("both are in sync");
     cluster.until_equal(id, &["a"]).await;
     let log_dir = directory_of(&leader).parent().expect("a log directory").to_owned();
-    assert!(log_dir.ends_with("b"), "the other one is in a");
+    assert!(log_dir.ends_with("b"), "the other topic is in directory a");
     drop(leader);
     cluster.kill_and_fence(1).await;
     cluster.kill_and_fence(2).await;
     fs::remove_dir_all(&log_dir).expect("removed");
-    // The second start finds a directory that it has made itself.
+    // The second start finds a directory that the first start created.
     for _ in 0..2 {
         cluster.start_broker(2).await;
-        until("2 misses the log", || cluster.broker(2).manager.offline_partitions() == [id]).await;
+        until("broker 2 reports the log as offline", || cluster.broker(2).manager.offline_partitions() == [id]).await;
         cluster.report_offline(2);
         assert_eq!(cluster.image_of(id).leader, None);
         cluster.kill_and_fence(2).await;
     }
     cluster.start_broker(2).await;
     cluster.start_broker(1).await;
-    until("1 tells its end", || !cluster.broker(1).manager.log_ends().is_empty()).await;
-    until("2 misses the log", || cluster.broker(2).manager.offline_partitions() == [id]).await;
+    until("broker 1 reports its log end", || !cluster.broker(1).manager.log_ends().is_empty()).await;
+    until("broker 2 reports the log as offline", || cluster.broker(2).manager.offline_partitions() == [id]).await;
     cluster.report_offline(2);
     cluster.report_offline(1);
-    assert_eq!(cluster.image_of(id).leader, None, "2 may have acknowledged more");
+    assert_eq!(cluster.image_of(id).leader, None, "broker 2 may have acknowledged more");
     cluster.elect_unclean(id);
     assert_eq!(cluster.image_of(id).leader, Some(BrokerId(1)));
-    until("2 fetches it again", || {
+    until("broker 2 has fetched the log again", || {
         cluster.report_offline(2);
         cluster.image_of(id).isr.len() == 2
     })
@@ -949,79 +959,81 @@ async fn trap_11_a_replaced_disk_does_not_make_the_last_copy_an_empty_one() {
     cluster.until_equal(id, &["a"]).await;
 }
 
-/// Its disk was not mounted for one start, and an empty directory was there instead, which took new records.
+/// The disk is not mounted for one run, and the empty mount point receives a new log.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_11_a_disk_that_is_back_does_not_make_what_was_written_in_its_place_an_empty_log() {
+async fn a_log_written_to_an_unmounted_disks_path_is_not_recreated_empty_when_the_disk_returns() {
     let mut cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     cluster.leader(partition_of(cluster.create_topic("other", &[&[1]], &[]))).await;
     let earlier = partition_of(cluster.create_topic("earlier", &[&[1]], &[]));
     let leader = cluster.leader(earlier).await;
-    produce(&leader, &["a"]).await.expect("it leads");
+    produce(&leader, &["a"]).await.expect("the replica is the leader");
     let log_dir = directory_of(&leader).parent().expect("a log directory").to_owned();
-    assert!(log_dir.ends_with("b"), "the other one is in a");
+    assert!(log_dir.ends_with("b"), "the other topic is in directory a");
     drop(leader);
     cluster.kill_and_fence(1).await;
     let disk = log_dir.with_file_name("disk");
     fs::rename(&log_dir, &disk).expect("renamed");
     cluster.start_broker(1).await;
-    until("the earlier log is missed", || cluster.broker(1).manager.offline_partitions() == [earlier]).await;
+    until("the earlier log is offline", || cluster.broker(1).manager.offline_partitions() == [earlier]).await;
     let later = partition_of(cluster.create_topic("later", &[&[1]], &[]));
     let leader = cluster.leader(later).await;
-    produce(&leader, &["b"]).await.expect("it leads");
-    assert!(directory_of(&leader).starts_with(&log_dir), "the other one is in a");
+    produce(&leader, &["b"]).await.expect("the replica is the leader");
+    assert!(directory_of(&leader).starts_with(&log_dir), "the other topic is in directory a");
     drop(leader);
     cluster.kill_and_fence(1).await;
     fs::remove_dir_all(&log_dir).expect("removed");
     fs::rename(&disk, &log_dir).expect("renamed");
-    // The second start finds what the first one has noted.
+    // The second start relies on what the first start recorded.
     for _ in 0..2 {
         cluster.start_broker(1).await;
-        until("the later log is missed", || cluster.broker(1).manager.offline_partitions() == [later]).await;
+        until("the later log is offline", || cluster.broker(1).manager.offline_partitions() == [later]).await;
         assert_eq!(read_all(&*cluster.leader(earlier).await), ["a"]);
         cluster.kill_and_fence(1).await;
     }
 }
 
-/// Waits until a broker trusts its logs again.
-async fn until_in_sync(cluster: &Cluster, broker: i32) {
+/// Waits until the broker has marked its logs as complete.
+async fn until_marked_complete(cluster: &Cluster, broker: i32) {
     let log_dir = &cluster.broker(broker).manager.log_dirs.disks()[0].log_dir;
     let names = ["flushed-0", "cut-0"].map(|name| name.parse().expect("a name"));
-    until("its logs are in sync", || !names.iter().any(|name| log_dir.is_possibly_incomplete(name))).await;
+    until("the logs are marked as complete", || !names.iter().any(|name| log_dir.is_possibly_incomplete(name))).await;
 }
 
-/// A restart would fill it once more. A controlled shutdown has it leave the ISR first.
+/// Otherwise a restart would fetch the log once more. The shutdown cannot mark it, because a controlled shutdown leaves
+/// the ISR first.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_is_in_sync_again_is_soon_trusted() {
+async fn an_in_sync_replicas_log_is_soon_marked_complete() {
     let cluster = Cluster::start(1, &[]).await;
     let leader = cluster.leader(partition_of(cluster.create_topic("t", &[&[1]], &[]))).await;
     let disk = leader.disk();
     disk.log_dir.mark_reset(leader.name()).expect("written");
-    until("it is trusted", || !disk.log_dir.is_possibly_incomplete(leader.name())).await;
+    until("the log is marked as complete", || !disk.log_dir.is_possibly_incomplete(leader.name())).await;
 }
 
-/// In `flush` mode whoever is back first is enough, unless recovery has cut its log: now, or in a start before.
+/// In `flush` mode the first replica to return can lead, unless recovery truncated its log in this start or an earlier
+/// one.
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_12_a_broker_knows_whether_its_log_is_whole() {
+async fn a_broker_reports_whether_its_log_is_complete() {
     let mut cluster = Cluster::start(2, &["log.flush.offset.checkpoint.interval.ms=100"]).await;
     let ids = ["flushed", "cut"].map(|name| partition_of(cluster.create_topic(name, &[&[1, 2]], &[MIN_ISR_2])));
     for id in ids {
         produce(&cluster.leader(id).await, &["a"]).await.expect("both are in sync");
     }
     let path = directory_of(&*cluster.replica(2, ids[1]).await).join(FIRST_SEGMENT);
-    // A log that is created as soon as the broker begins may stand for one that was lost.
-    until_in_sync(&cluster, 2).await;
+    // A log that is created right after start-up counts as possibly incomplete, because it may replace a lost one.
+    until_marked_complete(&cluster, 2).await;
     cluster.kill_and_fence(1).await;
     cluster.kill_and_fence(2).await;
     corrupt_last_batch(&path);
     for _ in 0..2 {
         cluster.start_broker(2).await;
-        let mut told = BTreeMap::new();
-        until("both ends are told", || {
-            told = cluster.broker(2).manager.log_ends().iter().map(|end| (end.partition, end.is_whole)).collect();
-            told.len() == 2
+        let mut reported = BTreeMap::new();
+        until("both log ends are reported", || {
+            reported = cluster.broker(2).manager.log_ends().iter().map(|end| (end.partition, end.is_whole)).collect();
+            reported.len() == 2
         })
         .await;
-        assert_eq!(told, BTreeMap::from([(ids[0], true), (ids[1], false)]));
+        assert_eq!(reported, BTreeMap::from([(ids[0], true), (ids[1], false)]));
         cluster.kill_and_fence(2).await;
     }
     cluster.start_broker(1).await;
@@ -1037,51 +1049,54 @@ async fn trap_12_a_broker_knows_whether_its_log_is_whole() {
         cluster.until_equal(id, &["a"]).await;
         cluster.until_isr(id, &[1, 2]).await;
     }
-    until_in_sync(&cluster, 2).await;
+    until_marked_complete(&cluster, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trap_12_what_is_in_the_page_cache_makes_no_log_whole() {
+async fn a_page_cache_log_is_possibly_incomplete_after_a_crash() {
     let mut cluster = Cluster::start(1, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1]], &[("vltava.durability", "page-cache")]));
-    produce(&cluster.leader(id).await, &["a"]).await.expect("it leads");
+    produce(&cluster.leader(id).await, &["a"]).await.expect("the replica is the leader");
     cluster.kill_and_fence(1).await;
     cluster.start_broker(1).await;
     let log_dir = &cluster.broker(1).manager.log_dirs.disks()[0].log_dir;
     assert!(log_dir.is_possibly_incomplete(&"t-0".parse().expect("a name")));
-    // The controller has nobody else to elect.
-    until("it leads", || {
+    // The controller has no other replica to elect.
+    until("broker 1 leads", || {
         cluster.report_offline(1);
         cluster.image_of(id).leader == Some(BrokerId(1))
     })
     .await;
 }
 
-/// The next start would not know the topic, and take its logs for the last copies.
+/// Otherwise the next start would not know the topic, and would keep its logs as possible last copies.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_to_be_deleted_when_a_broker_stops_is_not_kept_aside() {
+async fn logs_queued_for_deletion_at_shutdown_do_not_become_stray_logs() {
     let mut cluster = Cluster::start(1, &[]).await;
     let topic = cluster.create_topic("t", &[&[1][..]; 100], &[]);
     let manager = Arc::clone(&cluster.broker(1).manager);
-    until("all are there", || manager.partitions().len() == 100).await;
+    until("all replicas are hosted", || manager.partitions().len() == 100).await;
     let log_dir = manager.log_dirs.disks()[0].log_dir.path().to_owned();
     cluster.delete_topic(topic);
-    until("it is known", || manager.partitions().is_empty()).await;
+    until("the deletion is applied", || manager.partitions().is_empty()).await;
     drop(manager);
     assert!(cluster.shut_down(1).await);
     cluster.start_broker(1).await;
-    until("none is in use", || !(0..100).any(|index| log_dir.join(format!("t-{index}")).exists())).await;
+    until("no log directory has its original name", || {
+        !(0..100).any(|index| log_dir.join(format!("t-{index}")).exists())
+    })
+    .await;
     let names = fs::read_dir(&log_dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     let strays = names.filter(|name| name.to_string_lossy().ends_with("-stray")).count();
     assert_eq!(strays, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_has_no_place_on_a_broker_that_was_away_leaves_it() {
+async fn a_restarted_broker_removes_the_logs_that_are_no_longer_assigned_to_it() {
     let mut cluster = Cluster::start(2, &[]).await;
     let topics = ["kept", "moved", "deleted"].map(|name| cluster.create_topic(name, &[&[2]], &[]));
     let [kept, moved, deleted] = topics.map(partition_of);
-    produce(&cluster.leader(kept).await, &["a"]).await.expect("it leads");
+    produce(&cluster.leader(kept).await, &["a"]).await.expect("the replica is the leader");
     let directories =
         [cluster.leader(moved).await, cluster.leader(deleted).await].map(|partition| directory_of(&partition));
     cluster.reassign(moved, &[1, 2]);
@@ -1097,6 +1112,6 @@ async fn what_has_no_place_on_a_broker_that_was_away_leaves_it() {
     let names = fs::read_dir(log_dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     let names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
     let is_there = |topic: &str, end: &str| names.iter().any(|name| name.starts_with(topic) && name.ends_with(end));
-    assert!(is_there("deleted-0.", "-stray"), "nobody else is known to have had it: {names:?}");
+    assert!(is_there("deleted-0.", "-stray"), "no other broker is known to have had the log: {names:?}");
     assert!(!is_there("moved-0.", "-stray"), "{names:?}");
 }

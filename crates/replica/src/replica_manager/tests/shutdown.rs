@@ -12,7 +12,7 @@ use vltava_types::{PartitionIndex, TopicPartition};
 use super::cluster::{Cluster, partition_of, until};
 use crate::replica_manager::ReplicaManager;
 
-/// Time for a shutdown to overtake the blocked work. A correct one waits, however long this is.
+/// Time for a shutdown to overtake the blocked work. A correct shutdown waits, however long this is.
 const HEAD_START: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,7 +22,7 @@ async fn a_shutdown_deletes_the_logs_of_a_deletion_in_progress() {
     let manager = &cluster.broker(1).manager;
     until("all replicas are hosted", || manager.partitions().len() == 20).await;
     let partition = cluster.leader(TopicPartition { topic_id, partition: PartitionIndex(10) }).await;
-    let lock = hold(move |wait| partition.with_log(|_, _| wait()).expect("it has a log")).await;
+    let lock = hold(move |wait| partition.with_log(|_, _| wait()).expect("the replica has a log")).await;
 
     cluster.delete_topic(topic_id);
     until("the deletion has begun", || manager.partitions().is_empty()).await;

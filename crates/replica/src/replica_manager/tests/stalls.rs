@@ -13,19 +13,19 @@ use super::disks::hang_disk_of;
 /// More than the runtime has workers.
 const WAITING_PRODUCERS: usize = 8;
 
-/// Ends the stall if the test cannot, because no worker is left.
+/// Ends the stall if all workers are blocked and the test cannot end it.
 const LONGEST_STALL: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn produce_and_fetch_go_on_while_another_directory_stalls() {
+async fn produce_and_fetch_continue_while_another_directory_stalls() {
     let cluster = Cluster::start(1, &["log.dirs=a,b"]).await;
     let stalled = cluster.leader(partition_of(cluster.create_topic("stalled", &[&[1]], &[]))).await;
     let healthy = cluster.leader(partition_of(cluster.create_topic("healthy", &[&[1]], &[]))).await;
     assert!(!Arc::ptr_eq(&stalled.disk(), &healthy.disk()));
 
-    // No flush ends, and a thread keeps the partition's lock, as a truncation does that waits for the disk.
+    // Flushes hang, and a thread holds the partition lock, like a truncation that waits for the disk.
     let flushes_hang = hang_disk_of(&stalled).await;
-    let (lock_is_kept, end) = mpsc::channel::<()>();
+    let (lock_is_held, end) = mpsc::channel::<()>();
     let is_locked = Arc::new(AtomicBool::new(false));
     let (partition, locked) = (Arc::clone(&stalled), Arc::clone(&is_locked));
     let holder = task::spawn(task::blocking(move || {
@@ -52,12 +52,12 @@ async fn produce_and_fetch_go_on_while_another_directory_stalls() {
         }
         read_all(&healthy)
     });
-    assert_eq!(client.await.expect("it is served"), ["a"; 20]);
+    assert_eq!(client.await.expect("the client is served"), ["a"; 20]);
 
-    drop((lock_is_kept, flushes_hang));
-    let stall = holder.await.expect("it ends");
+    drop((lock_is_held, flushes_hang));
+    let stall = holder.await.expect("the task ends");
     assert_eq!(stall, Some(Err(mpsc::RecvTimeoutError::Disconnected)), "the stall outlasted the client");
     for producer in producers {
-        assert!(producer.await.expect("it ends").is_ok());
+        assert!(producer.await.expect("the task ends").is_ok());
     }
 }

@@ -6,13 +6,15 @@ use vltava_types::{EndTxnMarker, ProducerIdAndEpoch};
 use super::*;
 use crate::partition::{AppendOptions, Appended, Partition};
 
-/// The records are decades older than their markers, and a fetch ends with its segment.
+/// The records are decades older than their markers, which would roll the segment, and a fetch stops at the end of a
+/// segment.
 const ONE_SEGMENT: (&str, &str) = ("segment.ms", "9000000000000");
 
 /// Opens a transaction with one replicated record.
 async fn open(leader: &Arc<Partition>, producer_id: i64) {
     let producer = ProducerIdAndEpoch::new(producer_id, 0);
-    let guard = leader.begin_verification(producer, Sequence(0), false).expect("it leads").expect("a guard");
+    let guard =
+        leader.begin_verification(producer, Sequence(0), false).expect("the replica is the leader").expect("a guard");
     leader.end_verification(guard, true);
     let mut batch = BatchBuilder::new().producer(producer.id, producer.epoch, Sequence(0)).transactional();
     batch.append(TimestampMs(producer_id), None, Some(b"v"), &[]);
@@ -24,7 +26,7 @@ async fn open(leader: &Arc<Partition>, producer_id: i64) {
 fn append_abort(leader: &Arc<Partition>, producer_id: i64) -> Appended {
     let producer = ProducerIdAndEpoch::new(producer_id, 0);
     let marker = EndTxnMarker { producer, is_commit: false, bumps_epoch: false, coordinator_epoch: 0, serial: None };
-    leader.append_marker(&marker, leader.leader_epoch().expect("it leads")).expect("appended")
+    leader.append_marker(&marker, leader.leader_epoch().expect("the replica is the leader")).expect("appended")
 }
 
 async fn abort(leader: &Arc<Partition>, producer_id: i64) {
@@ -81,7 +83,7 @@ async fn a_marker_counts_once_replicated_and_not_after_its_truncation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_stable_offset_is_never_below_the_log_start() {
     let cluster = Cluster::start(1, &[]).await;
-    // Less than a marker takes.
+    // The limit is smaller than a marker.
     let leader = cluster.leader(partition_of(cluster.create_topic("t", &[&[1]], &[("max.message.bytes", "70")]))).await;
     open(&leader, 1).await;
     assert_eq!(leader.delete_records_before(None), Ok(Offset(1)));
@@ -94,13 +96,13 @@ async fn the_last_stable_offset_is_never_below_the_log_start() {
 async fn lag_counts_neither_trailing_markers_nor_their_age() {
     let cluster = Cluster::start(1, &[]).await;
     let leader = cluster.leader(partition_of(cluster.create_topic("t", &[&[1]], &[]))).await;
-    let standing =
+    let lag_info =
         |offset| leader.lag_info(Offset(offset), true).map(|found| (found.high_watermark.0, found.timestamp));
     open(&leader, 1).await;
     open(&leader, 2).await;
     abort(&leader, 1).await;
     abort(&leader, 2).await;
-    assert_eq!([1, 2].map(standing), [Ok((2, Some(TimestampMs(2)))), Ok((2, None))]);
+    assert_eq!([1, 2].map(lag_info), [Ok((2, Some(TimestampMs(2)))), Ok((2, None))]);
     open(&leader, 3).await;
-    assert_eq!(standing(2), Ok((5, Some(TimestampMs(3)))));
+    assert_eq!(lag_info(2), Ok((5, Some(TimestampMs(3)))));
 }
