@@ -1,13 +1,15 @@
-//! The binary form of records, requests and responses: on disk in the metadata log and its snapshots, and as opaque
-//! bytes inside the messages of the peer protocol.
+//! The binary encoding of records, requests and responses. It is used in the metadata log, in snapshots, and for opaque
+//! bytes inside the peer protocol's messages.
 //!
-//! Numbers are big-endian; texts and lists carry a 32-bit length. Every record, request and response is a frame of its
-//! own: type (16 bits), version (8 bits), length of the body (32 bits), body. A newer release may append fields to a
-//! body under a higher version, and an older one skips them. What may not be skipped gets a new type, and an unknown
-//! type is an error. Types and tags are never reused. A new record type or version needs a feature level
-//! ([`crate::features`]), because nodes apply only records that they can read in full.
+//! Numbers are big-endian. Strings and lists have a 32-bit length. Every record, request and response is one frame:
+//! type (16 bits), version (8 bits), body length (32 bits), body.
 //!
-//! Decoding bounds every length by the bytes that are there before it allocates, and never panics.
+//! A newer release may append fields to a body under a higher version, and an older release skips them. A change that
+//! must not be skipped gets a new type, and an unknown type is an error. Types and tags are never reused. A new record
+//! type or version needs a feature level ([`crate::features`]), because nodes apply only records that they can read in
+//! full.
+//!
+//! Decoding checks every length against the remaining bytes before it allocates, and never panics.
 
 mod security;
 mod wire;
@@ -24,7 +26,7 @@ use crate::features::SupportedFeatures;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use wire::{Reader, Wire, wire_enum, wire_frames, wire_struct};
 
-/// The bytes are not a value of ours, or one of a release that this one cannot follow.
+/// The bytes are malformed, or were written by a release that this one cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("the bytes end too early")]
@@ -194,7 +196,7 @@ wire_struct! {
         topic_id, partition, replicas, isr, eligible_leader_replicas, last_known_leader, adding_replicas,
         removing_replicas, leader, leader_recovering, bump_leader_epoch,
     } since 2 {
-        // A controller that knows of none may have let the high watermark move on without them.
+        // A controller that predates the last known ELR may have let the high watermark advance without its members.
         last_known_eligible_replicas = Some(vec![]),
     }
 }
@@ -269,7 +271,7 @@ impl Wire for ErrorCode {
     }
 }
 
-/// Some request, for tests of whoever decides them.
+/// An arbitrary request, for the controller's tests.
 #[cfg(test)]
 pub(crate) fn sample_request(entropy: &[u8]) -> ControllerRequest {
     ControllerRequest::sample(&mut wire::Entropy::new(entropy))
@@ -289,37 +291,37 @@ mod tests {
         let bytes = encode(&value);
         assert_eq!(decode(&bytes), Ok(value));
         for end in 0..bytes.len() {
-            assert!(decode::<T>(&bytes[..end]).is_err(), "a cut value is never complete");
+            assert!(decode::<T>(&bytes[..end]).is_err(), "a truncated value must not decode");
         }
     }
 
-    fn check_damage<T: Wire + PartialEq + std::fmt::Debug>(entropy: &[u8], at: usize, damage: u8) {
+    fn check_corruption<T: Wire + PartialEq + std::fmt::Debug>(entropy: &[u8], at: usize, mask: u8) {
         let mut bytes = encode(&T::sample(&mut Entropy::new(entropy)));
         let at = at % bytes.len();
-        bytes[at] ^= damage;
-        // Any answer will do, as long as it is one.
+        bytes[at] ^= mask;
+        // Any result is fine, as long as decoding does not panic.
         let _ = decode::<T>(&bytes);
     }
 
     proptest! {
         #[test]
-        fn values_come_back_as_they_were(entropy in proptest::collection::vec(any::<u8>(), 0..400)) {
+        fn values_round_trip(entropy in proptest::collection::vec(any::<u8>(), 0..400)) {
             check_round_trip::<Vec<MetadataRecord>>(&entropy);
             check_round_trip::<ControllerRequest>(&entropy);
             check_round_trip::<ControllerResponse>(&entropy);
         }
 
         #[test]
-        fn damaged_bytes_are_answered(
-            entropy in proptest::collection::vec(any::<u8>(), 0..400), at: usize, damage: u8
+        fn corrupt_bytes_do_not_panic(
+            entropy in proptest::collection::vec(any::<u8>(), 0..400), at: usize, mask: u8
         ) {
-            check_damage::<Vec<MetadataRecord>>(&entropy, at, damage);
-            check_damage::<ControllerRequest>(&entropy, at, damage);
-            check_damage::<ControllerResponse>(&entropy, at, damage);
+            check_corruption::<Vec<MetadataRecord>>(&entropy, at, mask);
+            check_corruption::<ControllerRequest>(&entropy, at, mask);
+            check_corruption::<ControllerResponse>(&entropy, at, mask);
         }
 
         #[test]
-        fn random_bytes_are_answered(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+        fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
             let _ = (decode_records(&bytes), decode_request(&bytes), decode_response(&bytes));
         }
     }
@@ -355,7 +357,7 @@ mod tests {
         );
     }
 
-    /// What a release has written that knew nothing of the last known eligible replicas.
+    /// A record from a release that predates the last known ELR.
     #[test]
     fn a_partition_of_version_1_is_read() {
         let topic = [7; 16];
@@ -390,16 +392,16 @@ mod tests {
             })
         };
         let mut bytes = encode_request(&heartbeat(7));
-        // Type, version, and the length of what follows.
+        // The frame header has 7 bytes: type, version and body length.
         let length = bytes.len() - 7 - size_of::<u64>();
         bytes.truncate(7 + length);
         bytes[2] = 2;
-        bytes[3..7].copy_from_slice(&u32::try_from(length).expect("it is short").to_be_bytes());
+        bytes[3..7].copy_from_slice(&u32::try_from(length).expect("the body is short").to_be_bytes());
         assert_eq!(decode_request(&bytes), Ok(heartbeat(0)));
     }
 
     #[test]
-    fn what_is_unknown_is_refused() {
+    fn unknown_types_versions_and_trailing_bytes_are_rejected() {
         assert_eq!(decode_records(&[0, 0, 0, 1, 1, 0, 1, 0, 0, 0, 0]), Err(DecodeError::UnknownType(256)));
         assert_eq!(decode_records(&[0, 0, 0, 1, 0, 13, 0, 0, 0, 0, 0]), Err(DecodeError::UnknownVersion(0)));
         assert_eq!(decode_records(&[0, 0, 0, 0, 5]), Err(DecodeError::TrailingBytes(1)));

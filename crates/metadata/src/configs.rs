@@ -1,13 +1,11 @@
-//! Every setting that Kafka 4.4 knows, and ours: names, types, defaults, what values are valid, and which value is in
-//! force.
+//! The settings of Kafka 4.4 and Vltava's own: names, types, defaults, valid values and precedence.
 //!
-//! A topic's value is the first that is set of: the topic's own, then the broker's synonyms of it as set for this
-//! broker at run time, for all brokers at run time, and in this broker's properties file; else the default. Several
-//! synonyms at one of these places count in their own order, such as `log.retention.ms` before `.minutes` before
-//! `.hours`.
+//! A topic config takes the first value that is set, from: the topic, this broker's dynamic configs, the cluster's
+//! dynamic defaults, this broker's properties file, the default. Within one source, synonyms have their own order, such
+//! as `log.retention.ms` before `.minutes` before `.hours`.
 //!
-//! Settings that Vltava does not honour yet are known all the same, so that a Kafka configuration can be used unedited;
-//! [`ConfigDef::is_honoured`] tells them apart.
+//! Settings that Vltava does not implement are defined too, so that a Kafka configuration works unedited.
+//! [`ConfigDef::is_honoured`] distinguishes them.
 
 mod broker;
 mod conflicts;
@@ -131,7 +129,8 @@ fn find(table: &'static [ConfigDef], name: &str) -> Option<&'static ConfigDef> {
 /// The name with the smallest edit distance, if that is at most a quarter of the length.
 fn nearest(names: impl Iterator<Item = &'static str>, wanted: &str) -> Option<&'static str> {
     let most = wanted.len().div_ceil(4);
-    // No distance is less than the difference of the lengths, and whoever asks may ask for something very long.
+    // The edit distance is at least the difference of the lengths. This skips the work for a very long name from a
+    // client.
     let possible = names.filter(|name| name.len().abs_diff(wanted.len()) <= most);
     let (distance, name) = possible.map(|name| (strsim::levenshtein(name, wanted), name)).min()?;
     (distance <= most).then_some(name)

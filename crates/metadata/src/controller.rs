@@ -1,9 +1,11 @@
-//! The controller: the only place where the cluster's decisions are made.
+//! The controller, which makes all decisions about the cluster's metadata.
 //!
-//! A decision reads an image and returns the records it wants; nothing has happened until they commit. The quorum's
-//! shell decides requests one after another on a scratch image, replaying each decision's records into it before the
-//! next, so nothing here remembers what an image says. What the [`Controller`] does remember is volatile by nature:
-//! when it last heard of each broker. A new controller starts without that memory, and safely so.
+//! A decision reads an image and returns records. It takes effect only when they commit. The `quorum` crate passes
+//! requests in one at a time, and replays each decision's records into a scratch image before the next. The
+//! [`Controller`] therefore keeps no copy of replicated state. It keeps only broker sessions and timers, which a new
+//! controller can safely start without.
+//!
+//! Broker sessions are described in `controller/sessions.rs`, and leader election in `controller/partition_update.rs`.
 
 mod brokers;
 mod client_metrics;
@@ -47,7 +49,7 @@ pub use requests::{
 pub use topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 pub use voters::{QuorumMember, VoterChange};
 
-/// What the controller wants. Nothing has happened until `records` commit.
+/// The result of a request. It takes effect only when `records` commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision<T> {
     pub records: Vec<MetadataRecord>,
@@ -59,13 +61,13 @@ pub struct Decision<T> {
 pub struct ControllerConfig {
     /// This process, if it is a broker too. Its earlier incarnations are known to be dead.
     pub local_node: Option<(BrokerId, IncarnationId)>,
-    /// `broker.session.timeout.ms`: a broker that is not heard of for so long is fenced.
+    /// `broker.session.timeout.ms`: a broker that sends no heartbeat for this long is fenced.
     pub session_timeout_ms: i64,
     /// `num.partitions`, for topics created without a count.
     pub default_partition_count: i32,
     /// `default.replication.factor`, for topics created without one.
     pub default_replication_factor: i16,
-    /// `min.insync.replicas` that a new cluster begins with. Later it is a dynamic config of the cluster.
+    /// The `min.insync.replicas` of a new cluster. After formation it is a dynamic config of the cluster.
     pub min_insync_replicas: i32,
     /// `unclean.leader.election.enable` of topics that do not set it, unless a cluster-wide dynamic config does.
     pub unclean_leader_election_enable: bool,
@@ -96,17 +98,17 @@ impl Default for ControllerConfig {
     }
 }
 
-/// The active controller. Holds broker sessions, which are volatile, and its settings; nothing that is replicated.
-/// Times are monotonic milliseconds.
+/// The active controller. It holds its settings and the volatile broker sessions, and no replicated state. Times are
+/// monotonic milliseconds.
 #[derive(Debug)]
 pub struct Controller {
     config: ControllerConfig,
     sessions: Sessions,
     quorum: BTreeMap<BrokerId, QuorumMember>,
-    last_awake_ms: Option<i64>,
+    last_running_ms: Option<i64>,
     next_balancing_ms: Option<i64>,
     next_growth_ms: Option<i64>,
-    next_wait_ms: Option<i64>,
+    next_retry_ms: Option<i64>,
     metric_names: MetricNames,
 }
 
@@ -117,22 +119,22 @@ impl Controller {
             config,
             sessions: Sessions::default(),
             quorum: BTreeMap::new(),
-            last_awake_ms: None,
+            last_running_ms: None,
             next_balancing_ms: None,
             next_growth_ms: None,
-            next_wait_ms: None,
+            next_retry_ms: None,
             metric_names: MetricNames::default(),
         }
     }
 
-    /// A new term begins: every unfenced broker gets a fresh session. Returns those to probe at once.
+    /// Starts a term. Every unfenced broker gets a new session. Returns these brokers, which the caller should probe.
     pub fn on_elected(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<BrokerId> {
         self.sessions.clear(now_ms);
-        self.last_awake_ms = Some(now_ms);
+        self.last_running_ms = Some(now_ms);
         self.next_balancing_ms = None;
         self.next_growth_ms = None;
-        // By then it has heard which logs do not work.
-        self.next_wait_ms = Some(now_ms.saturating_add(election::WAIT_INTERVAL_MS));
+        // By then, heartbeats have reported which logs are offline.
+        self.next_retry_ms = Some(now_ms.saturating_add(election::RETRY_INTERVAL_MS));
         let mut unfenced = vec![];
         for broker in image.brokers.values().filter(|broker| !broker.fenced) {
             self.sessions.begin(broker.broker_id, broker.broker_epoch, image.offset, now_ms);
@@ -141,9 +143,10 @@ impl Controller {
         unfenced
     }
 
-    /// The controller before this one was silent for so long when this one took over, which is why there was an
-    /// election. That counts, or those whose leader it was would wait for an election and a whole session. At least a
-    /// quarter of a session is left: if it is alive, it has to find the new controller first, and beats as soon as it has.
+    /// Shortens the session of the previous controller's broker by the time that it was already silent at the election.
+    ///
+    /// Otherwise the partitions that it led would wait for a Raft election plus a full session. At least a quarter of a
+    /// session remains, so that a live broker has time to find the new controller and send a heartbeat.
     pub fn on_predecessor_silent(&mut self, predecessor: BrokerId, silent_ms: i64) {
         let longest_ms = self.config.session_timeout_ms - self.config.session_timeout_ms / 4;
         self.sessions.shorten(predecessor, silent_ms.clamp(0, longest_ms));
@@ -202,37 +205,41 @@ impl Controller {
         }
     }
 
-    /// What is due without a request: an expired session, else replicas that were waited for long enough, else topics that can grow, else the balancing of leaders. Called every 100 ms or so;
-    /// fences one broker at most, so that a decision stays small.
+    /// Runs the periodic work. Call it about every 100 ms.
+    ///
+    /// To keep a decision small, it performs only the first of these that yields records: fence one broker whose
+    /// session has expired, retry pending elections, grow a topic, balance leaders.
     pub fn tick(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
-        self.on_awake(now_ms);
+        self.compensate_for_pause(now_ms);
         self.sessions.set_now(now_ms);
         for broker in image.brokers.values().filter(|broker| !broker.fenced) {
             if self.is_expired(image, broker, now_ms) {
                 return self.fence(image, broker.broker_id);
             }
         }
-        let mut records = self.wait_no_longer(image, now_ms);
+        let mut records = self.retry_pending_changes(image, now_ms);
         if records.is_empty() {
             records = self.grow_topics(image, now_ms);
         }
         if records.is_empty() { self.balance_leaders(image, now_ms) } else { records }
     }
 
-    /// This process runs. Called every 100 ms or so, also between ticks that are far apart because an entry takes long to commit.
-    /// If the process itself stood still (suspended, starved), heartbeats wait in its queues and prove nothing by their absence.
-    pub fn on_awake(&mut self, now_ms: i64) {
-        let away_ms = self.last_awake_ms.map_or(0, |last_ms| now_ms.saturating_sub(last_ms));
-        if away_ms > self.config.session_timeout_ms / 2 {
-            self.sessions.extend(away_ms, now_ms);
+    /// Extends all sessions if this process was paused (suspended or starved) since the last call. Heartbeats wait in
+    /// its queues during a pause, so their absence proves nothing.
+    ///
+    /// Call it about every 100 ms, also while a slow commit delays [`Self::tick`].
+    pub fn compensate_for_pause(&mut self, now_ms: i64) {
+        let paused_ms = self.last_running_ms.map_or(0, |last_ms| now_ms.saturating_sub(last_ms));
+        if paused_ms > self.config.session_timeout_ms / 2 {
+            self.sessions.extend(paused_ms, now_ms);
         }
-        self.last_awake_ms = Some(now_ms);
+        self.last_running_ms = Some(now_ms);
     }
 
-    /// A heartbeat has come that is decided later. Its broker is not silent.
-    pub fn on_heartbeat_waiting(&mut self, heartbeat: &Heartbeat, now_ms: i64) {
+    /// Renews a session for a heartbeat that has arrived but will be decided later.
+    pub fn on_heartbeat_queued(&mut self, heartbeat: &Heartbeat, now_ms: i64) {
         if let Some(session) = self.sessions.get_mut(heartbeat.broker_id, heartbeat.broker_epoch) {
-            session.hear(heartbeat, now_ms);
+            session.renew(heartbeat, now_ms);
         }
     }
 }
@@ -264,7 +271,7 @@ mod tests {
     fn heartbeat(image: &ClusterImage, id: i32) -> Heartbeat {
         Heartbeat {
             broker_id: BrokerId(id),
-            broker_epoch: image.broker(BrokerId(id)).expect("it is registered").broker_epoch,
+            broker_epoch: image.broker(BrokerId(id)).expect("the broker is registered").broker_epoch,
             applied: vltava_types::MetadataOffset(1),
             want_fence: false,
             want_shutdown: false,
@@ -275,8 +282,7 @@ mod tests {
         }
     }
 
-    /// Brokers 0 and 1, which are the ids that random requests are most likely to name, and a topic of the zero id's
-    /// neighbour.
+    /// Brokers 0 and 1, the ids that random requests are most likely to name, and one topic with a similarly likely id.
     fn small_cluster(controller: &mut Controller) -> ClusterImage {
         let mut image = ClusterImage::default();
         image.replay_all(&controller.form_cluster(&image, "cluster"));
@@ -313,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_predecessors_silence_counts_until_a_quarter_of_a_session_is_left() {
+    fn previous_controllers_silence_shortens_its_session_to_at_least_a_quarter() {
         let fenced_at = |silent_ms| {
             let mut controller = Controller::new(ControllerConfig::default());
             let image = small_cluster(&mut controller);
@@ -324,18 +330,18 @@ mod tests {
         assert_eq!([0, 700, 60_000].map(fenced_at), [Some(2000), Some(1300), Some(500)]);
     }
 
-    /// Each entry takes a second and a half to commit. Broker 0 is heard of meanwhile.
+    /// Each entry takes 1.5 seconds to commit. Broker 0 keeps sending heartbeats.
     #[test]
-    fn whoever_is_silent_while_entries_take_long_is_fenced_and_nobody_else() {
+    fn slow_commits_fence_only_silent_brokers() {
         let mut controller = Controller::new(ControllerConfig::default());
         let image = small_cluster(&mut controller);
         controller.on_elected(&image, 0);
         let heartbeat = heartbeat(&image, 0);
         let mut decided = vec![];
         for now_ms in (100..=3000).step_by(100) {
-            controller.on_awake(now_ms);
+            controller.compensate_for_pause(now_ms);
             if now_ms % 1500 == 0 {
-                controller.on_heartbeat_waiting(&heartbeat, now_ms);
+                controller.on_heartbeat_queued(&heartbeat, now_ms);
                 decided.extend(controller.tick(&image, now_ms));
             }
         }
@@ -347,7 +353,7 @@ mod tests {
     }
 
     proptest! {
-        /// Requests come from other nodes: whatever they say, there is an answer, and its records can be replayed.
+        /// Requests come from other nodes. Each gets a response, and its records can be replayed.
         #[test]
         fn any_request_is_answered(
             requests in prop::collection::vec(prop::collection::vec(0..3u8, 0..200), 1..10),

@@ -1,4 +1,4 @@
-//! The cluster as of one metadata offset. Immutable once published; holders keep theirs while newer ones appear.
+//! The cluster's metadata at one offset. A published image is immutable, and stays valid when newer ones appear.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::quotas::ClientQuotas;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::scram::ScramCredentials;
 
-/// Everything the quorum has agreed on. Clones share their parts, and a change copies only the path to what it changes.
+/// All committed metadata. Clones share their parts, and a change copies only the path to the changed value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterImage {
     /// The last entry replayed. Set by the quorum, not by [`ClusterImage::replay`].
@@ -29,12 +29,13 @@ pub struct ClusterImage {
     pub configs: Arc<ImageMap<ConfigResource, Arc<ConfigImage>>>,
     pub features: Arc<BTreeMap<String, i16>>,
     pub next_producer_id: ProducerId,
-    /// The largest broker epoch ever given out, also to brokers since unregistered.
+    /// The highest broker epoch ever assigned, including those of unregistered brokers.
     pub last_broker_epoch: BrokerEpoch,
     pub acls: Arc<AclSet>,
     pub scram_credentials: Arc<ScramCredentials>,
     pub client_quotas: Arc<ClientQuotas>,
-    /// The nodes that should vote. Empty until the first change of voters: `controller.quorum.voters` names them then.
+    /// The nodes that should vote. Empty until voters are first recorded; `controller.quorum.voters` applies until
+    /// then.
     pub voters: Arc<BTreeSet<BrokerId>>,
 }
 
@@ -52,7 +53,7 @@ pub struct TopicImage {
     pub partitions: Vec<Arc<PartitionImage>>,
 }
 
-/// A partition as the controller last decided it. Field meanings are those of [`crate::PartitionRecord`].
+/// A partition's state. [`crate::PartitionRecord`] documents the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
     pub replicas: Vec<BrokerId>,
@@ -69,10 +70,11 @@ pub struct PartitionImage {
 }
 
 impl ClusterImage {
-    /// Applies one committed record. The only code that changes an image.
+    /// Applies one committed record. No other code changes an image.
     ///
-    /// A record that does not fit the image (a change of an unknown topic, say) was never decided on it: the metadata
-    /// log and this node disagree, and a crash is better than two nodes that go on with different metadata.
+    /// # Panics
+    /// If the record does not fit the image, such as a change of an unknown topic. The metadata log and this node then
+    /// disagree, and a crash is better than two nodes with different metadata.
     pub fn replay(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::ClusterId { cluster_id } => self.cluster_id.clone_from(cluster_id),
@@ -134,7 +136,7 @@ impl ClusterImage {
         }
     }
 
-    /// Records that, replayed over a default image, give this one but for `offset` and `term`: a snapshot's content.
+    /// The content of a snapshot: records that rebuild this image from a default one, except for `offset` and `term`.
     #[must_use]
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = vec![];
@@ -194,19 +196,19 @@ impl ClusterImage {
         self.topic_ids.get(name).and_then(|id| self.topics.get(id))
     }
 
-    /// The topic of this identity.
+    /// The topic with this id.
     #[must_use]
     pub fn topic(&self, topic_id: TopicId) -> Option<&Arc<TopicImage>> {
         self.topics.get(&topic_id)
     }
 
-    /// The identity of the topic of this name.
+    /// The id of the topic with this name.
     #[must_use]
     pub fn topic_id(&self, name: &str) -> Option<TopicId> {
         self.topic_ids.get(name).copied()
     }
 
-    /// The name of the topic of this identity.
+    /// The name of the topic with this id.
     #[must_use]
     pub fn topic_name(&self, topic_id: TopicId) -> Option<&str> {
         self.topics.get(&topic_id).map(|topic| topic.name.as_str())
@@ -250,7 +252,7 @@ impl ClusterImage {
         self.brokers.get(&broker_id)
     }
 
-    /// The unfenced brokers, which clients are told of. Controller-only nodes are not among them.
+    /// The unfenced brokers, which Metadata responses list. Excludes controller-only nodes.
     pub fn live_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.brokers.values().filter(|broker| broker.is_broker && !broker.fenced)
     }
@@ -273,13 +275,13 @@ impl ClusterImage {
         self.is_live(broker_id) && !self.brokers[&broker_id].in_controlled_shutdown
     }
 
-    /// Where a live broker answers clients on the listener of this name.
+    /// A live broker's client endpoint on this listener.
     #[must_use]
     pub fn endpoint(&self, broker_id: BrokerId, listener_name: &str) -> Option<&Endpoint> {
         self.brokers.get(&broker_id).filter(|broker| !broker.fenced)?.listeners.get(listener_name)
     }
 
-    /// The leader of a partition and where it answers clients on the listener of this name.
+    /// A partition's leader and its client endpoint on this listener.
     #[must_use]
     pub fn leader_endpoint(&self, partition: TopicPartition, listener_name: &str) -> Option<(BrokerId, &Endpoint)> {
         let leader = self.partition(partition.topic_id, partition.partition)?.leader?;
@@ -350,7 +352,7 @@ impl TopicImage {
 }
 
 impl PartitionImage {
-    /// The partition as a record creates it.
+    /// The partition that the record creates.
     #[must_use]
     pub fn from_record(record: &PartitionRecord) -> Self {
         Self {
@@ -368,7 +370,7 @@ impl PartitionImage {
         }
     }
 
-    /// The record that creates the partition as it is.
+    /// The record that creates the partition in its current state.
     #[must_use]
     pub fn to_record(&self, topic_id: TopicId, partition: PartitionIndex) -> PartitionRecord {
         PartitionRecord {
@@ -388,22 +390,23 @@ impl PartitionImage {
         }
     }
 
-    /// The first replica, whom clients expect to lead.
+    /// The first replica.
     #[must_use]
     pub fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }
 
-    /// Whether the controller counts on what this broker holds: it leads or may yet be elected.
+    /// Whether the broker is the leader, or is in the ISR, the ELR or the last known ELR. The controller then relies on
+    /// its log, and may elect it.
     #[must_use]
-    pub fn counts_on(&self, broker_id: BrokerId) -> bool {
+    pub fn is_leader_candidate(&self, broker_id: BrokerId) -> bool {
         self.isr.contains(&broker_id)
             || self.eligible_leader_replicas.contains(&broker_id)
             || self.last_known_eligible_replicas.contains(&broker_id)
             || self.leader == Some(broker_id)
     }
 
-    /// Whether all replicas tell how far their logs reach: the next leader may be elected by that.
+    /// Whether the replicas should report their log ends, because the next election may depend on them.
     #[must_use]
     pub const fn awaits_log_ends(&self) -> bool {
         self.leader.is_none()
@@ -415,30 +418,32 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// The replicas that are there when the reassignment under way, if any, is complete.
-    pub fn staying_replicas(&self) -> impl Iterator<Item = BrokerId> + '_ {
+    /// The replicas that remain once any reassignment in progress completes.
+    pub fn target_replicas(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.replicas.iter().copied().filter(|replica| !self.removing_replicas.contains(replica))
     }
 
-    /// Whether enough of those that stay are in sync for a reassignment to end: all of them, or one if it was cancelled. A
-    /// cancelled one takes away all that it was adding.
+    /// Whether enough target replicas are in sync to complete a reassignment: all of them, or one after a cancellation.
+    /// In a cancelled reassignment, every adding replica is also a removing one.
     #[must_use]
-    pub fn may_end_reassignment(&self) -> bool {
+    pub fn can_complete_reassignment(&self) -> bool {
         let is_in_sync = |replica: BrokerId| self.isr.contains(&replica);
         let is_unwanted = |replica: &BrokerId| self.removing_replicas.contains(replica);
         let is_cancelled = !self.adding_replicas.is_empty() && self.adding_replicas.iter().all(is_unwanted);
-        let mut staying = self.staying_replicas();
+        let mut staying = self.target_replicas();
         if is_cancelled { staying.any(is_in_sync) } else { staying.all(is_in_sync) }
     }
 
-    /// The replicas that a reassignment takes away, and that it waits for no longer.
+    /// The removing replicas once the reassignment no longer needs them. Empty until then.
     #[must_use]
-    pub fn leaving_replicas(&self) -> &[BrokerId] {
-        if self.may_end_reassignment() { &self.removing_replicas } else { &[] }
+    pub fn removable_replicas(&self) -> &[BrokerId] {
+        if self.can_complete_reassignment() { &self.removing_replicas } else { &[] }
     }
 
-    /// How many replicas there are without those that are being added and were not in sync yet. `min.insync.replicas` asks for no
-    /// more: a partition could not be written to until its copy is complete, and never if that cannot be made.
+    /// The number of replicas, not counting adding replicas outside the ISR.
+    ///
+    /// `min.insync.replicas` is capped at this number. Otherwise a partition would reject writes until its new replicas
+    /// have caught up, and forever if they cannot.
     #[must_use]
     pub fn filled_replicas(&self) -> usize {
         let is_filled = |replica: &&BrokerId| self.isr.contains(replica) || !self.adding_replicas.contains(replica);

@@ -1,10 +1,11 @@
-//! Cluster metadata: what the quorum agrees on, and what the controller decides.
+//! Cluster metadata and the controller's decisions about it.
 //!
-//! [`MetadataRecord`]s are the only thing the quorum replicates. Replaying them in order over a [`ClusterImage`] gives
-//! the next image; nothing else changes one. [`controller`] holds the controller's decisions as pure functions from an
-//! image and a request to records and a response. This crate never awaits, reads a clock or draws a random number.
+//! The quorum replicates only [`MetadataRecord`]s. Replaying them in order on a [`ClusterImage`] gives the next image,
+//! and nothing else changes one. [`controller`] holds the decisions, as pure functions from an image and a request to
+//! records and a response. This crate never awaits, reads a clock or draws a random number.
 
 pub mod codec;
+mod compat;
 pub mod configs;
 pub mod controller;
 pub mod features;

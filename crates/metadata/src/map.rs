@@ -1,4 +1,4 @@
-//! The ordered map of which the large parts of an image are made.
+//! The persistent ordered map that holds the large parts of an image.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -112,8 +112,8 @@ impl<K: Ord, V> ImageMap<K, V> {
         MapRange(self.entries.range(range))
     }
 
-    /// What was added, changed or removed since `before`, ordered by key. The cost follows the number of changes if one
-    /// map descends from the other, and else their size.
+    /// The entries added, changed or removed since `before`, ordered by key. The cost is proportional to the number of
+    /// changes if one map descends from the other, and otherwise to their size.
     pub fn changes_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = MapChange<'a, K, V>>
     where
         V: PartialEq,

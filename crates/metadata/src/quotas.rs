@@ -15,7 +15,7 @@ pub struct ClientQuotas {
 /// The quotas of one entity.
 pub type QuotaValues = BTreeMap<QuotaKey, QuotaValue>;
 
-/// Whom a quota applies to. At least one of the two parts is not absent.
+/// The clients that a quota applies to. At least one of the two parts is present.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity {
     pub user: EntityName,

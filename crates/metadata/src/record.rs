@@ -13,7 +13,7 @@ use crate::scram::{ScramCredential, ScramMechanism};
 /// One change to the cluster's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataRecord {
-    /// The first record of a cluster's life.
+    /// The first record of a cluster.
     ClusterId { cluster_id: String },
     /// A broker (or controller-only node) registered; replaces any earlier registration of the id. It starts fenced.
     RegisterBroker(BrokerRegistration),
@@ -24,10 +24,10 @@ pub enum MetadataRecord {
         fenced: bool,
         in_controlled_shutdown: bool,
     },
-    /// The broker is gone for good (UnregisterBroker).
+    /// A broker was unregistered (UnregisterBroker).
     UnregisterBroker { broker_id: BrokerId, broker_epoch: BrokerEpoch },
-    /// Broker epochs up to `last` are given out. Written in snapshots, where an unregistered broker leaves no other
-    /// trace.
+    /// Broker epochs up to `last` have been assigned. Only snapshots have this record, because an unregistered broker
+    /// leaves no other trace in them.
     BrokerEpochs { last: BrokerEpoch },
     /// A topic was created; its partitions follow.
     Topic { topic_id: TopicId, name: String },
@@ -39,7 +39,7 @@ pub enum MetadataRecord {
     PartitionChange(PartitionChange),
     /// A dynamic config was set, or deleted if `value` is `None`.
     Config { resource: ConfigResource, name: String, value: Option<String> },
-    /// Producer ids below `next` are given out.
+    /// Producer ids below `next` have been allocated.
     ProducerIds { broker_id: BrokerId, broker_epoch: BrokerEpoch, next: ProducerId },
     /// A finalized feature level (KIP-584), or its removal at level 0.
     FeatureLevel { name: String, level: i16 },
@@ -67,7 +67,7 @@ pub struct BrokerRegistration {
     pub incarnation_id: IncarnationId,
     /// The client listeners as advertised, by listener name.
     pub listeners: BTreeMap<String, Endpoint>,
-    /// Where this node's gRPC services answer other nodes.
+    /// The endpoint of this node's gRPC services for other nodes.
     pub peer: Endpoint,
     pub rack: Option<String>,
     pub log_dirs: Vec<DirectoryId>,
@@ -94,18 +94,19 @@ pub struct PartitionRecord {
     /// In order of preference. During a reassignment: the target replicas first, then those being removed.
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
-    /// Out of the ISR but known to hold everything below the high watermark (KIP-966).
+    /// The ELR (KIP-966): replicas outside the ISR that hold every record below the high watermark.
     pub eligible_leader_replicas: Vec<BrokerId>,
-    /// Held everything below the high watermark when they were last trusted, and had an unclean shutdown since (KIP-966's
-    /// LastKnownElr). Disjoint from the ISR and the ELR.
+    /// The last known ELR (KIP-966): former ISR or ELR members that had an unclean shutdown, and may have lost the tail
+    /// of their logs. Disjoint from the ISR and the ELR.
     pub last_known_eligible_replicas: Vec<BrokerId>,
-    /// The last leader, while there is none: the likeliest to have the most if all others are lost (KIP-966).
+    /// The last leader, while the partition has none. Without other evidence, it most likely has the longest log
+    /// (KIP-966).
     pub last_known_leader: Option<BrokerId>,
-    /// Those that were not there before the reassignment under way; also those of them that are being removed again.
+    /// The replicas that the reassignment in progress has added, including those that it is removing again.
     pub adding_replicas: Vec<BrokerId>,
     pub removing_replicas: Vec<BrokerId>,
     pub leader: Option<BrokerId>,
-    /// The leader was elected uncleanly and must not be trusted to hold committed records (trap 32).
+    /// The leader was elected uncleanly, and may lack committed records.
     pub leader_recovering: bool,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
@@ -125,11 +126,11 @@ pub struct PartitionChange {
     pub removing_replicas: Option<Vec<BrokerId>>,
     pub leader: Option<Option<BrokerId>>,
     pub leader_recovering: Option<bool>,
-    /// Whether replay raises the leader epoch by one. True for every change of leader, and where replicas leave.
+    /// Whether replay raises the leader epoch by one. True if the leader changes or a replica is removed.
     pub bump_leader_epoch: bool,
 }
 
-/// What a dynamic config belongs to.
+/// The resource that a dynamic config belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResource {
     Topic(TopicId),

@@ -7,7 +7,7 @@ use expect_test::expect_file;
 use vltava_metadata::configs::{self, ConfigDef, ConfigType, DynamicScope, Valid};
 
 #[test]
-fn the_configuration_reference_is_what_the_code_knows() {
+fn the_configuration_reference_matches_the_config_tables() {
     expect_file!["../../../docs/configuration.md"].assert_eq(&reference());
 }
 
@@ -53,7 +53,7 @@ fn section(page: &mut String, title: &str, table: &[ConfigDef], changed: impl Fn
     }
 }
 
-/// A broker config that is what topics begin with says so, unless it has more to say.
+/// The config's documentation. An undocumented broker config refers to the topic config whose default it is.
 fn meaning(config: &ConfigDef) -> String {
     let is_default_of =
         |topic: &&ConfigDef| topic.synonyms.iter().any(|synonym| synonym.name == config.name) && *topic != config;
@@ -93,13 +93,13 @@ fn values(valid: &Valid) -> String {
 }
 
 #[test]
-fn every_honoured_config_says_what_it_means() {
+fn every_honoured_config_is_documented() {
     let tables = [configs::broker_configs(), configs::topic_configs(), configs::group_configs()];
-    let silent: Vec<&str> = tables
+    let undocumented: Vec<&str> = tables
         .into_iter()
         .flatten()
         .filter(|config| config.is_honoured && !config.is_internal && meaning(config).is_empty())
         .map(|config| config.name)
         .collect();
-    assert!(silent.is_empty(), "{silent:?} say nothing");
+    assert!(undocumented.is_empty(), "{undocumented:?} have no documentation");
 }

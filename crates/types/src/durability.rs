@@ -5,15 +5,15 @@ use crate::{Offset, mutation};
 /// When a replica acknowledges a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// After a flush: a committed record survives the loss of power of every broker at once.
+    /// After a flush. A committed record survives a simultaneous power loss of all brokers.
     #[default]
     Flush,
-    /// After the write to the page cache, as in Kafka: replication is the protection.
+    /// After the write to the page cache, as in Kafka. Only replication protects the record.
     PageCache,
 }
 
 impl Durability {
-    /// The offset up to which a replica with these offsets holds records in the sense of this mode.
+    /// The offset up to which a replica may acknowledge records in this mode.
     #[must_use]
     pub fn acknowledged(self, log_end_offset: Offset, durable_offset: Offset) -> Offset {
         match self {

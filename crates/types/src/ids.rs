@@ -1,4 +1,4 @@
-//! 128-bit identities, printed as Kafka prints them: URL-safe base64 without padding, 22 characters.
+//! 128-bit ids, printed as Kafka prints them: URL-safe base64 without padding, 22 characters.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::PartitionIndex;
 
-/// A 128-bit identity in network byte order.
+/// A 128-bit id in network byte order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
@@ -24,7 +24,7 @@ impl Uuid {
     /// All zero bits: "none" on the wire.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// A version 4 identity from 16 random bytes.
+    /// A version 4 UUID from 16 random bytes.
     #[must_use]
     pub const fn from_random(mut bytes: [u8; 16]) -> Self {
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
@@ -63,7 +63,7 @@ impl FromStr for Uuid {
     }
 }
 
-/// Declares an identity of one kind of thing.
+/// Declares a distinct id type.
 macro_rules! identity {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -74,7 +74,7 @@ macro_rules! identity {
             /// "None" on the wire.
             pub const ZERO: Self = Self(Uuid::ZERO);
 
-            /// A fresh identity from 16 random bytes.
+            /// A new id from 16 random bytes.
             #[must_use]
             pub const fn from_random(bytes: [u8; 16]) -> Self {
                 Self(Uuid::from_random(bytes))
@@ -96,12 +96,12 @@ macro_rules! identity {
 }
 
 identity! {
-    /// A topic's identity, which a recreated topic of the same name does not share (KIP-516).
+    /// A topic's id. A recreated topic of the same name gets a new one (KIP-516).
     TopicId
 }
 
 identity! {
-    /// A log or metadata directory's identity, lost when the directory is wiped (KIP-853, KIP-858).
+    /// A log or metadata directory's id. It is lost when the directory is wiped (KIP-853, KIP-858).
     DirectoryId
 }
 
@@ -110,7 +110,7 @@ identity! {
     IncarnationId
 }
 
-/// A partition, by the identity of its topic.
+/// A partition, identified by topic id and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     pub topic_id: TopicId,

@@ -1,6 +1,6 @@
-//! The names everything else is written in: offsets, epochs, ids and error codes, each a type of its own.
+//! The basic types of all other crates: offsets, epochs, ids and error codes, each a distinct type.
 //!
-//! This crate has no logic beyond construction, comparison and printing, and depends on nothing of ours.
+//! This crate has no logic beyond construction, comparison and printing, and depends on no other Vltava crate.
 
 mod durability;
 mod error_code;

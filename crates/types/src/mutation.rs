@@ -1,9 +1,10 @@
-//! Rules that the simulator switches off in its runs with `--without`, to see that it notices: one, or one together with
-//! another that covers for it.
+//! Switches for mutation testing. The simulator's `--without` flag disables a safety rule, to prove that its checks
+//! detect the violation. Where a second rule would mask the first, it disables both.
 //!
-//! Outside of a simulator's build every rule is in force and asking costs nothing: the answer is a constant.
+//! In all other builds every rule is enabled, and [`is_off`] is a constant that costs nothing.
 
-/// Whether this rule is switched off. Rules of `replication-traps.md` are called by their number.
+/// Whether this rule is disabled. `rule` is a value of the simulator's `--without` flag; `crates/sim/src/main.rs`
+/// describes each.
 #[cfg(not(vltava_sim))]
 #[inline(always)]
 #[must_use]
@@ -26,7 +27,7 @@ mod simulated {
         OFF.get().is_some_and(|off| off.iter().any(|off| off == rule))
     }
 
-    /// Switches rules off, joined with `+`, for the rest of the process, which has no other ones switched off.
+    /// Disables these rules, joined with `+`, for the rest of the process. May be called only once.
     pub fn switch_off(rules: &str) {
         let rules = rules.split('+').map(ToOwned::to_owned).collect();
         OFF.set(rules).expect("rules are switched off once");

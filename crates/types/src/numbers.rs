@@ -1,4 +1,4 @@
-//! Numbers of Kafka's and Raft's that must never be mixed up.
+//! Kafka's and Raft's numbers, as distinct types so that they cannot be mixed up.
 
 use std::fmt;
 
@@ -51,7 +51,7 @@ number! {
 }
 
 number! {
-    /// Given out by the controller at each registration of a broker, strictly increasing (KIP-841, KIP-903).
+    /// Assigned by the controller at each registration of a broker, strictly increasing (KIP-841, KIP-903).
     BrokerEpoch(i64)
 }
 
@@ -114,12 +114,12 @@ impl ProducerId {
 }
 
 impl ProducerEpoch {
-    /// Goes with [`ProducerId::NONE`].
+    /// The epoch of a batch with [`ProducerId::NONE`].
     pub const NONE: Self = Self(-1);
 }
 
 impl Sequence {
-    /// Goes with [`ProducerId::NONE`].
+    /// The sequence of a batch with [`ProducerId::NONE`].
     pub const NONE: Self = Self(-1);
 
     /// The sequence `count` records further on, wrapping from `i32::MAX` to 0 (KIP-98).

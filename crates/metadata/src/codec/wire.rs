@@ -1,4 +1,4 @@
-//! How single values are laid out, and the macros that spell out structs, enums and frames field by field.
+//! The encoding of single values, and the macros that encode structs, enums and frames field by field.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) trait Wire: Sized {
 
     fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError>;
 
-    /// Some value, for tests.
+    /// An arbitrary value, for tests.
     #[cfg(test)]
     fn sample(entropy: &mut Entropy<'_>) -> Self;
 }
@@ -24,7 +24,7 @@ pub(super) trait Wire: Sized {
 /// The bytes not yet read.
 pub(super) struct Reader<'a> {
     bytes: &'a [u8],
-    /// Of the frame that the bytes are the body of. What is not in a frame has no versions.
+    /// The version of the enclosing frame, or `u8::MAX` outside a frame.
     version: u8,
     /// Whether a frame of a newer version is an error. Otherwise its extra fields are skipped.
     pub(super) is_strict: bool,
@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         Ok(self.take(N)?.try_into().expect("as many bytes were taken"))
     }
 
-    /// The length of a text or list. Every element takes a byte at least, which bounds what is allocated for it.
+    /// Reads the length of a string or list. Each element takes at least one byte, which bounds the allocation.
     fn length(&mut self) -> Result<usize, DecodeError> {
         let length = usize::try_from(u32::read(self)?).map_err(|_| DecodeError::Truncated)?;
         if length <= self.bytes.len() { Ok(length) } else { Err(DecodeError::Truncated) }
@@ -256,7 +256,7 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        // Grows as elements prove to be there: an element can be larger in memory than on the wire.
+        // The vector grows as elements are decoded, because an element can be larger in memory than on the wire.
         let length = input.length()?;
         (0..length).map(|_| T::read(input)).collect()
     }
@@ -320,8 +320,8 @@ impl<A: Wire, B: Wire, C: Wire> Wire for (A, B, C) {
     }
 }
 
-/// A struct: its fields in order, all of them, without a frame. Fields since a version are not in frames of lower ones, and
-/// are then what is given here. The struct has to be the last in its frame.
+/// Encodes a struct as all its fields in order, without a frame. A `since` field is absent from frames of a lower
+/// version, and then takes the given default. Such a struct must be the last value in its frame.
 macro_rules! wire_struct {
     (
         $name:ident { $($field:ident),* $(,)? }
@@ -429,7 +429,7 @@ macro_rules! wire_frames {
     };
 }
 
-/// The variable that holds a variant's field: that of the field's name, unless the field is a tuple's.
+/// The variable that holds a variant's field: the field's name, or the given binding for a tuple field.
 macro_rules! binding {
     ($field:ident) => {
         $field

@@ -26,7 +26,7 @@ pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
 /// Dynamic in Kafka, but read only at start-up here.
 const NEED_RESTART: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.recovery.threads.per.data.dir"];
 
-/// Dynamic in Kafka and not implemented here. Unlike with tuning, whoever sets one of these relies on its effect.
+/// Dynamic in Kafka and not implemented here. These are not tuning: an operator who sets one relies on its effect.
 const NOT_TUNING: [&str; 5] = [
     "cordoned.log.dirs",
     "max.connection.creation.rate",
@@ -61,84 +61,84 @@ impl ConfigDef {
 const GENERAL: &[ConfigDef] = &[
     unset_list("advertised.listeners", High)
         .honoured()
-        .says("The addresses given to clients. Defaults to listeners."),
+        .doc("The addresses given to clients. Defaults to listeners."),
     int("alter.log.dirs.replication.quota.window.num", "11", Low),
     int("alter.log.dirs.replication.quota.window.size.seconds", "1", Low),
     boolean("auto.create.topics.enable", "true", High)
         .honoured()
-        .says("Whether asking for an unknown topic creates it."),
+        .doc("Whether asking for an unknown topic creates it."),
     boolean("auto.leader.rebalance.enable", "true", High)
         .honoured()
-        .says("Whether leadership returns to preferred replicas by itself."),
+        .doc("Whether leadership returns to preferred replicas by itself."),
     int("background.threads", "10", High).at_least(1).cluster_wide(),
     int("broker.heartbeat.interval.ms", "500", Medium)
         .honoured()
-        .says("How often a broker sends a heartbeat to the controller."),
-    int("broker.id", "-1", High).honoured().says("The older name of node.id."),
+        .doc("How often a broker sends a heartbeat to the controller."),
+    int("broker.id", "-1", High).honoured().doc("The older name of node.id."),
     boolean("broker.id.generation.enable", "true", Medium),
     unset_string("broker.rack", Medium)
         .honoured()
-        .says("The broker's rack; replicas of a partition are spread over racks."),
-    int("broker.session.timeout.ms", "2000", Medium).honoured().says("A broker silent for this long is fenced. Use the same value on all nodes."),
+        .doc("The broker's rack; replicas of a partition are spread over racks."),
+    int("broker.session.timeout.ms", "2000", Medium).honoured().doc("A broker silent for this long is fenced. Use the same value on all nodes."),
     unset_class("client.quota.callback.class", Low),
-    unset_string("cluster.id", High).honoured().says("The id of a new cluster."),
+    unset_string("cluster.id", High).honoured().doc("The id of a new cluster."),
     int("compression.gzip.level", "-1", Medium).valid(Valid::BetweenOr(1, 9, -1)).cluster_wide().honoured(),
     int("compression.lz4.level", "9", Medium).between(1, 17).cluster_wide(),
     string("compression.type", "producer", High)
         .one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
         .cluster_wide()
         .honoured()
-        .says("The codec of topics that do not set one."),
+        .doc("The codec of topics that do not set one."),
     int("compression.zstd.level", "3", Medium).between(-131_072, 22).cluster_wide().honoured(),
-    list("config.providers", "", Low).honoured().says("The providers that resolve references in static settings."),
-    int("connection.failed.authentication.delay.ms", "100", Low).honoured().says("The delay before a failed login is reported."),
-    long("connections.max.idle.ms", "600000", Medium).honoured().says("An idle connection is closed after this long."),
+    list("config.providers", "", Low).honoured().doc("The providers that resolve references in static settings."),
+    int("connection.failed.authentication.delay.ms", "100", Low).honoured().doc("The delay before a failed login is reported."),
+    long("connections.max.idle.ms", "600000", Medium).honoured().doc("An idle connection is closed after this long."),
     boolean("controlled.shutdown.enable", "true", Medium)
         .honoured()
-        .says("Whether leadership moves away before the broker stops."),
-    unset_list("controller.listener.names", High).honoured().says("The listeners for other nodes of the cluster."),
+        .doc("Whether leadership moves away before the broker stops."),
+    unset_list("controller.listener.names", High).honoured().doc("The listeners for other nodes of the cluster."),
     long("controller.performance.always.log.threshold.ms", "2000", Medium).internal(),
     long("controller.performance.sample.period.ms", "60000", Medium).internal(),
     int("controller.quorum.append.linger.ms", "25", Medium),
     boolean("controller.quorum.auto.join.enable", "false", Low),
-    list("controller.quorum.bootstrap.servers", "", High).honoured().says("Where the quorum can be found."),
+    list("controller.quorum.bootstrap.servers", "", High).honoured().doc("Where the quorum can be found."),
     int("controller.quorum.election.backoff.max.ms", "1000", High),
     int("controller.quorum.election.timeout.ms", "500", High)
         .at_least(0)
         .honoured()
-        .says("Without a leader for this long, a voter stands for election."),
+        .doc("Without a leader for this long, a voter starts an election."),
     int("controller.quorum.fetch.max.bytes", "1048576", Low),
     int("controller.quorum.fetch.snapshot.max.bytes", "1048576", Low),
     int("controller.quorum.fetch.timeout.ms", "2000", High),
     int("controller.quorum.request.timeout.ms", "2000", Medium),
     int("controller.quorum.retry.backoff.ms", "20", Low),
-    list("controller.quorum.voters", "", High).honoured().says("The voters of the metadata quorum, as id@host:port."),
+    list("controller.quorum.voters", "", High).honoured().doc("The voters of the metadata quorum, as id@host:port."),
     int("controller.quota.window.num", "11", Low),
     int("controller.quota.window.size.seconds", "1", Low),
     int("controller.socket.timeout.ms", "30000", Medium),
     list("cordoned.log.dirs", "", Medium).per_broker(),
     int("default.replication.factor", "1", Medium)
         .honoured()
-        .says("The default replication factor of new topics."),
+        .doc("The default replication factor of new topics."),
     int("delete.records.purgatory.purge.interval.requests", "1", Medium),
-    boolean("delete.topic.enable", "true", High).honoured().says("Whether topics can be deleted."),
+    boolean("delete.topic.enable", "true", High).honoured().doc("Whether topics can be deleted."),
     unset_list("early.start.listeners", High),
     boolean("errors.deadletterqueue.auto.create.topics.enable", "false", Medium).cluster_wide(),
     string("errors.deadletterqueue.topic.name.prefix", "dlq.", Medium).cluster_wide(),
-    int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().says("The maximum size of a fetch response."),
+    int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().doc("The maximum size of a fetch response."),
     int("fetch.purgatory.purge.interval.requests", "1000", Medium),
     boolean("follower.fetch.last.tiered.offset.enable", "false", Medium),
     long("follower.replication.throttled.rate", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The bytes per second that each leader may send to this broker's throttled, out-of-sync replicas."),
+        .doc("The bytes per second that each leader may send to this broker's throttled, out-of-sync replicas."),
     int("group.initial.rebalance.delay.ms", "3000", Medium)
         .honoured()
-        .says("How long a new group waits for more members."),
-    int("group.max.session.timeout.ms", "1800000", Medium).honoured().says("The longest session a member may ask for."),
-    int("group.max.size", "2147483647", Medium).at_least(1).honoured().says("The maximum number of members of a group."),
-    int("group.min.session.timeout.ms", "6000", Medium).honoured().says("The shortest session a member may ask for."),
+        .doc("How long a new group waits for more members."),
+    int("group.max.session.timeout.ms", "1800000", Medium).honoured().doc("The longest session a member may ask for."),
+    int("group.max.size", "2147483647", Medium).at_least(1).honoured().doc("The maximum number of members of a group."),
+    int("group.min.session.timeout.ms", "6000", Medium).honoured().doc("The shortest session a member may ask for."),
     int("group.share.assignment.interval.ms", "1000", Medium).cluster_wide(),
     boolean("group.share.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
     list("group.share.assignors", "simple", Medium),
@@ -191,7 +191,7 @@ const GENERAL: &[ConfigDef] = &[
     int("initial.broker.registration.timeout.ms", "60000", Medium),
     unset_string("inter.broker.listener.name", Medium)
         .honoured()
-        .says("The listener that brokers use among themselves."),
+        .doc("The listener that brokers use among themselves."),
     long("internal.metadata.delete.delay.millis", "60000", Low).internal(),
     unset_int("internal.metadata.log.segment.bytes", Low).internal(),
     int("internal.metadata.max.batch.size.in.bytes", "8388608", Low).internal(),
@@ -200,15 +200,15 @@ const GENERAL: &[ConfigDef] = &[
     long("leader.imbalance.check.interval.seconds", "300", High)
         .at_least(1)
         .honoured()
-        .says("How often the controller looks for leaders that are not preferred."),
+        .doc("How often the controller checks for leaders that are not preferred."),
     int("leader.imbalance.per.broker.percentage", "10", High)
         .honoured()
-        .says("The percentage of a broker's preferred partitions that others may lead before a rebalance."),
+        .doc("The percentage of a broker's preferred partitions that others may lead before a rebalance."),
     long("leader.replication.throttled.rate", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The bytes per second that this broker's throttled leaders may send to out-of-sync replicas."),
+        .doc("The bytes per second that this broker's throttled leaders may send to out-of-sync replicas."),
     string(
         "listener.security.protocol.map",
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
@@ -216,91 +216,91 @@ const GENERAL: &[ConfigDef] = &[
     )
     .per_broker()
     .honoured()
-    .says("The protocol of each listener name."),
+    .doc("The protocol of each listener name."),
     list("listeners", "PLAINTEXT://localhost:9092", High)
         .valid(Valid::NotEmpty)
         .per_broker()
         .honoured()
-        .says("Where the broker listens, as name://host:port."),
+        .doc("Where the broker listens, as name://host:port."),
     long("log.cleaner.backoff.ms", "15000", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How long the cleaner pauses when no log is due."),
+        .doc("How long the cleaner pauses when no log is due."),
     long("log.cleaner.dedupe.buffer.size", "134217728", Medium)
         .cluster_wide()
         .honoured()
-        .says("Memory for the keys of the logs being compacted, shared by the cleaner threads."),
+        .doc("Memory for the keys of the logs being compacted, shared by the cleaner threads."),
     long("log.cleaner.delete.retention.ms", "86400000", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The minimum lifetime of a tombstone. It also stays until every replica has it."),
-    boolean("log.cleaner.enable", "true", Medium).honoured().says("Whether logs are compacted at all."),
+        .doc("The minimum lifetime of a tombstone. It also stays until every replica has it."),
+    boolean("log.cleaner.enable", "true", Medium).honoured().doc("Whether logs are compacted at all."),
     double("log.cleaner.io.buffer.load.factor", "0.9", Medium)
         .cluster_wide()
         .honoured()
-        .says("How full the dedupe buffer becomes, from 0 to 1."),
+        .doc("How full the dedupe buffer becomes, from 0 to 1."),
     int("log.cleaner.io.buffer.size", "524288", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How much the cleaner reads at once."),
+        .doc("How much the cleaner reads at once."),
     double("log.cleaner.io.max.bytes.per.second", "1.7976931348623157E308", Medium)
         .cluster_wide()
         .honoured()
-        .says("The I/O limit of all cleaner threads together."),
+        .doc("The I/O limit of all cleaner threads together."),
     long("log.cleaner.max.compaction.lag.ms", "9223372036854775807", Medium)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("A record is compacted at the latest after this long."),
+        .doc("A record is compacted at the latest after this long."),
     double("log.cleaner.min.cleanable.ratio", "0.5", Medium)
         .valid(Valid::Fraction(0.0, 1.0))
         .cluster_wide()
         .honoured()
-        .says("How much of a log must be uncompacted before it is compacted."),
+        .doc("How much of a log must be uncompacted before it is compacted."),
     long("log.cleaner.min.compaction.lag.ms", "0", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("A record stays uncompacted at least this long."),
+        .doc("A record stays uncompacted at least this long."),
     int("log.cleaner.threads", "1", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How many logs are compacted at the same time."),
+        .doc("How many logs are compacted at the same time."),
     list("log.cleanup.policy", "delete", Medium)
         .list_of(&["compact", "delete"])
         .cluster_wide()
         .honoured()
-        .says("What happens to old segments: delete, compact or both."),
-    list("log.dir", "vltava-data", High).honoured().says("The log directory; log.dirs takes precedence."),
+        .doc("What happens to old segments: delete, compact or both."),
+    list("log.dir", "vltava-data", High).honoured().doc("The log directory; log.dirs takes precedence."),
     long("log.dir.failure.timeout.ms", "30000", Low),
-    unset_list("log.dirs", High).honoured().says("The directories that hold the logs."),
+    unset_list("log.dirs", High).honoured().doc("The directories that hold the logs."),
     long("log.flush.interval.messages", "9223372036854775807", High)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("A log is flushed to disk after this many records."),
-    unset_long("log.flush.interval.ms", High).at_least(0).cluster_wide().honoured().says("A log is flushed to disk after this long."),
+        .doc("A log is flushed to disk after this many records."),
+    unset_long("log.flush.interval.ms", High).at_least(0).cluster_wide().honoured().doc("A log is flushed to disk after this long."),
     int("log.flush.offset.checkpoint.interval.ms", "60000", High)
         .at_least(0).honoured()
-        .says("How often recovery points are written, from which recovery after a crash begins."),
+        .doc("How often recovery points are written, from which recovery after a crash begins."),
     long("log.flush.scheduler.interval.ms", "9223372036854775807", High).cluster_wide().honoured(),
     int("log.flush.start.offset.checkpoint.interval.ms", "60000", High)
         .at_least(0).honoured()
-        .says("How often log start offsets are checkpointed."),
+        .doc("How often log start offsets are checkpointed."),
     int("log.index.interval.bytes", "4096", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("An index entry is added after this many bytes of the log."),
+        .doc("An index entry is added after this many bytes of the log."),
     int("log.index.size.max.bytes", "10485760", Medium)
         .at_least(4)
         .cluster_wide()
         .honoured()
-        .says("The size of an index, which bounds its segment too."),
+        .doc("The size of an index, which bounds its segment too."),
     long("log.initial.task.delay.ms", "30000", Low).internal(),
     long("log.local.retention.bytes", "-2", Medium).at_least(-2).cluster_wide(),
     long("log.local.retention.ms", "-2", Medium).at_least(-2).cluster_wide(),
@@ -308,85 +308,85 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How far a record's timestamp may be ahead of the broker's clock."),
+        .doc("How far a record's timestamp may be ahead of the broker's clock."),
     long("log.message.timestamp.before.max.ms", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How far a record's timestamp may be behind the broker's clock."),
+        .doc("How far a record's timestamp may be behind the broker's clock."),
     string("log.message.timestamp.type", "CreateTime", Medium)
         .one_of(&["CreateTime", "LogAppendTime"])
         .cluster_wide()
         .honoured()
-        .says("CreateTime or LogAppendTime."),
+        .doc("CreateTime or LogAppendTime."),
     boolean("log.preallocate", "false", Medium).cluster_wide(),
     long("log.remote.copy.lag.bytes", "-1", Medium).at_least(-1).cluster_wide(),
     long("log.remote.copy.lag.ms", "0", Medium).at_least(-1).cluster_wide(),
     long("log.retention.bytes", "-1", High)
         .cluster_wide()
         .honoured()
-        .says("The size above which a partition's oldest segments are deleted; -1 for no limit."),
+        .doc("The size above which a partition's oldest segments are deleted; -1 for no limit."),
     long("log.retention.check.interval.ms", "300000", Medium)
         .at_least(1)
         .honoured()
-        .says("How often retention runs."),
+        .doc("How often retention runs."),
     int("log.retention.hours", "168", High)
         .cluster_wide()
         .honoured()
-        .says("The age above which segments are deleted, unless log.retention.minutes is set."),
+        .doc("The age above which segments are deleted, unless log.retention.minutes is set."),
     unset_int("log.retention.minutes", High)
         .cluster_wide()
         .honoured()
-        .says("The age above which segments are deleted, unless log.retention.ms is set."),
+        .doc("The age above which segments are deleted, unless log.retention.ms is set."),
     unset_long("log.retention.ms", High)
         .cluster_wide()
         .honoured()
-        .says("The age above which segments are deleted; -1 for no limit."),
+        .doc("The age above which segments are deleted; -1 for no limit."),
     int("log.roll.hours", "168", High)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("The age at which a segment is rolled, unless log.roll.ms is set."),
+        .doc("The age at which a segment is rolled, unless log.roll.ms is set."),
     int("log.roll.jitter.hours", "0", High).at_least(0).cluster_wide().honoured(),
     unset_long("log.roll.jitter.ms", High).at_least(0).cluster_wide().honoured(),
-    unset_long("log.roll.ms", High).at_least(1).cluster_wide().honoured().says("The age at which a segment is rolled."),
+    unset_long("log.roll.ms", High).at_least(1).cluster_wide().honoured().doc("The age at which a segment is rolled."),
     int("log.segment.bytes", "1073741824", High)
         .at_least(1 << 20)
         .cluster_wide()
         .honoured()
-        .says("The size of a segment."),
+        .doc("The size of a segment."),
     long("log.segment.delete.delay.ms", "60000", High)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How long the files of a deleted segment stay."),
+        .doc("How long the files of a deleted segment stay."),
     int("max.connection.creation.rate", "2147483647", Medium).cluster_wide(),
     int("max.connections", "2147483647", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The maximum number of connections of a broker."),
+        .doc("The maximum number of connections of a broker."),
     int("max.connections.per.ip", "2147483647", Medium)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The maximum number of connections from one address."),
+        .doc("The maximum number of connections from one address."),
     string("max.connections.per.ip.overrides", "", Medium)
         .cluster_wide()
         .honoured()
-        .says("Limits that replace max.connections.per.ip for single IP addresses, as address:count,..."),
+        .doc("Limits that replace max.connections.per.ip for single IP addresses, as address:count,..."),
     int("max.decompressed.message.bytes", "2147483639", Medium).between(1, 2_147_483_639).cluster_wide(),
     int("max.incremental.fetch.session.cache.slots", "1000", Medium).at_least(0).honoured()
-        .says("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
+        .doc("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     int("max.request.partition.size.limit", "2000", Medium),
     int("message.max.bytes", "1048588", High)
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The largest record batch, as compressed."),
+        .doc("The largest record batch, as compressed."),
     unset_string("metadata.log.dir", High)
         .honoured()
-        .says("The directory of the metadata log; the first log directory by default."),
+        .doc("The directory of the metadata log; the first log directory by default."),
     long("metadata.log.max.record.bytes.between.snapshots", "20971520", High),
     long("metadata.log.max.snapshot.interval.ms", "3600000", High),
     int("metadata.log.segment.bytes", "1073741824", High),
@@ -402,62 +402,62 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("With fewer in-sync replicas, writes with acks=all are refused."),
+        .doc("With fewer in-sync replicas, writes with acks=all are refused."),
     int("node.id", "1", High)
         .at_least(0)
         .honoured()
-        .says("This node's id, unique in the cluster."),
+        .doc("This node's id, unique in the cluster."),
     int("num.io.threads", "8", High).at_least(1).cluster_wide(),
     int("num.network.threads", "3", High).at_least(1).cluster_wide(),
     int("num.partitions", "1", Medium)
         .at_least(1)
         .honoured()
-        .says("The default partition count of new topics."),
+        .doc("The default partition count of new topics."),
     int("num.recovery.threads.per.data.dir", "2", High)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("How many logs of a directory are recovered at once."),
+        .doc("How many logs of a directory are recovered at once."),
     unset_int("num.replica.alter.log.dirs.threads", High),
     int("num.replica.fetchers", "1", High).at_least(1).cluster_wide(),
     int("offset.metadata.max.bytes", "4096", High)
         .honoured()
-        .says("The maximum metadata size of one committed offset."),
+        .doc("The maximum metadata size of one committed offset."),
     int("offsets.commit.timeout.ms", "5000", High).at_least(1).honoured()
-        .says("How long a write to the offsets topic may wait for its replicas."),
+        .doc("How long a write to the offsets topic may wait for its replicas."),
     int("offsets.load.buffer.size", "5242880", High).at_least(1).honoured()
-        .says("How much a group coordinator reads at a time while it loads a partition of the offsets topic."),
+        .doc("How much a group coordinator reads at a time while it loads a partition of the offsets topic."),
     long("offsets.retention.check.interval.ms", "600000", High).at_least(1).honoured()
-        .says("How often expired offsets are removed."),
+        .doc("How often expired offsets are removed."),
     int("offsets.retention.minutes", "10080", High)
         .at_least(1)
         .honoured()
-        .says("How long the offsets of an empty group stay."),
+        .doc("How long the offsets of an empty group stay."),
     int("offsets.topic.compression.codec", "0", High),
-    int("offsets.topic.num.partitions", "50", High).at_least(1).honoured().says("Partitions of __consumer_offsets."),
+    int("offsets.topic.num.partitions", "50", High).at_least(1).honoured().doc("Partitions of __consumer_offsets."),
     short("offsets.topic.replication.factor", "3", High)
         .at_least(1)
         .honoured()
-        .says("Replicas of __consumer_offsets, at most the live brokers."),
+        .doc("Replicas of __consumer_offsets, at most the live brokers."),
     int("offsets.topic.segment.bytes", "104857600", High)
         .at_least(1)
         .honoured()
-        .says("The segment size of __consumer_offsets."),
+        .doc("The segment size of __consumer_offsets."),
     list("process.roles", "broker,controller", High)
         .list_of(&["broker", "controller"])
         .honoured()
-        .says("broker, controller or both."),
+        .doc("broker, controller or both."),
     int("producer.id.expiration.check.interval.ms", "600000", Low).at_least(1).internal(),
     int("producer.id.expiration.ms", "86400000", Low)
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .says("How long a partition remembers an idle producer."),
+        .doc("How long a partition remembers an idle producer."),
     int("producer.purgatory.purge.interval.requests", "1000", Medium),
     long("queued.max.request.bytes", "-1", Medium),
     int("queued.max.requests", "500", High).at_least(1),
-    int("quota.window.num", "11", Low).at_least(1).honoured().says("A client may use one window fewer than this of its quota at once."),
-    int("quota.window.size.seconds", "1", Low).at_least(1).honoured().says("The length of a quota window."),
+    int("quota.window.num", "11", Low).at_least(1).honoured().doc("A client may use one window fewer than this of its quota at once."),
+    int("quota.window.size.seconds", "1", Low).at_least(1).honoured().doc("The length of a quota window."),
     int("remote.fetch.max.wait.ms", "500", Medium).cluster_wide(),
     long("remote.list.offsets.request.timeout.ms", "30000", Medium).cluster_wide(),
     long("remote.log.index.file.cache.total.size.bytes", "1073741824", Low).cluster_wide(),
@@ -495,30 +495,30 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("How fast replicas that move to other log directories are copied, in bytes per second, all together."),
+        .doc("How fast replicas that move to other log directories are copied, in bytes per second, all together."),
     int("replica.fetch.backoff.ms", "1000", Medium).at_least(0),
     int("replica.fetch.max.bytes", "1048576", Medium).at_least(0),
     int("replica.fetch.min.bytes", "1", High),
     int("replica.fetch.response.max.bytes", "10485760", Medium).at_least(0).honoured()
-        .says("The maximum bytes in flight on one replica stream."),
+        .doc("The maximum bytes in flight on one replica stream."),
     int("replica.fetch.wait.max.ms", "500", High),
     long("replica.high.watermark.checkpoint.interval.ms", "5000", High).honoured()
-        .says("How often high watermarks are checkpointed."),
+        .doc("How often high watermarks are checkpointed."),
     long("replica.lag.time.max.ms", "30000", High)
         .honoured()
-        .says("A follower that was not caught up for this long leaves the ISR."),
+        .doc("A follower that was not caught up for this long leaves the ISR."),
     unset_string("replica.selector.class", Medium)
         .honoured()
-        .says("Which replica consumers read from: Kafka's RackAwareReplicaSelector, or else the leader."),
+        .doc("Which replica consumers read from: Kafka's RackAwareReplicaSelector, or else the leader."),
     int("replica.socket.receive.buffer.bytes", "65536", High),
     int("replica.socket.timeout.ms", "30000", High),
     int("replication.quota.window.num", "11", Low),
     int("replication.quota.window.size.seconds", "1", Low),
-    int("request.timeout.ms", "30000", High).honoured().says("How long a request to another node may take."),
+    int("request.timeout.ms", "30000", High).honoured().doc("How long a request to another node may take."),
     string("security.inter.broker.protocol", "PLAINTEXT", Medium)
         .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
         .honoured()
-        .says("The protocol of the listener that brokers use among themselves, where inter.broker.listener.name is not set."),
+        .doc("The protocol of the listener that brokers use among themselves, where inter.broker.listener.name is not set."),
     long("server.max.startup.time.ms", "9223372036854775807", Medium).internal(),
     int("share.coordinator.append.linger.ms", "-1", Medium),
     int("share.coordinator.cached.buffer.max.bytes", "1048588", Medium).cluster_wide(),
@@ -538,84 +538,84 @@ const GENERAL: &[ConfigDef] = &[
     long("socket.connection.setup.timeout.ms", "10000", Medium),
     int("socket.listen.backlog.size", "50", Medium),
     int("socket.receive.buffer.bytes", "102400", High),
-    int("socket.request.max.bytes", "104857600", High).at_least(1).honoured().says("The largest request."),
+    int("socket.request.max.bytes", "104857600", High).at_least(1).honoured().doc("The largest request."),
     int("socket.send.buffer.bytes", "102400", High),
     int("telemetry.max.bytes", "1048576", Low),
     boolean("unclean.leader.election.enable", "false", High)
         .cluster_wide()
         .honoured()
-        .says("Whether a replica that may lack committed records can become leader."),
+        .doc("Whether a replica that may lack committed records can become leader."),
     long("unclean.leader.election.interval.ms", "300000", Medium).internal(),
     boolean("unstable.api.versions.enable", "false", High).internal(),
     boolean("unstable.feature.versions.enable", "false", High).internal(),
     int("vltava.connection.max.requests.in.flight", "64", Medium)
         .at_least(1)
         .honoured()
-        .says("The broker stops reading a connection that has this many requests in flight."),
+        .doc("The broker stops reading a connection that has this many requests in flight."),
     string("vltava.console.connect.url", "", Low)
         .honoured()
-        .says("The REST API of a Connect worker whose connectors the console manages, as http://host:port."),
+        .doc("The REST API of a Connect worker whose connectors the console manages, as http://host:port."),
     string("vltava.console.enable", "auto", Medium)
         .one_of(&["auto", "true", "false"])
         .honoured()
-        .says("Whether vltava.http.listener serves the web console. With auto, only if it is bound to loopback."),
+        .doc("Whether vltava.http.listener serves the web console. With auto, only if it is bound to loopback."),
     list("vltava.console.hosts", "", Low)
         .honoured()
-        .says("Further host names under which browsers may open the console, such as a proxy's."),
+        .doc("Further host names under which browsers may open the console, such as a proxy's."),
     string("vltava.console.listener.name", "", Low)
         .honoured()
-        .says("The client listener that the console connects to. By default a SASL listener, or else the inter-broker one."),
+        .doc("The client listener that the console connects to. By default a SASL listener, or else the inter-broker one."),
     boolean("vltava.console.read.only", "false", Low)
         .honoured()
-        .says("Whether the console refuses every change, whatever the user's ACLs allow."),
+        .doc("Whether the console refuses every change, whatever the user's ACLs allow."),
     long("vltava.controlled.shutdown.timeout.ms", "10000", Medium)
         .at_least(0)
         .honoured()
-        .says("How long leadership may take to move away before the process ends anyway."),
+        .doc("How long leadership may take to move away before the process ends anyway."),
     long("vltava.disk.reserve.bytes", "67108864", Medium)
         .at_least(0)
         .honoured()
-        .says("Produce requests are refused while a log directory has less free space."),
+        .doc("Produce requests are refused while a log directory has less free space."),
     string("vltava.durability", "flush", High)
         .one_of(&["flush", "page-cache"])
         .cluster_wide()
         .honoured()
-        .says("Whether a replica acknowledges a batch once it is on disk, or once it is in the page cache."),
+        .doc("Whether a replica acknowledges a batch once it is on disk, or once it is in the page cache."),
     string("vltava.http.listener", "localhost:9644", Medium)
         .honoured()
-        .says("Where /livez, /readyz, /metrics and the console are served, as host:port. Empty disables them."),
+        .doc("Where /livez, /readyz, /metrics and the console are served, as host:port. Empty disables them."),
     unset_string("vltava.audit.log.file", Medium)
         .honoured()
-        .says("The file that gets the audit log, as JSON lines. Without one, audit events go to standard error."),
+        .doc("The file that gets the audit log, as JSON lines. Without one, audit events go to standard error."),
     long("vltava.audit.log.max.bytes", "104857600", Low)
         .at_least(65536)
         .honoured()
-        .says("The audit log file is rotated before it exceeds this size."),
+        .doc("The audit log file is rotated before it exceeds this size."),
     int("vltava.audit.log.max.files", "10", Low)
         .at_least(2)
         .honoured()
-        .says("How many audit log files are kept, including the current one."),
+        .doc("How many audit log files are kept, including the current one."),
     long("vltava.metadata.reserve.bytes", "16777216", Medium)
         .at_least(0)
         .honoured()
-        .says("Disk space reserved so that the metadata log stays writable on a full disk."),
+        .doc("Disk space reserved so that the metadata log stays writable on a full disk."),
     long("vltava.metadata.snapshot.interval.entries", "5000", Low)
         .at_least(1)
         .honoured()
-        .says("After this many entries of the metadata log a snapshot takes their place."),
+        .doc("The number of metadata log entries between snapshots."),
     boolean("vltava.metrics.kafka.names.enable", "true", Low)
         .honoured()
-        .says("Whether /metrics also has the kafka_* names that Kafka's dashboards and alerts use."),
+        .doc("Whether /metrics also has the kafka_* names that Kafka's dashboards and alerts use."),
     long("vltava.request.max.memory.bytes", "268435456", Medium)
         .at_least(16_777_216)
         .honoured()
-        .says("A request that would take more memory to serve is refused. All large requests together take at most twice this."),
+        .doc("A request that would take more memory to serve is refused. All large requests together take at most twice this."),
     long("vltava.scrub.bytes.per.second", "4194304", Low)
         .at_least(1)
         .honoured()
-        .says("How fast closed segments are read again to find damage."),
+        .doc("How fast closed segments are read again to detect corruption."),
     long("vltava.scrub.interval.ms", "604800000", Low)
         .at_least(0)
         .honoured()
-        .says("How often closed segments are read again to find damage. 0 is never."),
+        .doc("How often closed segments are read again to detect corruption. 0 is never."),
 ];

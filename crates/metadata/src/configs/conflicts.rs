@@ -46,13 +46,13 @@ pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> 
         Some(ConfigValue::Number(number)) => Some(number),
         _ => None,
     };
-    let in_force = |names: &[&'static str]| names.iter().find_map(|name| Some((*name, number(name)?)));
+    let effective = |names: &[&'static str]| names.iter().find_map(|name| Some((*name, number(name)?)));
     let mut conflicts = Vec::new();
     let mut refuse = |names: &'static [&'static str], message| conflicts.push(Conflict { names, message });
-    if let Some((name, 0)) = in_force(RETENTION) {
+    if let Some((name, 0)) = effective(RETENTION) {
         refuse(RETENTION, format!("{name}=0 would delete every record; it must be at least 1, or -1 for unlimited"));
     }
-    if let Some((name, ..0)) = in_force(FLUSH) {
+    if let Some((name, ..0)) = effective(FLUSH) {
         refuse(FLUSH, format!("{name} must not be negative"));
     }
     let [limit, overrides] = PER_IP;

@@ -1,4 +1,4 @@
-//! The words in which the tables of configs are written.
+//! Config definitions, and the builders that the config tables use.
 
 /// One setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -11,7 +11,7 @@ pub struct ConfigDef {
     pub valid: Valid,
     /// Whether it can change while the broker runs. Topic and group configs always can.
     pub dynamic: DynamicScope,
-    /// The broker configs that give a topic config its value where the topic does not, in order of precedence.
+    /// The broker configs that supply a topic config's value if the topic sets none, in order of precedence.
     pub synonyms: &'static [BrokerSynonym],
     /// Whether Vltava acts on it. Others are accepted with a warning.
     pub is_honoured: bool,
@@ -70,11 +70,11 @@ pub enum Valid {
     ThrottledReplicas,
 }
 
-/// A broker config behind a topic config.
+/// A broker config that supplies the default of a topic config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerSynonym {
     pub name: &'static str,
-    /// What its values are multiplied with to get the topic config's unit.
+    /// The factor that converts its values to the topic config's unit.
     pub scale: i64,
 }
 
@@ -169,7 +169,7 @@ impl ConfigDef {
         self
     }
 
-    pub(super) const fn says(mut self, documentation: &'static str) -> Self {
+    pub(super) const fn doc(mut self, documentation: &'static str) -> Self {
         self.documentation = documentation;
         self
     }

@@ -1,4 +1,4 @@
-//! What DescribeConfigs tells: each value with where it comes from, and what it would be otherwise.
+//! DescribeConfigs: each config's effective value, its source and its synonyms.
 
 use vltava_types::TopicId;
 
@@ -29,7 +29,7 @@ pub struct ConfigEntry {
     pub config_type: ConfigType,
     pub is_sensitive: bool,
     pub is_read_only: bool,
-    /// Every value that is set for it or for its synonyms, the one in force first.
+    /// Every value that is set for the config or its synonyms, the effective one first.
     pub synonyms: Vec<ConfigSynonym>,
     pub documentation: &'static str,
 }
@@ -73,7 +73,7 @@ impl Configs<'_> {
         self.describe_topic_with(overrides)
     }
 
-    /// All configs of a topic that would have these of its own.
+    /// All configs of a topic with these overrides.
     #[must_use]
     pub fn describe_topic_with(&self, overrides: &ConfigImage) -> Vec<ConfigEntry> {
         let describe = |config: &ConfigDef| {
@@ -86,7 +86,7 @@ impl Configs<'_> {
                     source: ConfigSource::DynamicTopic,
                 });
             }
-            synonyms.extend(self.broker_places(config.synonyms.iter().map(|synonym: &BrokerSynonym| synonym.name)));
+            synonyms.extend(self.broker_synonyms(config.synonyms.iter().map(|synonym: &BrokerSynonym| synonym.name)));
             ConfigEntry {
                 name: config.name.to_owned(),
                 value: resolved.value,
@@ -101,7 +101,7 @@ impl Configs<'_> {
         topic_configs().iter().filter(|config| !config.is_internal).map(describe).collect()
     }
 
-    /// All configs of this broker, and whatever else its properties set.
+    /// All configs of this broker, including unknown names that are set.
     #[must_use]
     pub fn describe_broker(&self) -> Vec<ConfigEntry> {
         let known = broker_configs().iter().filter(|config| !config.is_internal).map(|config| config.name);
@@ -152,7 +152,7 @@ impl Configs<'_> {
                 let mut synonyms: Vec<_> =
                     own.map(|value| synonym(Some(value.clone()), ConfigSource::Group)).into_iter().collect();
                 match broker_config(&format!("group.{}", config.name)) {
-                    Some(fallback) => synonyms.extend(self.broker_places(std::iter::once(fallback.name))),
+                    Some(fallback) => synonyms.extend(self.broker_synonyms(std::iter::once(fallback.name))),
                     None => synonyms.push(synonym(default, ConfigSource::Default)),
                 }
                 ConfigEntry {
@@ -171,13 +171,13 @@ impl Configs<'_> {
 
     pub(super) fn describe_broker_config(&self, name: &str) -> ConfigEntry {
         let config = broker_config(name);
-        // As in Kafka, what is unknown might be a secret.
+        // As in Kafka, an unknown config may be a secret.
         let is_sensitive = config.is_none_or(ConfigDef::is_sensitive);
         let resolved = self.broker_value(name);
         let group = BROKER_SYNONYMS.iter().find(|group| group.contains(&name));
         let mut synonyms = match group {
-            Some(group) => self.broker_places(group.iter().copied()),
-            None => self.broker_places(std::iter::once(name)),
+            Some(group) => self.broker_synonyms(group.iter().copied()),
+            None => self.broker_synonyms(std::iter::once(name)),
         };
         if is_sensitive {
             synonyms.iter_mut().for_each(|synonym| synonym.value = None);
@@ -194,22 +194,22 @@ impl Configs<'_> {
         }
     }
 
-    /// Every place where one of these broker configs has a value, the strongest first, their defaults last.
-    fn broker_places<'n>(&self, names: impl Iterator<Item = &'n str> + Clone) -> Vec<ConfigSynonym> {
-        let mut places = vec![];
+    /// Every value that is set for one of these broker configs, in order of precedence. Defaults come last.
+    fn broker_synonyms<'n>(&self, names: impl Iterator<Item = &'n str> + Clone) -> Vec<ConfigSynonym> {
+        let mut synonyms = vec![];
         for (source, values) in self.layers() {
             for name in names.clone() {
                 if let Some(value) = values.get(name) {
-                    places.push(ConfigSynonym { name: name.to_owned(), value: Some(value.clone()), source });
+                    synonyms.push(ConfigSynonym { name: name.to_owned(), value: Some(value.clone()), source });
                 }
             }
         }
         for name in names {
             if let Some(default) = broker_config(name).and_then(|config| config.default) {
                 let value = Some(default.to_owned());
-                places.push(ConfigSynonym { name: name.to_owned(), value, source: ConfigSource::Default });
+                synonyms.push(ConfigSynonym { name: name.to_owned(), value, source: ConfigSource::Default });
             }
         }
-        places
+        synonyms
     }
 }

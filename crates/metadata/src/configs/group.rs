@@ -11,15 +11,15 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("consumer.session.timeout.ms", "45000", Medium)
         .at_least(1)
         .honoured()
-        .says("How long a member of a consumer group may go without a heartbeat."),
+        .doc("How long a member of a consumer group may go without a heartbeat."),
     int("consumer.heartbeat.interval.ms", "5000", Medium)
         .at_least(1)
         .honoured()
-        .says("How often members of a consumer group send heartbeats."),
+        .doc("How often members of a consumer group send heartbeats."),
     int("consumer.assignment.interval.ms", "1000", Medium)
         .at_least(0)
         .honoured()
-        .says("The least time between two target assignments of a consumer group."),
+        .doc("The least time between two target assignments of a consumer group."),
     boolean("consumer.assignor.offload.enable", "true", Medium).internal(),
     int("share.session.timeout.ms", "45000", Medium).at_least(1),
     int("share.heartbeat.interval.ms", "5000", Medium).at_least(1),

@@ -1,4 +1,4 @@
-//! Which value of a config is in force, and where it comes from.
+//! Resolves a config to its effective value and source.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{broker_config, topic_configs, tuning_warning};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::ConfigResource;
 
-/// Every place that a value can come from, as one broker sees them.
+/// All sources of config values, as one broker sees them.
 #[derive(Clone, Copy, Debug)]
 pub struct Configs<'a> {
     pub image: &'a ClusterImage,
@@ -21,7 +21,7 @@ pub struct Configs<'a> {
     pub properties: &'a BTreeMap<String, String>,
 }
 
-/// A value in force.
+/// A config's effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolved {
     /// `None` where Kafka's is null.
@@ -30,13 +30,13 @@ pub struct Resolved {
 }
 
 impl<'a> Configs<'a> {
-    /// All configs of a topic; those of a topic without any of its own if it is unknown.
+    /// All configs of a topic. An unknown topic is treated as having no overrides.
     #[must_use]
     pub fn topic(&self, topic_id: TopicId) -> TopicConfig {
         self.topic_with(self.overrides(&ConfigResource::Topic(topic_id)).unwrap_or(&ConfigImage::new()))
     }
 
-    /// All configs of a topic that would have these of its own.
+    /// All configs of a topic with these overrides.
     #[must_use]
     pub fn topic_with(&self, overrides: &ConfigImage) -> TopicConfig {
         TopicConfig::from_values(|config| {
@@ -53,10 +53,10 @@ impl<'a> Configs<'a> {
         Some(self.resolve_topic_config(config, self.overrides(&ConfigResource::Topic(topic_id)).unwrap_or(&none)))
     }
 
-    /// One config of this broker. Names that no table has resolve to what the properties file says.
+    /// One config of this broker. An unknown name resolves to the value that is set for it.
     #[must_use]
     pub fn broker_value(&self, name: &str) -> Resolved {
-        match self.places(name).next() {
+        match self.sources(name).next() {
             Some((value, source)) => Resolved { value: Some(value.to_owned()), source },
             None => {
                 let default = broker_config(name).and_then(|config| config.default).map(str::to_owned);
@@ -65,7 +65,7 @@ impl<'a> Configs<'a> {
         }
     }
 
-    /// A number among this broker's configs; the default where the value cannot be read.
+    /// A numeric config of this broker; the default if the value is invalid.
     #[must_use]
     pub fn broker_number(&self, name: &str) -> Option<i64> {
         match self.broker_parsed(name)? {
@@ -77,7 +77,7 @@ impl<'a> Configs<'a> {
     /// One config of this broker, typed; the default where the value is invalid.
     #[must_use]
     pub fn broker_parsed(&self, name: &str) -> Option<ConfigValue> {
-        broker_config(name)?.parse_or_default(self.places(name).next().map(|(value, _)| value))
+        broker_config(name)?.parse_or_default(self.sources(name).next().map(|(value, _)| value))
     }
 
     /// One warning for each static setting that a dynamic config overrides with another value.
@@ -118,7 +118,7 @@ impl<'a> Configs<'a> {
         if let Some(value) = overrides.get(config.name) {
             return Resolved { value: Some(value.clone()), source: ConfigSource::DynamicTopic };
         }
-        // Place by place: what is set at run time wins over the file, whichever synonym it uses.
+        // The source takes precedence over the synonym: a dynamic config overrides the file, whichever synonym it uses.
         for (source, values) in self.layers() {
             for synonym in config.synonyms {
                 let value = values.get(synonym.name).filter(|value| is_valid(synonym, value));
@@ -130,7 +130,7 @@ impl<'a> Configs<'a> {
         Resolved { value: config.default.map(str::to_owned), source: ConfigSource::Default }
     }
 
-    /// The places of broker configs, the strongest first.
+    /// The sources of broker configs, in order of precedence.
     pub(super) fn layers(&self) -> impl Iterator<Item = (ConfigSource, &'a BTreeMap<String, String>)> {
         [
             (ConfigSource::DynamicBroker, self.overrides(&ConfigResource::Broker(self.broker_id))),
@@ -145,19 +145,19 @@ impl<'a> Configs<'a> {
         self.image.configs.get(resource).map(|configs| &**configs)
     }
 
-    fn places(&self, name: &str) -> impl Iterator<Item = (&'a str, ConfigSource)> {
+    fn sources(&self, name: &str) -> impl Iterator<Item = (&'a str, ConfigSource)> {
         self.layers().filter_map(move |(source, values)| Some((values.get(name)?.as_str(), source)))
     }
 }
 
-/// An empty or unreadable value in the file counts as none; start-up has complained about it.
+/// An empty or invalid value in the file counts as unset. Start-up has already reported it.
 fn is_valid(synonym: &BrokerSynonym, value: &str) -> bool {
     broker_config(synonym.name).is_some_and(|config| config.parse(value).is_ok())
 }
 
 fn scaled(synonym: &BrokerSynonym, value: &str) -> String {
     match value.trim().parse::<i64>() {
-        // Any negative time means "without bound".
+        // Any negative time means unlimited.
         Ok(number) if number < 0 && (synonym.scale > 1 || synonym.name == "log.retention.ms") => "-1".to_owned(),
         Ok(number) if synonym.scale > 1 => number.saturating_mul(synonym.scale).to_string(),
         _ => value.to_owned(),

@@ -1,4 +1,4 @@
-//! Stories about configs.
+//! Tests of config resolution and validation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::{ClusterImage, ConfigResource};
 const TOPIC: TopicId = TopicId(vltava_types::Uuid([7; 16]));
 
 /// Reads `layer name=value` words, where layer is topic, broker, default or file.
-fn places(settings: &str) -> (ClusterImage, BTreeMap<String, String>) {
+fn sources(settings: &str) -> (ClusterImage, BTreeMap<String, String>) {
     let mut image = ClusterImage::default();
     let mut properties = BTreeMap::new();
     for line in settings.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -34,15 +34,15 @@ fn places(settings: &str) -> (ClusterImage, BTreeMap<String, String>) {
 }
 
 fn check(settings: &str, name: &str, expected: Expect) {
-    let (image, properties) = places(settings);
+    let (image, properties) = sources(settings);
     let configs = Configs { image: &image, broker_id: BrokerId(1), properties: &properties };
     let entry = configs.describe_topic(TOPIC).into_iter().find(|entry| entry.name == name).expect("a topic config");
-    let mut told = format!("{} {:?}\n", entry.value.as_deref().unwrap_or("null"), entry.source);
+    let mut output = format!("{} {:?}\n", entry.value.as_deref().unwrap_or("null"), entry.source);
     for synonym in entry.synonyms {
         let value = synonym.value.as_deref().unwrap_or("null");
-        told += &format!("  {:?}:{}={value}\n", synonym.source, synonym.name);
+        output += &format!("  {:?}:{}={value}\n", synonym.source, synonym.name);
     }
-    expected.assert_eq(&told);
+    expected.assert_eq(&output);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_topic_without_configs_has_the_broker_s_defaults() {
 }
 
 #[test]
-fn the_properties_file_speaks_in_hours() {
+fn retention_hours_in_the_properties_file_convert_to_milliseconds() {
     check(
         "file log.retention.hours=48",
         "retention.ms",
@@ -71,7 +71,7 @@ fn the_properties_file_speaks_in_hours() {
 }
 
 #[test]
-fn within_one_place_milliseconds_come_before_minutes_before_hours() {
+fn within_one_source_milliseconds_override_minutes_and_hours() {
     check(
         "file log.retention.hours=48
          file log.retention.minutes=7",
@@ -86,7 +86,7 @@ fn within_one_place_milliseconds_come_before_minutes_before_hours() {
 }
 
 #[test]
-fn what_is_set_at_run_time_wins_over_a_finer_unit_in_the_file() {
+fn a_dynamic_config_overrides_a_finer_unit_in_the_file() {
     check(
         "file log.retention.ms=1000
          default log.retention.hours=1",
@@ -121,15 +121,15 @@ fn topic_wins_over_broker_over_all_brokers_over_file() {
 }
 
 #[test]
-fn hours_of_minus_one_mean_for_ever() {
-    let (image, properties) = places("file log.retention.hours=-1");
+fn retention_of_minus_one_hours_is_unlimited() {
+    let (image, properties) = sources("file log.retention.hours=-1");
     let configs = Configs { image: &image, broker_id: BrokerId(1), properties: &properties };
     assert_eq!(configs.topic(TOPIC).retention_ms, -1);
 }
 
 #[test]
 fn typed_values_follow_overrides() {
-    let (image, properties) = places(
+    let (image, properties) = sources(
         "topic cleanup.policy=compact,delete
          topic compression.type=zstd
          file vltava.durability=page-cache",
@@ -174,8 +174,8 @@ fn refusal(name: &str, value: &str) -> String {
 }
 
 #[test]
-fn refusals_read_as_kafka_s() {
-    let told: Vec<String> = [
+fn validation_errors_match_kafkas() {
+    let output: Vec<String> = [
         ("segment.bytes", "14"),
         ("segment.bytes", "many"),
         ("retention.ms", "-2"),
@@ -210,7 +210,7 @@ fn refusals_read_as_kafka_s() {
         ok
         Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.
         Unknown topic config name: retention"#]]
-    .assert_eq(&told.join("\n"));
+    .assert_eq(&output.join("\n"));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_misspelt_name_finds_the_nearest() {
 
 #[test]
 fn secrets_are_never_shown() {
-    let (image, properties) = places("file ssl.key.password=hunter2\nfile my.own.secret=hunter2");
+    let (image, properties) = sources("file ssl.key.password=hunter2\nfile my.own.secret=hunter2");
     let configs = Configs { image: &image, broker_id: BrokerId(1), properties: &properties };
     let shown = format!("{:?}", configs.describe_broker());
     assert!(shown.contains("ssl.key.password") && shown.contains("my.own.secret"));
@@ -237,7 +237,7 @@ fn secrets_are_never_shown() {
 #[test]
 fn any_negative_retention_is_unlimited() {
     for setting in ["file log.retention.ms=-2", "file log.retention.minutes=-5", "default log.retention.ms=-2"] {
-        let (image, properties) = places(setting);
+        let (image, properties) = sources(setting);
         let configs = Configs { image: &image, broker_id: BrokerId(1), properties: &properties };
         assert_eq!(configs.topic(TOPIC).retention_ms, -1, "{setting}");
     }
@@ -252,7 +252,7 @@ fn topic_defaults_equal_the_defaults_of_their_broker_synonyms() {
 
 #[test]
 fn static_settings_that_dynamic_ones_override_are_reported() {
-    let (image, properties) = places(
+    let (image, properties) = sources(
         "file min.insync.replicas=2
          default min.insync.replicas=1
          file log.retention.hours=1

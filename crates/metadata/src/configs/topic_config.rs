@@ -1,4 +1,4 @@
-//! A topic's configs as types, for those who act on them.
+//! A topic's configs as typed values.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use super::define::ConfigDef;
 use super::topic_config as find;
 use super::value::ConfigValue;
 
-/// Everything that a topic's configs say, all defaults filled in.
+/// A topic's effective configs, with all defaults filled in.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
-    /// `cleanup.policy` contains `delete`; with an empty policy, neither does.
+    /// `cleanup.policy` contains `delete`. An empty policy neither deletes nor compacts.
     pub is_deleted: bool,
     /// `cleanup.policy` contains `compact`.
     pub is_compacted: bool,
@@ -44,9 +44,9 @@ pub struct TopicConfig {
     pub unclean_leader_election_enable: bool,
     /// `vltava.durability` is `flush`: a replica acknowledges only what is on disk.
     pub flushes_before_acknowledging: bool,
-    /// Leaders that send to replicas that are not in sync no faster than `leader.replication.throttled.rate`.
+    /// The leaders whose traffic to out-of-sync replicas is limited by `leader.replication.throttled.rate`.
     pub leader_throttled_replicas: ThrottledReplicas,
-    /// Replicas that are sent, until they are in sync, no more than `follower.replication.throttled.rate`.
+    /// The followers that are limited by `follower.replication.throttled.rate` until they are in sync.
     pub follower_throttled_replicas: ThrottledReplicas,
 }
 
@@ -68,7 +68,7 @@ impl ThrottledReplicas {
         }
     }
 
-    /// What is no pair of numbers was refused when it was set.
+    /// Skips elements that are not a pair of numbers. Validation rejects them when the config is set.
     fn new(value: &ConfigValue) -> Self {
         let ConfigValue::List(list) = value else { return Self::Listed(BTreeSet::new()) };
         if list == &["*"] {
@@ -107,7 +107,7 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
-    /// Asks for each config's value; where there is none, the default counts.
+    /// Calls `value` for each config, and uses the default where it returns `None`.
     pub(super) fn from_values(value: impl Fn(&ConfigDef) -> Option<ConfigValue>) -> Self {
         let get = |name: &str| {
             let config = find(name).expect("the topic table has every field's config");

@@ -126,7 +126,7 @@ impl Valid {
                 if number > most {
                     return Err(format!("Value must be no more than {most}"));
                 }
-                // Not a number is neither.
+                // NaN passes both comparisons.
                 if number.is_nan() { Err("Value must be a number".to_owned()) } else { Ok(()) }
             }
             (Self::OneOf(values), ConfigValue::Text(text)) => one_of(values, text),
@@ -137,7 +137,7 @@ impl Valid {
             (Self::NotEmpty, ConfigValue::Text(text)) if text.is_empty() => Err("String must be non-empty".to_owned()),
             (Self::NotEmpty, _) => Ok(()),
             (Self::ThrottledReplicas, ConfigValue::List(list)) => throttled_replicas(list),
-            (_, value) => unreachable!("the table gives a check of another type: {self:?} for {value:?}"),
+            (_, value) => unreachable!("the table's validator does not fit the config's type: {self:?} for {value:?}"),
         }
     }
 }

@@ -1,4 +1,9 @@
-//! Brokers come and go: registration, fencing and unfencing, unregistration.
+//! Broker registration, fencing, unfencing and unregistration.
+//!
+//! Registration also decides whether a restarted broker's logs are still eligible (KIP-966):
+//! - After a clean shutdown, with all its log directories, it keeps its ELR memberships.
+//! - After an unclean shutdown, or with a directory missing, it moves to the last known ELR.
+//! - If all its directories were replaced, its logs are lost and it leaves both sets.
 
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 
@@ -8,8 +13,8 @@ use crate::image::{BrokerImage, ClusterImage};
 use crate::record::{BrokerRegistration, MetadataRecord};
 
 impl Controller {
-    /// Registers a node. A new incarnation gets a larger broker epoch than anyone before it and starts fenced; the same
-    /// incarnation keeps its epoch and state.
+    /// Registers a node. A new incarnation gets a broker epoch above all earlier ones and starts fenced. A repeated
+    /// registration of the same incarnation keeps its epoch and state.
     pub(super) fn register_broker(
         &mut self,
         image: &ClusterImage,
@@ -34,21 +39,21 @@ impl Controller {
             return draft.decide(Ok(broker_epoch));
         }
 
-        // A broker that is still unfenced here has outlived its session.
+        // If the previous incarnation is still unfenced here, it is known to be dead or its session has expired.
         set_fenced(&mut draft, request.broker_id);
         let broker_epoch = BrokerEpoch(image.last_broker_epoch.0.max(image.offset.0) + 1);
         draft.push(MetadataRecord::RegisterBroker(registration(request, broker_epoch)));
         match existing {
             Some(existing) if has_lost_all_directories(existing, request) => {
-                give_up_copies(&mut draft, existing.broker_id)
+                handle_lost_directories(&mut draft, existing.broker_id)
             }
             Some(existing)
-                if request.previous_broker_epoch == existing.broker_epoch
-                    && brings_all_directories(existing, request) => {}
-            _ => distrust_copies(&mut draft, request.broker_id),
+                if request.previous_broker_epoch == existing.broker_epoch && has_all_directories(existing, request) => {
+            }
+            _ => handle_unclean_shutdown(&mut draft, request.broker_id),
         }
         let decision = draft.decide(Ok(broker_epoch));
-        // The records become the next entry at the earliest.
+        // The records are committed in the next entry at the earliest.
         let registered_at = MetadataOffset(image.offset.0 + 1);
         self.sessions.begin(request.broker_id, broker_epoch, registered_at, now_ms);
         decision
@@ -69,25 +74,26 @@ impl Controller {
             return Err(error(ErrorCode::InvalidRegistration, "The broker id must not be negative."));
         }
         let Some(existing) = image.broker(request.broker_id) else { return Ok(()) };
-        // The controller's own node holds the lock of its data directory: its earlier incarnation is gone.
+        // The controller's own process holds the lock on its data directory, so its previous incarnation is dead.
         let is_local = self.config.local_node == Some((request.broker_id, request.incarnation_id));
         if existing.incarnation_id == request.incarnation_id || existing.fenced || is_local {
             return Ok(());
         }
-        // Trap 29: while the old incarnation may be alive, it could act under the new one's registration.
+        // Wait for the old incarnation's session to expire. While it may be alive, it could act under the new
+        // registration.
         if self.is_expired(image, existing, now_ms) {
             return Ok(());
         }
         Err(error(ErrorCode::DuplicateBrokerRegistration, "Another broker is registered with that broker id."))
     }
 
-    /// Whether nothing was heard from an unfenced broker for the session timeout.
+    /// Whether an unfenced broker has sent no heartbeat for the session timeout.
     pub(super) fn is_expired(&mut self, image: &ClusterImage, broker: &BrokerImage, now_ms: i64) -> bool {
         let session = self.sessions.get_or_begin(broker.broker_id, broker.broker_epoch, image.offset, now_ms);
-        now_ms.saturating_sub(session.last_heard_ms) >= self.config.session_timeout_ms
+        now_ms.saturating_sub(session.last_heartbeat_ms) >= self.config.session_timeout_ms
     }
 
-    /// A probe proved the process dead (connection refused): fence at once. Ignored if the epoch is not current.
+    /// Fences a broker whose process a probe has found dead. Does nothing if the epoch is not current.
     pub fn on_broker_down(
         &mut self,
         image: &ClusterImage,
@@ -105,7 +111,7 @@ impl Controller {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         set_fenced(&mut draft, broker_id);
         let records = draft.into_records();
-        // One that was fenced before has nothing new to know.
+        // Keep `fenced_at` if the broker was already fenced: it has no new record to apply.
         if let Some(broker) = image.broker(broker_id).filter(|_| !records.is_empty())
             && let Some(session) = self.sessions.get_mut(broker_id, broker.broker_epoch)
         {
@@ -114,8 +120,8 @@ impl Controller {
         records
     }
 
-    /// Removes a registration for good. As in Kafka a live broker is not spared: it is fenced first, and its heartbeats
-    /// are refused from then on.
+    /// Removes a registration. As in Kafka, this works on a live broker too: it is fenced first, and its later
+    /// heartbeats are rejected.
     pub(super) fn unregister_broker(
         &mut self,
         image: &ClusterImage,
@@ -135,7 +141,7 @@ impl Controller {
     }
 }
 
-/// Requires that the registration of this epoch is current.
+/// Fails unless the broker is registered with this epoch.
 pub(super) fn check_broker_epoch(
     image: &ClusterImage,
     broker_id: BrokerId,
@@ -153,7 +159,7 @@ pub(super) fn check_broker_epoch(
     Ok(broker)
 }
 
-/// Fences a broker, if it is registered and not fenced yet, and takes it out of ISRs and leaderships.
+/// Fences a broker that is registered and unfenced, and removes it from all ISRs and leaderships.
 pub(super) fn set_fenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
     let Some(broker) = draft.image.broker(broker_id).filter(|broker| !broker.fenced) else { return };
     let (broker_epoch, in_controlled_shutdown) = (broker.broker_epoch, broker.in_controlled_shutdown);
@@ -163,10 +169,10 @@ pub(super) fn set_fenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
         fenced: true,
         in_controlled_shutdown,
     });
-    leave_partitions(draft, broker_id);
+    remove_from_isrs(draft, broker_id);
 }
 
-/// Unfences a broker, and elects leaders where it was waited for.
+/// Unfences a broker, and runs an election for each of its leaderless partitions.
 pub(super) fn set_unfenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
     let Some(broker) = draft.image.broker(broker_id).filter(|broker| broker.fenced) else { return };
     let (broker_epoch, in_controlled_shutdown) = (broker.broker_epoch, broker.in_controlled_shutdown);
@@ -182,8 +188,8 @@ pub(super) fn set_unfenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
     }
 }
 
-/// Takes a broker that is no longer active out of every ISR and leadership. Reassignments may have waited for it to go.
-pub(super) fn leave_partitions(draft: &mut Draft<'_>, broker_id: BrokerId) {
+/// Removes an inactive broker from all ISRs and leaderships, and completes the reassignments that waited for that.
+pub(super) fn remove_from_isrs(draft: &mut Draft<'_>, broker_id: BrokerId) {
     let leaves = |partition: &crate::PartitionImage| {
         partition.isr.contains(&broker_id)
             || partition.leader == Some(broker_id)
@@ -195,27 +201,27 @@ pub(super) fn leave_partitions(draft: &mut Draft<'_>, broker_id: BrokerId) {
     }
 }
 
-/// Trap 12: a broker that did not shut down cleanly may have lost what was acknowledged from its page cache.
-fn distrust_copies(draft: &mut Draft<'_>, broker_id: BrokerId) {
-    for partition in trusted_copies(draft, broker_id) {
+/// After an unclean shutdown, a broker may have lost records that it acknowledged from its page cache.
+fn handle_unclean_shutdown(draft: &mut Draft<'_>, broker_id: BrokerId) {
+    for partition in partitions_relying_on(draft, broker_id) {
         let mut update = draft.update(partition);
-        update.distrust(broker_id);
+        update.on_unclean_shutdown(broker_id);
         draft.apply(update);
     }
 }
 
-/// The broker came back with other disks: whatever it had is gone.
-fn give_up_copies(draft: &mut Draft<'_>, broker_id: BrokerId) {
-    for partition in trusted_copies(draft, broker_id) {
+/// The broker has returned with different disks, so all its logs are lost.
+fn handle_lost_directories(draft: &mut Draft<'_>, broker_id: BrokerId) {
+    for partition in partitions_relying_on(draft, broker_id) {
         let mut update = draft.update(partition);
-        update.lose(broker_id);
+        update.on_log_lost(broker_id);
         draft.apply(update);
     }
 }
 
-fn trusted_copies(draft: &Draft<'_>, broker_id: BrokerId) -> Vec<TopicPartition> {
+fn partitions_relying_on(draft: &Draft<'_>, broker_id: BrokerId) -> Vec<TopicPartition> {
     hosted(draft, broker_id, |partition| {
-        partition.counts_on(broker_id) || partition.last_known_leader == Some(broker_id)
+        partition.is_leader_candidate(broker_id) || partition.last_known_leader == Some(broker_id)
     })
 }
 
@@ -232,8 +238,8 @@ fn has_lost_all_directories(existing: &BrokerRegistration, request: &RegisterBro
     !existing.log_dirs.is_empty() && !existing.log_dirs.iter().any(|directory| request.log_dirs.contains(directory))
 }
 
-/// What lay in a directory that is gone is gone, however cleanly the broker was shut down.
-fn brings_all_directories(existing: &BrokerRegistration, request: &RegisterBroker) -> bool {
+/// A clean shutdown says nothing about the logs in a directory that is now missing.
+fn has_all_directories(existing: &BrokerRegistration, request: &RegisterBroker) -> bool {
     existing.log_dirs.iter().all(|directory| request.log_dirs.contains(directory))
 }
 

@@ -72,7 +72,7 @@ fn alter_resource(
         draft.push(MetadataRecord::Config { resource, name: (*name).clone(), value });
     }
     if changed.iter().any(|name| *name == MIN_INSYNC_REPLICAS || *name == UNCLEAN_LEADER_ELECTION) {
-        review_partitions(draft, resource);
+        reevaluate_partitions(draft, resource);
     }
     Ok(())
 }
@@ -132,14 +132,14 @@ fn altered(
             }
         }
     }
-    // As in Kafka: AlterConfigs cannot take away what the cluster stands on without saying so. Nor does it end the growth of a
-    // topic, of which its caller may know nothing.
-    let lasting = match resource {
+    // A full replacement keeps two configs that it omits. As in Kafka, the cluster cannot do without
+    // `min.insync.replicas`. And the caller may not know that a topic is growing.
+    let preserved = match resource {
         ConfigResource::ClusterDefault => Some(MIN_INSYNC_REPLICAS),
         ConfigResource::Topic(_) => Some(growth::TARGET),
         ConfigResource::Broker(_) | ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => None,
     };
-    if let Some(name) = lasting.filter(|name| replace_all && !after.contains_key(*name)) {
+    if let Some(name) = preserved.filter(|name| replace_all && !after.contains_key(*name)) {
         after.extend(before.get_key_value(name).map(|(name, value)| (name.clone(), value.clone())));
     }
     Ok(after)
@@ -160,8 +160,8 @@ fn current_list(
     Ok(split_list(configs.get(name).map_or(default, String::as_str)))
 }
 
-/// Checks the configs that a resource would have. Those that stay as they are were valid before, and are not asked
-/// again except where they could be in conflict with others.
+/// Checks the configs that a resource would have. Unchanged configs were valid before, and are checked again only where
+/// they could conflict with others.
 fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&String]) -> Result<(), ControllerError> {
     let refuse = |message: String| Err(error(ErrorCode::InvalidConfig, message));
     match resource {
@@ -176,7 +176,7 @@ fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&Str
         }
         ConfigResource::Broker(_) | ConfigResource::ClusterDefault => {
             if changed.iter().any(|name| *name == MIN_INSYNC_REPLICAS) {
-                // The ELR is right only if the controller and every leader go by the same number.
+                // The ELR is correct only if the controller and every leader use the same value.
                 if *resource != ConfigResource::ClusterDefault && after.contains_key(MIN_INSYNC_REPLICAS) {
                     return refuse(
                         "Broker-level min.insync.replicas cannot be altered while ELR is enabled.".to_owned(),
@@ -201,7 +201,7 @@ fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&Str
     }
 }
 
-/// Only some configs of brokers can change while they run, and some only on single ones.
+/// Rejects read-only broker configs, and per-broker configs at the cluster level.
 fn check_scopes(resource: &ConfigResource, changed: &[&String]) -> Result<(), ControllerError> {
     let scoped = |scope: DynamicScope| {
         let names = changed.iter().filter(|name| broker_config(name).is_some_and(|config| config.dynamic == scope));
@@ -276,9 +276,11 @@ fn definition(resource: &ConfigResource, name: &str) -> Option<&'static ConfigDe
     }
 }
 
-/// With a smaller `min.insync.replicas` an ISR may be enough by itself, and the high watermark moves on without the
-/// ELR: its members stop being eligible in the same entry. And an unclean election may be allowed from now on.
-fn review_partitions(draft: &mut Draft<'_>, resource: &ConfigResource) {
+/// Re-evaluates partitions after a change of `min.insync.replicas` or `unclean.leader.election.enable`.
+///
+/// With a lower minimum, the high watermark may advance without the ELR, so the ELR must be cleared in the same entry.
+/// An unclean election may also have become possible.
+fn reevaluate_partitions(draft: &mut Draft<'_>, resource: &ConfigResource) {
     let affected: Vec<TopicPartition> = match resource {
         ConfigResource::Topic(topic_id) => {
             let Some(topic) = draft.image.topic(*topic_id) else { return };

@@ -1,4 +1,4 @@
-//! A decision in the making: the records so far, and the image as it will be once they commit.
+//! A decision under construction: the records so far, and the image that results once they commit.
 
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
 
@@ -8,10 +8,10 @@ use super::{ControllerConfig, ControllerError, Decision, LogEnd};
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
-/// How long a replica that is trusted is waited for where another one seems to be as good.
-pub(super) const LONGEST_WAIT_MS: i64 = 60_000;
+/// How long the controller waits for an absent broker before it continues without it, where that is possible.
+pub(super) const MAX_ABSENCE_MS: i64 = 60_000;
 
-/// Every step of a decision sees what the steps before it have decided, because it reads this image.
+/// The controller's scratch image. Each step of a decision reads it, and so sees the effects of the earlier steps.
 pub(super) struct Draft<'a> {
     pub(super) image: ClusterImage,
     pub(super) config: &'a ControllerConfig,
@@ -33,7 +33,7 @@ impl<'a> Draft<'a> {
         self.records
     }
 
-    /// Where the metadata log ends once this decision, which is one entry, is in it.
+    /// The last offset of the metadata log once this decision is committed. A decision takes at most one entry.
     pub(super) fn decided(&self) -> MetadataOffset {
         MetadataOffset(self.image.offset.0 + i64::from(!self.records.is_empty()))
     }
@@ -42,20 +42,20 @@ impl<'a> Draft<'a> {
         Decision { records: self.records, response }
     }
 
-    /// Begins a change of an existing partition.
+    /// Starts a change of an existing partition.
     pub(super) fn update(&self, partition: TopicPartition) -> PartitionUpdate {
         let before = self.image.partition(partition.topic_id, partition.partition).expect("the partition exists");
         PartitionUpdate::new(partition, before)
     }
 
-    /// Decides a change of a partition. False if nothing needs to change after all.
+    /// Resolves the change and adds its record. Returns false if the partition is unchanged.
     pub(super) fn apply(&mut self, update: PartitionUpdate) -> bool {
         let Some(change) = update.resolve(self) else { return false };
         self.push(MetadataRecord::PartitionChange(change));
         true
     }
 
-    /// Whether this broker may lead the partition or be in its ISR: it is active, and its log there has not failed.
+    /// Whether the broker may lead the partition or be in its ISR: it is active, and its log has not failed.
     pub(super) fn may_lead(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
         self.image.is_active(broker_id) && !self.sessions.is_offline(broker_id, partition)
     }
@@ -65,19 +65,21 @@ impl<'a> Draft<'a> {
         self.sessions.is_full(broker_id, partition)
     }
 
-    /// Whether the broker has told this controller which of its logs do not work. The controller before it may have known of some
-    /// of which the image says nothing.
-    pub(super) fn has_told_of_logs(&self, broker_id: BrokerId) -> bool {
+    /// Whether the broker has reported its offline logs to this controller. The image does not record them, so the
+    /// previous controller may have known of failed logs that this one does not.
+    pub(super) fn has_reported_offline_logs(&self, broker_id: BrokerId) -> bool {
         self.sessions.offline(broker_id).is_some()
     }
 
-    /// Whether the broker is shutting down, and may not know yet who leads in its place.
+    /// Whether the broker is in controlled shutdown. It may not know yet that its leaderships have moved.
     pub(super) fn is_stopping(&self, broker_id: BrokerId) -> bool {
         self.image.is_live(broker_id) && !self.image.is_active(broker_id)
     }
 
-    /// How far the broker's log reaches, as it has told under this epoch of the partition. An epoch that was never
-    /// given out is damage, which no CRC covers.
+    /// The log end that the broker has reported in this leader epoch.
+    ///
+    /// A last epoch above `leader_epoch` was never assigned. It is corruption, which goes unnoticed because no CRC
+    /// covers a batch's epoch, and is treated as no epoch.
     pub(super) fn log_end(
         &self,
         broker_id: BrokerId,
@@ -85,25 +87,24 @@ impl<'a> Draft<'a> {
         leader_epoch: LeaderEpoch,
     ) -> Option<LogEnd> {
         let broker_epoch = self.image.broker(broker_id)?.broker_epoch;
-        let told = self.sessions.get(broker_id, broker_epoch)?.log_ends.get(&partition)?;
-        let last_epoch = if told.last_epoch <= leader_epoch { told.last_epoch } else { LeaderEpoch::NONE };
-        (told.leader_epoch == leader_epoch).then_some(LogEnd { last_epoch, ..*told })
+        let reported = self.sessions.get(broker_id, broker_epoch)?.log_ends.get(&partition)?;
+        let last_epoch = if reported.last_epoch <= leader_epoch { reported.last_epoch } else { LeaderEpoch::NONE };
+        (reported.leader_epoch == leader_epoch).then_some(LogEnd { last_epoch, ..*reported })
     }
 
-    /// Whether nothing was heard of the broker for so long that it may never come back.
-    pub(super) fn is_long_away(&self, broker_id: BrokerId) -> bool {
+    /// Whether the broker is fenced or unregistered, and has been silent for [`MAX_ABSENCE_MS`]. It may never return.
+    pub(super) fn is_long_absent(&self, broker_id: BrokerId) -> bool {
         let broker = self.image.broker(broker_id);
         let session = broker.and_then(|broker| self.sessions.get(broker_id, broker.broker_epoch));
-        !self.image.is_unfenced(broker_id) && self.sessions.silent_ms(session) >= LONGEST_WAIT_MS
+        !self.image.is_unfenced(broker_id) && self.sessions.silent_ms(session) >= MAX_ABSENCE_MS
     }
 
-    /// Whether nobody waits for the broker's log of the partition where others would do: the broker may never come back, or the
-    /// log does not work.
-    pub(super) fn is_given_up(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
-        self.is_long_away(broker_id) || self.sessions.is_offline(broker_id, partition)
+    /// Whether an election by log end may skip this replica: its broker may never return, or its log has failed.
+    pub(super) fn is_skippable(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.is_long_absent(broker_id) || self.sessions.is_offline(broker_id, partition)
     }
 
-    /// `min.insync.replicas` of a topic, at most as many as can be in sync.
+    /// The topic's `min.insync.replicas`, capped at [`PartitionImage::filled_replicas`].
     pub(super) fn min_insync_replicas(&self, topic_id: TopicId, partition: &PartitionImage) -> usize {
         let configured = self
             .effective_config(topic_id, "min.insync.replicas")
@@ -117,21 +118,21 @@ impl<'a> Draft<'a> {
             .map_or(self.config.unclean_leader_election_enable, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// A partition as error messages name it.
+    /// The partition's name for error messages.
     pub(super) fn describe(&self, partition: TopicPartition) -> String {
         let name = self.image.topic_name(partition.topic_id).unwrap_or("");
         format!("{name}-{}", partition.partition)
     }
 
-    /// The topic's own value, else the cluster's. Values of single brokers do not count: the controller and all leaders
-    /// must see the same one.
+    /// The topic's value, or else the cluster default. Per-broker values are ignored, because the controller and all
+    /// leaders must use the same one.
     fn effective_config(&self, topic_id: TopicId, name: &str) -> Option<&str> {
         let own = self.image.config(&ConfigResource::Topic(topic_id), name);
         own.or_else(|| self.image.config(&ConfigResource::ClusterDefault, name))
     }
 }
 
-/// Reads as `error(ErrorCode::InvalidPartitions, "…")` where a decision refuses.
+/// Shorthand for a [`ControllerError`].
 pub(super) fn error(code: vltava_types::ErrorCode, message: impl Into<String>) -> ControllerError {
     ControllerError { code, message: message.into() }
 }

@@ -1,4 +1,6 @@
-//! Elections that are asked for, and the balancing of leaderships over preferred leaders.
+//! What triggers elections besides broker events: ElectLeaders requests, expired waits, and preferred leader balancing.
+//!
+//! [`super::partition_update`] chooses the leader.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +12,16 @@ use super::{Controller, ControllerError, Decision, ElectionType};
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::MetadataRecord;
 
-/// Bounds the size of one decision; the rest is balanced at the next tick.
+/// Bounds the size of one decision. A later tick handles the remaining partitions.
 const MAX_ELECTIONS_PER_BALANCING: usize = 1000;
 
-/// How often partitions are looked at that wait for somebody who is away.
-pub(super) const WAIT_INTERVAL_MS: i64 = 1000;
+/// How often leaderless and reassigning partitions are checked again.
+pub(super) const RETRY_INTERVAL_MS: i64 = 1000;
 
 type Elections = Vec<(TopicPartition, Result<(), ControllerError>)>;
 
 impl Controller {
-    /// ElectLeaders (KIP-183, KIP-460). Without a selection, partitions that need no election are left out of the
-    /// answer.
+    /// ElectLeaders (KIP-183, KIP-460). If `partitions` is `None`, the response omits those that need no election.
     pub(super) fn elect_leaders(
         &self,
         image: &ClusterImage,
@@ -40,12 +41,13 @@ impl Controller {
         draft.decide(answers)
     }
 
-    /// Elects leaders where somebody has stayed away who was waited for, and ends reassignments that nothing else would.
-    pub(super) fn wait_no_longer(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
-        if self.next_wait_ms.is_some_and(|due_at_ms| now_ms < due_at_ms) {
+    /// Retries the election of each leaderless partition, because the wait for an absent broker may have expired. Also
+    /// completes reassignments that no other event would complete.
+    pub(super) fn retry_pending_changes(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
+        if self.next_retry_ms.is_some_and(|due_at_ms| now_ms < due_at_ms) {
             return vec![];
         }
-        self.next_wait_ms = Some(now_ms.saturating_add(WAIT_INTERVAL_MS));
+        self.next_retry_ms = Some(now_ms.saturating_add(RETRY_INTERVAL_MS));
         let waiting =
             image.partitions().filter(|(_, partition)| partition.awaits_log_ends() || partition.is_reassigning());
         let mut draft = Draft::new(image, &self.config, &self.sessions);
@@ -60,8 +62,8 @@ impl Controller {
         draft.into_records()
     }
 
-    /// Gives leaderships back to preferred leaders that have returned to the ISR, where a broker lacks more than
-    /// `leader.imbalance.per.broker.percentage` of the leaderships it should have.
+    /// Moves leaderships back to preferred leaders that are in the ISR again, for each broker that lacks more than
+    /// `leader.imbalance.per.broker.percentage` of its preferred leaderships.
     pub(super) fn balance_leaders(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         let interval_ms = self.config.leader_imbalance_check_interval_ms;
         let due_at_ms = *self.next_balancing_ms.get_or_insert(now_ms.saturating_add(interval_ms));
@@ -70,7 +72,7 @@ impl Controller {
         }
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         let mut elections = 0;
-        for partition in led_by_others(image, self.config.leader_imbalance_per_broker_percentage) {
+        for partition in imbalanced_partitions(image, self.config.leader_imbalance_per_broker_percentage) {
             let mut update = draft.update(partition);
             update.election = Election::Preferred;
             elections += usize::from(draft.apply(update));
@@ -83,7 +85,7 @@ impl Controller {
     }
 }
 
-/// How many of `records` elect a leader that may lack committed records. `image` is the one that they apply to.
+/// Counts the records that elect a leader which may lack committed records. `image` is the image before `records`.
 #[must_use]
 pub fn unclean_elections(image: &ClusterImage, records: &[MetadataRecord]) -> usize {
     let is_unclean = |record: &&MetadataRecord| {
@@ -92,7 +94,7 @@ pub fn unclean_elections(image: &ClusterImage, records: &[MetadataRecord]) -> us
         change.leader_recovering.unwrap_or_else(|| {
             let Some(Some(leader)) = change.leader else { return false };
             let before = image.partition(change.topic_id, change.partition);
-            before.is_some_and(|before| before.leader_recovering && !before.counts_on(leader))
+            before.is_some_and(|before| before.leader_recovering && !before.is_leader_candidate(leader))
         })
     };
     records.iter().filter(is_unclean).count()
@@ -111,7 +113,10 @@ fn elect(draft: &mut Draft<'_>, election_type: ElectionType, partition: TopicPar
         ElectionType::Unclean => Election::Unclean,
     };
     draft.apply(update);
-    let image = draft.image.partition(partition.topic_id, partition.partition).expect("it was there before");
+    let image = draft
+        .image
+        .partition(partition.topic_id, partition.partition)
+        .expect("the partition existed before the election");
     if !is_needed(election_type, image) {
         return Ok(());
     }
@@ -132,8 +137,8 @@ fn is_needed(election_type: ElectionType, partition: &PartitionImage) -> bool {
     }
 }
 
-/// The partitions to give back to brokers that lack more than `percentage` of their leaderships.
-fn led_by_others(image: &ClusterImage, percentage: i32) -> Vec<TopicPartition> {
+/// The partitions to return to the brokers that lack more than `percentage` of their preferred leaderships.
+fn imbalanced_partitions(image: &ClusterImage, percentage: i32) -> Vec<TopicPartition> {
     let mut leaderships: BTreeMap<BrokerId, (i64, Vec<TopicPartition>)> = BTreeMap::new();
     for (partition, image) in image.partitions() {
         let Some(preferred) = image.preferred_leader() else { continue };

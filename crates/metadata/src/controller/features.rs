@@ -1,4 +1,4 @@
-//! The first records of a cluster: its identity, and what all its members can rely on.
+//! The first records of a cluster: its id, its feature levels and its `min.insync.replicas`.
 
 use super::Controller;
 use crate::features;
@@ -6,10 +6,10 @@ use crate::image::ClusterImage;
 use crate::record::{ConfigResource, MetadataRecord};
 
 impl Controller {
-    /// The first records of a cluster's life, if the image has none yet.
+    /// The records that form a cluster. Empty if the image already has a cluster id.
     ///
-    /// `min.insync.replicas` becomes a dynamic config of the cluster, as Kafka does where it keeps ELRs: the controller
-    /// and every leader must agree on it, and properties files of single brokers could differ.
+    /// `min.insync.replicas` becomes a dynamic config of the cluster, as in Kafka with ELR enabled. The controller and
+    /// every leader must agree on it, and the brokers' properties files could differ.
     #[must_use]
     pub fn form_cluster(&self, image: &ClusterImage, cluster_id: &str) -> Vec<MetadataRecord> {
         if !image.cluster_id.is_empty() {

@@ -21,7 +21,7 @@ pub struct FullReplicas {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FullReplica {
     pub partition: TopicPartition,
-    /// It had no space for its leader's records, and has stopped fetching.
+    /// The replica had no space for its leader's records, and has stopped fetching.
     pub is_stalled: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Topics that were created while fewer brokers were live than replicas were asked for grow when more come.
+//! Raises the replication factor of topics that were created with fewer live brokers than requested replicas.
 //!
-//! The factor asked for is the topic's config [`TARGET`] until it is reached. Replicas are added by reassignment, a few
-//! partitions at a time, and the order of preference is chosen so that leaderships spread over the brokers that came.
+//! The topic config [`TARGET`] holds the requested factor until it is reached. Replicas are added by reassignment, a
+//! few partitions at a time. The replica order is chosen so that preferred leaderships spread over the new brokers.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,14 @@ use crate::record::{ConfigResource, MetadataRecord};
 /// The topic config that holds the replication factor to grow to.
 pub(super) const TARGET: &str = "vltava.target.replication.factor";
 
-/// How often topics are looked at.
+/// How often topics are checked.
 const INTERVAL_MS: i64 = 500;
 
-/// Partitions of one topic that grow at a time.
+/// The maximum number of partitions of one topic that grow at a time.
 const MAX_GROWING: usize = 16;
 
 impl Controller {
-    /// Lets one topic grow by a few partitions, or forgets a target that is reached.
+    /// Adds replicas to a few partitions of one topic, or deletes a target that has been reached.
     pub(super) fn grow_topics(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         if self.next_growth_ms.is_some_and(|due_at_ms| now_ms < due_at_ms) {
             return vec![];
@@ -51,7 +51,7 @@ impl Controller {
     }
 }
 
-/// The topics that should grow, and to how many replicas.
+/// The topics that should grow, each with its target replication factor.
 fn targets(image: &ClusterImage) -> impl Iterator<Item = (&TopicImage, usize)> {
     image.configs.iter().filter_map(|(resource, configs)| {
         let ConfigResource::Topic(topic_id) = resource else { return None };
@@ -68,13 +68,14 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
     let mut growing = 0;
     let mut small = vec![];
     for (index, partition) in topic.indexed_partitions() {
-        // A broker that was chosen may never come back. Where a reassignment also takes replicas away, somebody else chose.
-        let is_in_vain = |replica: &BrokerId| {
+        // Replace an adding replica whose broker may never return. A reassignment that also removes replicas is an
+        // operator's, and is left alone.
+        let is_abandoned = |replica: &BrokerId| {
             let is_chosen = partition.removing_replicas.is_empty() && partition.adding_replicas.contains(replica);
-            is_chosen && draft.is_long_away(*replica)
+            is_chosen && draft.is_long_absent(*replica)
         };
         let current: Vec<BrokerId> =
-            partition.replicas.iter().copied().filter(|replica| !is_in_vain(replica)).collect();
+            partition.replicas.iter().copied().filter(|replica| !is_abandoned(replica)).collect();
         current.iter().for_each(|replica| *replicas.entry(*replica).or_default() += 1);
         if let Some(leader) = current.first() {
             *preferred.entry(*leader).or_default() += 1;
@@ -91,14 +92,15 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
         let mut target = [current, added].concat();
         let uses = |replica: &BrokerId| preferred.get(replica).copied().unwrap_or(0);
         let (first, least_used) = (target[0], target.iter().copied().min_by_key(uses).expect("there is a replica"));
-        // A change that does not make it more even is not worth an election.
+        // Change the preferred leader only if that improves the balance, because it costs an election.
         if uses(&least_used) + 1 < uses(&first) {
             target.retain(|replica| *replica != least_used);
             target.insert(0, least_used);
             *preferred.entry(first).or_default() -= 1;
             *preferred.entry(least_used).or_default() += 1;
         }
-        // Refused only if a replica is no broker any more: then whoever removed it has to see to it.
+        // This fails only if a replica's broker was unregistered. The operator who did that must reassign the
+        // partition.
         let _ = reassign(draft, partition, &target, true);
     }
 }

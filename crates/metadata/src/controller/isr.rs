@@ -37,8 +37,9 @@ fn alter_partition(
     let partition = proposal.partition;
     if let Err(refusal) = check_proposal(draft, broker_id, proposal) {
         if refusal == ErrorCode::IneligibleReplica {
-            // The leader goes on without the replica, but an earlier copy of the proposal may still be under way, and the replica
-            // eligible again by then. It must find another partition epoch than its own (trap 7).
+            // The leader now advances the high watermark without the replica. A delayed duplicate of this proposal
+            // could arrive when the replica is eligible again but lacks committed records. An empty change bumps the
+            // partition epoch, so that the duplicate is rejected.
             let TopicPartition { topic_id, partition } = partition;
             let change = PartitionChange { topic_id, partition, ..PartitionChange::default() };
             draft.push(MetadataRecord::PartitionChange(change));
@@ -50,9 +51,11 @@ fn alter_partition(
     update.target.leader_recovering &= !proposal.leader_recovered;
     draft.apply(update);
 
-    let altered = draft.image.partition(partition.topic_id, partition.partition).expect("it was just changed");
+    let altered =
+        draft.image.partition(partition.topic_id, partition.partition).expect("the partition was just changed");
     if altered.leader != Some(broker_id) {
-        // The change completed a reassignment that leaves the proposer out. The change stands.
+        // The change is accepted, but it has moved the leadership away from the proposer, as at the end of a
+        // reassignment.
         return Err(ErrorCode::NewLeaderElected);
     }
     Ok(AlteredPartition {
@@ -87,15 +90,16 @@ fn check_proposal(draft: &Draft<'_>, broker_id: BrokerId, proposal: &AlterPartit
     if !new_isr.contains(&broker_id) {
         return Err(ErrorCode::InvalidRequest);
     }
-    // Trap 32: until the leader has recovered from its unclean election, nobody can be in sync with it.
+    // No follower can be in sync with a leader that has not recovered from its unclean election.
     if current.leader_recovering && !proposal.leader_recovered && new_isr.len() > 1 {
         return Err(ErrorCode::InvalidRequest);
     }
-    // Traps 9 and 10: a broker that is fenced, stopping, gone or reborn does not join, whatever the leader believed. Nor does one
-    // of which a new controller has yet to hear: it may have told the last one that its log is damaged, and be emptying it.
+    // Reject a broker that is fenced, stopping, unregistered (KIP-841) or restarted (KIP-903), whatever the leader
+    // believes. Also reject a new member that has sent this controller no heartbeat yet: it may have reported a corrupt
+    // log to the previous controller, and be resetting that log now.
     for (member, broker_epoch) in &proposal.new_isr {
         let is_current = draft.image.broker(*member).is_some_and(|broker| broker.broker_epoch == *broker_epoch);
-        let is_known = current.isr.contains(member) || draft.has_told_of_logs(*member);
+        let is_known = current.isr.contains(member) || draft.has_reported_offline_logs(*member);
         if !is_current || !is_known || !draft.may_lead(*member, proposal.partition) {
             return Err(ErrorCode::IneligibleReplica);
         }

@@ -1,25 +1,46 @@
-//! One change of one partition: given what must change, works out ISR, eligible replicas (ELR), leader and epochs.
+//! Partition leader election, and the maintenance of the ISR, the ELR and the last known ELR (KIP-966).
 //!
-//! All decisions about partitions end here, so these hold after every change (KIP-966):
-//! - ISR, ELR and the last known eligible replicas are disjoint subsets of the replicas; no fenced or stopping broker is in
-//!   the ISR;
-//! - the leader, if any, is in the ISR;
-//! - while the ISR has `min.insync.replicas` members, nobody else is eligible. Below that the high watermark stands still,
-//!   so whoever leaves the ISR still holds every committed record and is kept in the ELR;
-//! - whoever was in the ISR or ELR then and has an unclean shutdown is last known eligible: it holds every committed
-//!   record unless that shutdown has cost it some;
-//! - all three together become empty only when the last copy is known to be gone.
+//! Every change of an existing partition goes through [`PartitionUpdate`]. The caller states what must change, and
+//! [`PartitionUpdate::resolve`] derives the three sets, the leader and the epochs.
 //!
-//! While anyone is left in ISR or ELR, only those are elected. When nobody is, all brokers may have lost power at once. Any
-//! of the last known eligible replicas may have been cut short, and if none of them has everything, nobody has. So
-//! - one whose broker knows of no reason why its log should lack anything ([`super::LogEnd::is_whole`]) is elected at once;
-//! - otherwise they are waited for, all of them, and the log that reaches furthest is elected: two logs are equal up to the
-//!   end of the shorter one, where the later leader epoch decides as in any election of Raft;
-//! - one that is alone among them, as the last member of the ISR is with `min.insync.replicas=1`, is compared with the other
-//!   replicas. They may be out of the ISR only because they were fenced first, and hold beyond its end what it has lost.
+//! # The three sets
 //!
-//! Members of the ELR that are away are waited for as well, since a disk may have lied to the others. That it did is unlikely,
-//! and they may never come back: after a while ([`Draft::is_long_away`]) a whole log is elected in their absence.
+//! - **ISR.** Its members hold every committed record. It contains the leader, and no fenced or stopping broker.
+//! - **ELR** (eligible leader replicas). The high watermark does not advance while the ISR is below
+//!   `min.insync.replicas`. A replica that leaves such an ISR therefore still holds every committed record, and moves
+//!   to the ELR.
+//! - **Last known ELR.** A member of the ISR or ELR moves here if it restarts after an unclean shutdown while the ISR
+//!   is below `min.insync.replicas`. It holds every committed record, unless the shutdown cost it the tail of its log.
+//!
+//! The sets are disjoint subsets of the replicas. Once the ISR has `min.insync.replicas` members, the high watermark
+//! can advance without the other replicas, so the ELR and the last known ELR are cleared. All three are empty only if
+//! the last copy is known to be lost.
+//!
+//! # Order of election
+//!
+//! 1. An available member of the ISR.
+//! 2. If the ISR is empty, an available member of the ELR.
+//! 4. Otherwise, if an unclean election is requested, or enabled and all available replicas have reported, the most
+//!    up-to-date available replica. It is marked as recovering, because it may lack committed records.
+//!    recovering, because it may lack committed records.
+//!
+//! # Election by log end
+//!
+//! After all brokers lose power at once, only the last known ELR is left. Any of its members may have lost its tail, so
+//! electing the first one to return could truncate committed records on the others. Instead:
+//!
+//! - The controller waits until all members have reported, and elects the most up-to-date log: the highest last leader
+//!   epoch, then the highest end offset, as in a Raft election. Each member holds a prefix of the committed records, so
+//!   if the winner lacks one, all members lack it.
+//! - A member whose log is complete ([`super::LogEnd::is_whole`]) has lost nothing that it acknowledged. It is elected
+//!   without waiting for the other members.
+//! - A sole member, as is usual with `min.insync.replicas=1`, is compared with all other replicas unless its log is
+//!   complete. They may have left the ISR only because they were fenced first, and may hold the tail that it lost. The
+//!   comparison skips failed logs and brokers that have been absent for a minute.
+//!
+//! The controller also waits for unavailable ELR members, because a disk that did not honour its flushes can make a log
+//! look complete. That is unlikely, and the member may never return. A complete log is therefore elected once all ELR
+//! members have been absent for a minute ([`Draft::is_long_absent`]). An incomplete log is not.
 
 use std::sync::Arc;
 
@@ -29,35 +50,36 @@ use super::draft::Draft;
 use crate::image::PartitionImage;
 use crate::record::PartitionChange;
 
-/// Whom a change elects if the partition has no leader or asks for another.
+/// The kind of election that a change runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Election {
-    /// Keep the leader if it may stay; else any member of the ISR, or of the ELR if the ISR is empty.
+    /// Keeps the leader if it is still eligible. Otherwise elects one by steps 1 to 3 of the module comment, and by
+    /// step 4 if the topic enables unclean elections.
     Online,
-    /// The first replica if it may lead, else as [`Election::Online`].
+    /// Elects the first replica if it is eligible. Otherwise like [`Election::Online`].
     Preferred,
-    /// As [`Election::Online`], and a replica that may lack committed records rather than none.
+    /// Like [`Election::Online`], but goes on to an unclean election whatever the topic's config.
     Unclean,
 }
 
-/// Who may lead where nobody is there who is trusted.
+/// The possible leaders if no member of the ISR or ELR is available.
 #[derive(Clone, Copy, Default)]
-struct Candidates {
-    /// Nobody can hold more of what was committed.
-    beyond_doubt: Option<BrokerId>,
-    /// The furthest of the replicas that are there. Others may reach further.
-    furthest: Option<BrokerId>,
-    /// Whether all replicas that are there have told how far they reach.
-    have_all_told: bool,
+struct Fallbacks {
+    /// The winner of the election by log end, if it can be decided yet. Electing it is not an unclean election.
+    clean_leader: Option<BrokerId>,
+    /// The best available replica, for an unclean election. An unavailable replica may hold more.
+    unclean_leader: Option<BrokerId>,
+    /// Whether all available replicas have reported their log ends. A single one need not report.
+    have_all_reported: bool,
 }
 
-/// A change in the making. The caller edits `target`'s replicas, ISR and reassignment; the rest follows.
+/// A pending change of one partition. The caller edits the replicas, the ISR and the reassignment in `target`.
 pub(super) struct PartitionUpdate {
     pub(super) target: PartitionImage,
     pub(super) election: Election,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
-    distrusted: Vec<BrokerId>,
+    shut_down_uncleanly: Vec<BrokerId>,
     failed: Vec<BrokerId>,
     lost: Vec<BrokerId>,
 }
@@ -69,32 +91,33 @@ impl PartitionUpdate {
             election: Election::Online,
             partition,
             before: Arc::clone(before),
-            distrusted: vec![],
+            shut_down_uncleanly: vec![],
             failed: vec![],
             lost: vec![],
         }
     }
 
-    /// The broker's copy may lack its end: it had an unclean shutdown. It leaves ISR and ELR, and is last known eligible.
-    pub(super) fn distrust(&mut self, broker_id: BrokerId) {
+    /// The broker had an unclean shutdown, so its log may lack its tail. It moves from the ISR or ELR to the last known
+    /// ELR.
+    pub(super) fn on_unclean_shutdown(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
-        self.distrusted.push(broker_id);
+        self.shut_down_uncleanly.push(broker_id);
     }
 
-    /// The broker's copy does not work: its disk has failed, or it is damaged. It counts for nothing unless no other copy is
-    /// left: then it is as good as it gets, and giving it up would lose what it does hold.
-    pub(super) fn fail(&mut self, broker_id: BrokerId) {
+    /// The broker's log is corrupt or its disk has failed. It leaves all three sets, unless no other candidate is left.
+    /// In that case it goes to the last known ELR, because dropping it would lose the records that it still holds.
+    pub(super) fn on_log_failure(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
         self.failed.push(broker_id);
     }
 
-    /// The broker's copy is known to be gone.
-    pub(super) fn lose(&mut self, broker_id: BrokerId) {
+    /// The broker's log no longer exists. It leaves all three sets, even if it was the last copy.
+    pub(super) fn on_log_lost(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
         self.lost.push(broker_id);
     }
 
-    /// The change as a record, or `None` if the partition stays as it is.
+    /// Returns the change as a record, or `None` if the partition is unchanged.
     pub(super) fn resolve(mut self, draft: &Draft<'_>) -> Option<PartitionChange> {
         let partition = self.partition;
         let may_lead = |broker_id: BrokerId| draft.may_lead(broker_id, partition);
@@ -102,31 +125,34 @@ impl PartitionUpdate {
         self.target.isr.retain(|member| replicas.contains(member) && may_lead(*member));
         self.complete_reassignment(|broker_id| draft.is_stopping(broker_id));
         let min_isr = |target: &PartitionImage| draft.min_insync_replicas(partition.topic_id, target);
-        self.keep_eligible_replicas(min_isr(&self.target));
-        let candidates = self.candidates(draft);
+        self.update_elr(min_isr(&self.target));
+        let fallbacks = self.fallbacks(draft);
         let may_be_unclean = self.election == Election::Unclean
-            || (draft.allows_unclean_election(partition.topic_id) && candidates.have_all_told);
-        self.elect(may_lead, |broker_id| draft.is_full(broker_id, partition), candidates, min_isr, may_be_unclean);
+            || (draft.allows_unclean_election(partition.topic_id) && fallbacks.have_all_reported);
+        self.elect(may_lead, |broker_id| draft.is_full(broker_id, partition), fallbacks, min_isr, may_be_unclean);
         self.remember_last_leader();
-        self.difference()
+        self.into_change()
     }
 
-    /// A reassignment is complete once enough target replicas are in the ISR and no other one is. Those that go may lead, or have
-    /// led until just now and not know better: the leader, by then a target replica, proposes an ISR without them when they
-    /// follow it (trap 15). One that is stopping is out of the ISR without having followed: it is waited for until it is fenced.
+    /// Completes a reassignment once enough target replicas are in the ISR and no removing replica is.
+    ///
+    /// A removing replica may be a former leader that does not know of its successor yet, and still serves clients. The
+    /// new leader, a target replica, removes it from the ISR only after it has begun to follow. A stopping broker
+    /// leaves the ISR without following, so the reassignment waits until it is fenced.
     fn complete_reassignment(&mut self, is_stopping: impl Fn(BrokerId) -> bool) {
         let target = &mut self.target;
-        let may_lead_yet = |replica: &BrokerId| target.isr.contains(replica) || is_stopping(*replica);
-        let is_complete = target.may_end_reassignment() && !target.removing_replicas.iter().any(may_lead_yet);
+        let may_still_lead = |replica: &BrokerId| target.isr.contains(replica) || is_stopping(*replica);
+        let is_complete = target.can_complete_reassignment() && !target.removing_replicas.iter().any(may_still_lead);
         if !target.is_reassigning() || !is_complete {
             return;
         }
-        target.replicas = target.staying_replicas().collect();
+        target.replicas = target.target_replicas().collect();
         target.adding_replicas.clear();
         target.removing_replicas.clear();
     }
 
-    fn keep_eligible_replicas(&mut self, min_isr: usize) {
+    /// Recomputes the ELR and the last known ELR for the new ISR.
+    fn update_elr(&mut self, min_isr: usize) {
         let (before, target) = (&self.before, &mut self.target);
         target.eligible_leader_replicas.clear();
         target.last_known_eligible_replicas.clear();
@@ -134,40 +160,46 @@ impl PartitionUpdate {
             return;
         }
         let mut failed = vec![];
-        let held_all = before.eligible_leader_replicas.iter().chain(&before.isr);
-        // Each is in one of the three.
-        for candidate in held_all.chain(&before.last_known_eligible_replicas).copied() {
+        let elr_and_isr = before.eligible_leader_replicas.iter().chain(&before.isr);
+        // The three sets are disjoint, so no candidate is visited twice.
+        for candidate in elr_and_isr.chain(&before.last_known_eligible_replicas).copied() {
             let has_copy = target.replicas.contains(&candidate) && !self.lost.contains(&candidate);
             if !has_copy || target.isr.contains(&candidate) {
                 continue;
             }
             if self.failed.contains(&candidate) {
                 failed.push(candidate);
-            } else if self.distrusted.contains(&candidate) || before.last_known_eligible_replicas.contains(&candidate) {
+            } else if self.shut_down_uncleanly.contains(&candidate)
+                || before.last_known_eligible_replicas.contains(&candidate)
+            {
                 target.last_known_eligible_replicas.push(candidate);
             } else {
                 target.eligible_leader_replicas.push(candidate);
             }
         }
-        let is_nobody_left = target.isr.is_empty() && target.eligible_leader_replicas.is_empty();
-        if is_nobody_left && target.last_known_eligible_replicas.is_empty() {
+        let are_isr_and_elr_empty = target.isr.is_empty() && target.eligible_leader_replicas.is_empty();
+        if are_isr_and_elr_empty && target.last_known_eligible_replicas.is_empty() {
             target.last_known_eligible_replicas = failed;
         }
     }
 
-    fn candidates(&self, draft: &Draft<'_>) -> Candidates {
+    /// Runs the election by log end, and picks the replica for an unclean election.
+    fn fallbacks(&self, draft: &Draft<'_>) -> Fallbacks {
         if !self.target.isr.is_empty() {
-            return Candidates::default();
+            return Fallbacks::default();
         }
         let PartitionImage { last_known_eligible_replicas: last_known, eligible_leader_replicas, .. } = &self.target;
         let is_last_known = |replica: &BrokerId| last_known.contains(replica);
         let may_lead = |replica: &BrokerId| draft.may_lead(*replica, self.partition);
         let log_end = |replica: &BrokerId| draft.log_end(*replica, self.partition, self.before.leader_epoch);
-        // A later epoch does not always mean more: a leader commits what was written before it without writing anything itself.
-        // What a last known replica has left is the beginning of all that was committed, so others hold more of that only beyond
-        // its end. (A tail there that was never committed cannot be told from it, unless its epoch is an earlier one.) An empty
-        // log knows no epoch: retention may have deleted what was there, so it counts by its end.
-        let is_outdone = |replica: &BrokerId, end: Offset| {
+        // Two exceptions to ranking logs by last epoch, then by end offset:
+        // - A higher epoch does not always mean more committed records, because a leader can commit older records
+        //   without appending any. The log of a last known ELR member is a prefix of the committed log, so a non-member
+        //   can hold more committed records only beyond its end. (A tail there that was never committed cannot be
+        //   recognized, unless its epoch is lower.)
+        // - An empty log has no last epoch, but retention may have emptied it. A member's empty log counts by its end
+        //   offset.
+        let is_outranked = |replica: &BrokerId, end: Offset| {
             let mut known_ends = last_known.iter().copied().filter(may_lead).filter_map(|known| log_end(&known));
             if is_last_known(replica) {
                 known_ends.any(|known| known.last_epoch == LeaderEpoch::NONE && end < known.log_end_offset)
@@ -175,68 +207,74 @@ impl PartitionUpdate {
                 known_ends.any(|known| end <= known.log_end_offset)
             }
         };
-        let reach = |replica: &BrokerId| {
-            log_end(replica).map(|end| (!is_outdone(replica, end.log_end_offset), end.last_epoch, end.log_end_offset))
+        let rank = |replica: &BrokerId| {
+            log_end(replica).map(|end| (!is_outranked(replica, end.log_end_offset), end.last_epoch, end.log_end_offset))
         };
-        let have_told = |replicas: &[BrokerId]| replicas.len() <= 1 || replicas.iter().all(|id| reach(id).is_some());
-        // Of equals the last one is found, and the first one is preferred.
-        let in_order = || self.target.replicas.iter().rev().copied();
+        let have_reported = |replicas: &[BrokerId]| replicas.len() <= 1 || replicas.iter().all(|id| rank(id).is_some());
+        // `max_by_key` returns the last of equal elements. Reversing makes a tie go to the preferred replica.
+        let in_reverse = || self.target.replicas.iter().rev().copied();
 
-        let whole = in_order().filter(|replica| {
+        // A member with a complete log need not wait for the other members, but does wait for the ELR.
+        let complete = in_reverse().filter(|replica| {
             is_last_known(replica) && may_lead(replica) && log_end(replica).is_some_and(|end| end.is_whole)
         });
-        let is_trusted_long_away = eligible_leader_replicas.iter().all(|replica| draft.is_long_away(*replica));
-        let whole = whole.max_by_key(reach).filter(|_| is_trusted_long_away);
+        let is_elr_long_absent = eligible_leader_replicas.iter().all(|replica| draft.is_long_absent(*replica));
+        let complete = complete.max_by_key(rank).filter(|_| is_elr_long_absent);
 
-        let is_alone = last_known.len() == 1;
-        let is_compared =
-            |replica: &BrokerId| is_last_known(replica) || (is_alone && !draft.is_given_up(*replica, self.partition));
-        let compared: Vec<BrokerId> = in_order().filter(is_compared).collect();
-        let is_decided = eligible_leader_replicas.is_empty()
+        // The comparison is decided once the ELR is empty and every compared replica is available and has reported.
+        let is_sole_member = last_known.len() == 1;
+        let is_compared = |replica: &BrokerId| {
+            is_last_known(replica) || (is_sole_member && !draft.is_skippable(*replica, self.partition))
+        };
+        let compared: Vec<BrokerId> = in_reverse().filter(is_compared).collect();
+        let can_decide = eligible_leader_replicas.is_empty()
             && !last_known.is_empty()
             && compared.iter().all(may_lead)
-            && have_told(&compared);
+            && have_reported(&compared);
 
-        let present: Vec<BrokerId> = in_order().filter(may_lead).collect();
-        let have_all_told = have_told(&present);
-        // Where not all have told, who had everything is the likeliest to have the most, and then the last leader (KIP-966).
-        let likelihood = |replica: &BrokerId| {
-            let standing = (is_last_known(replica), self.before.last_known_leader == Some(*replica));
-            (Some(standing).filter(|_| !have_all_told), reach(replica), standing)
+        let available: Vec<BrokerId> = in_reverse().filter(may_lead).collect();
+        let have_all_reported = have_reported(&available);
+        // While reports are missing, a last known ELR member is the most likely to hold the most records, and then the
+        // last leader (KIP-966). With all reports, these two only break ties.
+        let unclean_rank = |replica: &BrokerId| {
+            let prior = (is_last_known(replica), self.before.last_known_leader == Some(*replica));
+            (Some(prior).filter(|_| !have_all_reported), rank(replica), prior)
         };
-        let furthest = compared.iter().copied().max_by_key(|replica| (reach(replica), is_last_known(replica)));
-        let furthest_of_all = furthest.filter(|_| is_decided);
-        Candidates {
-            // Others than the last known ones were not in sync: they are better than one that lacks something, and no other.
-            beyond_doubt: if is_alone { whole.or(furthest_of_all) } else { furthest_of_all.or(whole) },
-            furthest: present.iter().copied().max_by_key(likelihood),
-            have_all_told,
+        let most_up_to_date = compared.iter().copied().max_by_key(|replica| (rank(replica), is_last_known(replica)));
+        let winner = most_up_to_date.filter(|_| can_decide);
+        Fallbacks {
+            // A sole member with a complete log wins: the other replicas were not in sync, and can be better only than
+            // an incomplete log.
+            clean_leader: if is_sole_member { complete.or(winner) } else { winner.or(complete) },
+            unclean_leader: available.iter().copied().max_by_key(unclean_rank),
+            have_all_reported,
         }
     }
 
+    /// Sets the leader, by the order of election in the module comment.
     fn elect(
         &mut self,
         may_lead: impl Fn(BrokerId) -> bool,
         is_full: impl Fn(BrokerId) -> bool,
-        candidates: Candidates,
+        fallbacks: Fallbacks,
         min_isr: impl Fn(&PartitionImage) -> usize,
         may_be_unclean: bool,
     ) {
         let target = &mut self.target;
-        let leaving = target.leaving_replicas();
+        let leaving = target.removable_replicas();
         let is_clean = |candidate: &BrokerId| {
-            let holds_all = if target.isr.is_empty() { &target.eligible_leader_replicas } else { &target.isr };
+            let eligible = if target.isr.is_empty() { &target.eligible_leader_replicas } else { &target.isr };
             let is_staying = target.replicas.contains(candidate) && !leaving.contains(candidate);
-            is_staying && holds_all.contains(candidate) && may_lead(*candidate)
+            is_staying && eligible.contains(candidate) && may_lead(*candidate)
         };
         let preferred = target.preferred_leader().filter(|_| self.election == Election::Preferred);
         let mut clean =
             preferred.into_iter().chain(target.leader).chain(target.replicas.iter().copied()).filter(is_clean);
-        // A replica with a full disk leads only if all others are full too, and then the leader stays.
+        // A replica with a full disk is elected only if all candidates are full. In that case the leader stays.
         let with_space = clean.clone().find(|candidate| !is_full(*candidate));
         target.leader = with_space.or_else(|| target.leader.filter(is_clean)).or_else(|| clean.next());
         if target.isr.is_empty() {
-            target.leader = target.leader.or(candidates.beyond_doubt);
+            target.leader = target.leader.or(fallbacks.clean_leader);
         }
         if let Some(leader) = target.leader {
             if target.isr.is_empty() {
@@ -250,10 +288,11 @@ impl PartitionUpdate {
             }
             return;
         }
+        // An unclean election. The new leader may lack committed records, so the other replicas' eligibility ends.
         if !may_be_unclean && !mutation::is_off("trap-32") {
             return;
         }
-        target.leader = candidates.furthest;
+        target.leader = fallbacks.unclean_leader;
         if let Some(leader) = target.leader {
             target.isr = vec![leader];
             target.eligible_leader_replicas.clear();
@@ -268,7 +307,7 @@ impl PartitionUpdate {
         self.target.last_known_leader = last_leader.filter(|leader| is_leaderless && !self.lost.contains(leader));
     }
 
-    fn difference(self) -> Option<PartitionChange> {
+    fn into_change(self) -> Option<PartitionChange> {
         fn changed<T: Clone + PartialEq>(before: &T, target: &T) -> Option<T> {
             (before != target).then(|| target.clone())
         }
@@ -276,7 +315,7 @@ impl PartitionUpdate {
         if before == target {
             return None;
         }
-        // A replica that leaves must not be able to go on as if it belonged: its leader epoch becomes an old one.
+        // A removed replica must not continue to act as a member. Bumping the leader epoch fences it.
         let loses_a_replica = before.replicas.iter().any(|replica| !target.replicas.contains(replica));
         Some(PartitionChange {
             topic_id: self.partition.topic_id,

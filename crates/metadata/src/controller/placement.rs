@@ -1,9 +1,8 @@
-//! Which brokers get a partition.
+//! Replica placement.
 //!
-//! Leaders are spread evenly over the brokers, replicas of a partition over the racks, and replicas in all evenly
-//! within these bounds. Brokers that are fenced or stopping are taken only when there are no others. Where several
-//! brokers would do, the order of a shuffle decides, so that topics do not all start at the same broker; the shuffle is
-//! drawn from a seed that comes with the request, which makes placement a function of its input.
+//! Placement spreads leaders evenly over the brokers, and each partition's replicas over the racks. Within these
+//! constraints it balances the replica counts. Fenced and stopping brokers are chosen last. A shuffle breaks ties, so
+//! that topics do not all start at the same broker. Its seed is the topic id, which keeps placement deterministic.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +40,7 @@ pub(super) fn place(
     for partition in 0..count {
         let round = brokers.len();
         if partition % round == 0 {
-            // Each round another order, so that the brokers' second replicas, which lead after a failure, spread too.
+            // Shuffle again for each round, so that the second replicas, which lead after a failure, are spread too.
             random.shuffle(&mut brokers);
         }
         placed.push(place_one(&mut brokers, partition % round, replicas));
@@ -49,8 +48,8 @@ pub(super) fn place(
     Ok(placed)
 }
 
-/// Chooses active brokers to join `current` until there are `count` replicas: first in racks that have none, then those
-/// with the smallest load. Fewer if there are no more.
+/// Chooses active brokers to add to `current`, up to `count` replicas in total. Prefers the least used racks, then the
+/// lowest load. Returns fewer if there are not enough brokers.
 pub(super) fn place_more(
     image: &ClusterImage,
     current: &[BrokerId],
@@ -122,7 +121,7 @@ fn candidates(image: &ClusterImage) -> Vec<Candidate> {
         .collect()
 }
 
-/// Chooses the replicas of one partition one after another, the leader first. Ties go by position from `start` on.
+/// Chooses the replicas of one partition, the leader first. A tie goes to the first broker from position `start` on.
 fn place_one(brokers: &mut [Candidate], start: usize, count: usize) -> Vec<BrokerId> {
     let round = brokers.len();
     let mut chosen: Vec<usize> = vec![];

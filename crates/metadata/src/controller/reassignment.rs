@@ -1,9 +1,11 @@
-//! Moving partitions between brokers (KIP-455).
+//! Partition reassignment (KIP-455).
 //!
-//! While a reassignment is under way, the replicas are the target ones followed by those to be removed. It is complete
-//! once every target replica is in the ISR and those to be removed have left it, which [`super::partition_update`] sees with
-//! the change that brings it about. Replicas that were being added and are not wanted any more are both adding and removing;
-//! on the way back to the replicas from before, one of these in the ISR is enough.
+//! During a reassignment, the replica list holds the target replicas followed by the removing ones. It completes when
+//! every target replica is in the ISR and no removing replica is. [`super::partition_update`] detects that in the
+//! change that causes it.
+//!
+//! After a cancellation or redirection, a replica that was being added and is no longer wanted is both adding and
+//! removing. A return to the original replicas needs only one of them in the ISR.
 
 use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
@@ -48,20 +50,20 @@ pub(super) fn reassign(
     check_manual_assignment(&draft.image, target, None)?;
     let current = update.target.replicas.clone();
     let adding = std::mem::take(&mut update.target.adding_replicas);
-    // The replicas before any reassignment now under way.
+    // The replicas from before any reassignment in progress.
     let original: Vec<BrokerId> = current.iter().copied().filter(|replica| !adding.contains(replica)).collect();
     if !allow_replication_factor_change && original.len() != target.len() {
         let (from, to) = (original.len(), target.len());
         let message = format!("The replication factor is changed from {from} to {to}");
         return Err(error(ErrorCode::InvalidReplicationFactor, message));
     }
-    // One that was only being added goes at once, unless it may be elected or has led until just now (trap 15).
+    // An unwanted adding replica is dropped at once, unless it may be elected or may still believe that it leads.
     let is_needed = |replica: &BrokerId| {
-        update.target.awaits_log_ends() || update.target.counts_on(*replica) || draft.is_stopping(*replica)
+        update.target.awaits_log_ends() || update.target.is_leader_candidate(*replica) || draft.is_stopping(*replica)
     };
-    let goes_at_once = |replica: &BrokerId| adding.contains(replica) && !is_needed(replica);
+    let is_dropped_now = |replica: &BrokerId| adding.contains(replica) && !is_needed(replica);
     let removing: Vec<BrokerId> =
-        current.iter().copied().filter(|replica| !target.contains(replica) && !goes_at_once(replica)).collect();
+        current.iter().copied().filter(|replica| !target.contains(replica) && !is_dropped_now(replica)).collect();
     update.target.replicas = [target, &removing].concat();
     update.target.removing_replicas = removing;
     let is_new = |replica: &BrokerId| !original.contains(replica);
@@ -70,8 +72,10 @@ pub(super) fn reassign(
     Ok(())
 }
 
-/// Goes back to the replicas from before the reassignment. Those that were being added may lead, and go as in any other
-/// reassignment (trap 15), but wait for one of the others only: the rest may be why it is cancelled.
+/// Reverts to the replicas from before the reassignment.
+///
+/// An adding replica may be the leader, so it is removed as in any other reassignment. But the removal waits for only
+/// one original replica to be in sync, because the others may be the reason for the cancellation.
 fn cancel(draft: &mut Draft<'_>, partition: TopicPartition) -> Result<(), ControllerError> {
     check_exists(draft, partition)?;
     let mut update = draft.update(partition);
@@ -84,7 +88,7 @@ fn cancel(draft: &mut Draft<'_>, partition: TopicPartition) -> Result<(), Contro
         let message = "Invalid replica assignment: addingReplicas contains all replicas";
         return Err(error(ErrorCode::InvalidReplicaAssignment, message));
     }
-    if !can_go_on_without(&update.target, &adding) {
+    if !can_remove_safely(&update.target, &adding) {
         let name = draft.describe(partition);
         let message = format!(
             "Unable to revert partition assignment for {name} because it would require an unclean leader election"
@@ -97,10 +101,11 @@ fn cancel(draft: &mut Draft<'_>, partition: TopicPartition) -> Result<(), Contro
     Ok(())
 }
 
-/// Whether a replica that stays is as sure to hold what was acknowledged as those that leave. Each member of the ISR holds it,
-/// and works. Members of the ELR hold it, but may never come back. Of the last known eligible replicas only one may hold it,
-/// and nobody knows which.
-fn can_go_on_without(partition: &PartitionImage, leaving: &[BrokerId]) -> bool {
+/// Whether a remaining replica is as certain to hold the acknowledged records as the `leaving` ones.
+///
+/// An ISR member holds them and is available. An ELR member holds them but may never return, so it counts only if the
+/// ISR is empty. In the last known ELR, possibly only one unknown member holds them, so all members must remain.
+fn can_remove_safely(partition: &PartitionImage, leaving: &[BrokerId]) -> bool {
     let stays = |replica: &BrokerId| !leaving.contains(replica);
     let PartitionImage { isr, eligible_leader_replicas, last_known_eligible_replicas, .. } = partition;
     let holders = if isr.is_empty() { eligible_leader_replicas } else { isr };

@@ -1,4 +1,4 @@
-//! What brokers ask of the controller, and what it answers.
+//! The controller's requests and responses.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub struct ControllerError {
     pub message: String,
 }
 
-/// What brokers ask of the controller. Every request is answered by the response variant of the same name.
+/// A request to the controller. Its response is the [`ControllerResponse`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControllerRequest {
     RegisterBroker(RegisterBroker),
@@ -43,7 +43,7 @@ pub enum ControllerRequest {
     ReportFullReplicas(FullReplicas),
 }
 
-/// Answers to [`ControllerRequest`]. The outer error of a call means that nothing of it was decided.
+/// The response to a [`ControllerRequest`]. An outer error means that no part of the request was decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControllerResponse {
     RegisterBroker(Result<BrokerEpoch, ControllerError>),
@@ -53,7 +53,7 @@ pub enum ControllerResponse {
     DeleteTopics(DeletedTopics),
     CreatePartitions(Vec<(String, Result<(), ControllerError>)>),
     AlterConfigs(Vec<(ConfigResource, Result<(), ControllerError>)>),
-    /// `None` asked for all partitions and gets those for which an election was needed.
+    /// If the request named no partitions, lists those that needed an election.
     ElectLeaders(Vec<(TopicPartition, Result<(), ControllerError>)>),
     AlterPartitionReassignments(Vec<(TopicPartition, Result<(), ControllerError>)>),
     AllocateProducerIds(Result<ProducerIdBlock, ControllerError>),
@@ -72,8 +72,8 @@ pub enum ControllerResponse {
     ReportFullReplicas(Result<(), ControllerError>),
 }
 
-/// An answer with the offset of the image that it was decided on, or the error that failed the whole request. An older
-/// image may agree with the answer by chance, and then change again.
+/// A response with the offset of the image that it was decided on, or the error that failed the whole request. An older
+/// image may match the response by chance, and then change again.
 pub type Decided<T> = Result<(MetadataOffset, T), ControllerError>;
 
 /// Each SCRAM user of a request with its outcome, ordered by name.
@@ -96,7 +96,7 @@ pub struct RegisterBroker {
     pub rack: Option<String>,
     pub log_dirs: Vec<DirectoryId>,
     pub is_broker: bool,
-    /// The epoch in the clean-shutdown marker, or [`BrokerEpoch::NONE`] after an unclean shutdown (trap 12).
+    /// The epoch in the clean-shutdown marker, or [`BrokerEpoch::NONE`] after an unclean shutdown.
     pub previous_broker_epoch: BrokerEpoch,
 }
 
@@ -104,32 +104,34 @@ pub struct RegisterBroker {
 pub struct Heartbeat {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// How far this broker has applied the metadata log; it is unfenced only once it knows its own registration.
+    /// The last metadata offset that the broker has applied. It is unfenced only after it has applied its registration
+    /// and any later fencing.
     pub applied: MetadataOffset,
     pub want_fence: bool,
     pub want_shutdown: bool,
     /// Log directories that failed since registration.
     pub offline_log_dirs: Vec<DirectoryId>,
-    /// Partitions whose replica here lies in a failed directory. They lose this replica as leader and ISR member.
+    /// The partitions whose log on this broker has failed. The replica loses its leadership and leaves the ISR.
     pub offline_partitions: Vec<TopicPartition>,
-    /// How far the logs here reach of partitions whose leader may be chosen by that
-    /// ([`crate::PartitionImage::awaits_log_ends`]); at most [`LogEnd::MAX_IN_HEARTBEAT`], the others at other times.
+    /// The broker's log ends for leaderless partitions ([`crate::PartitionImage::awaits_log_ends`]). At most
+    /// [`LogEnd::MAX_IN_HEARTBEAT`]; the rest follow in other heartbeats.
     pub log_ends: Vec<LogEnd>,
-    /// Grows from one heartbeat of a registration to the next. What an overtaken one tells may no longer be so.
+    /// Increases with each heartbeat of a registration, so that the controller can reject a delayed, stale one.
     pub sequence: i64,
 }
 
-/// How far a replica's log reaches, for an election where nobody is there who is trusted.
+/// The end of a replica's log, for an election in which no ISR or ELR member is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub partition: TopicPartition,
-    /// The partition's as the broker knows it. Once there has been another leader, the log may have changed.
+    /// The partition's leader epoch as the broker knows it. The report is valid only in this epoch, because the log may
+    /// change under another leader.
     pub leader_epoch: LeaderEpoch,
-    /// Of the log's last batch, or [`LeaderEpoch::NONE`] of an empty log.
+    /// The epoch of the log's last batch, or [`LeaderEpoch::NONE`] if the log is empty.
     pub last_epoch: LeaderEpoch,
     pub log_end_offset: Offset,
-    /// The broker knows of no reason why the log should lack what it has acknowledged: all of that was on disk, and recovery
-    /// has cut nothing off.
+    /// Whether the log is complete: every record that the replica acknowledged was on disk, and recovery has truncated
+    /// nothing. If false, the log may lack acknowledged records.
     pub is_whole: bool,
 }
 
@@ -142,10 +144,10 @@ impl LogEnd {
 pub struct HeartbeatReply {
     pub is_caught_up: bool,
     pub is_fenced: bool,
-    /// Controlled shutdown may proceed: no leadership is left here and live brokers have learnt of it (trap 30).
+    /// The broker may exit: it leads nothing, and the active brokers have applied that change.
     pub should_shut_down: bool,
-    /// What was decided until then. The session is extended for a broker that has applied it: another one may go on as the
-    /// leader that it was (trap 15).
+    /// The last metadata offset at the time of this response. The broker extends its session only after it has applied
+    /// this offset. Otherwise it could keep serving partitions that have a new leader.
     pub decided: MetadataOffset,
 }
 
@@ -162,13 +164,13 @@ pub struct AlterPartition {
     pub partition: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// Each with the broker epoch under which the leader knows it (KIP-903).
+    /// Each member with its broker epoch as the leader knows it (KIP-903).
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     /// The leader has finished recovering from an unclean election.
     pub leader_recovered: bool,
 }
 
-/// A partition as the controller has it after an accepted AlterPartition.
+/// A partition's state after an accepted AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlteredPartition {
     pub leader: Option<BrokerId>,
@@ -186,7 +188,7 @@ pub struct CreateTopics {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTopic {
     pub name: String,
-    /// Drawn anew by the active controller for each decision, so that deciding needs no randomness.
+    /// The active controller draws a new id before each decision, so that deciding needs no randomness.
     pub topic_id: TopicId,
     /// -1 for the default.
     pub partition_count: i32,
@@ -195,7 +197,7 @@ pub struct CreateTopic {
     /// Replicas by partition; empty for automatic placement.
     pub assignments: BTreeMap<PartitionIndex, Vec<BrokerId>>,
     pub configs: BTreeMap<String, String>,
-    /// Internal topics take the replication factor asked for, clamped to the live brokers (docs/ARCHITECTURE.md).
+    /// Caps the replication factor at the number of active brokers. Internal topics use this, and grow later.
     pub clamp_replication_factor: bool,
 }
 
@@ -265,7 +267,7 @@ pub enum ElectionType {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
     pub partition: TopicPartition,
-    /// `None` cancels a reassignment under way.
+    /// `None` cancels the reassignment in progress.
     pub replicas: Option<Vec<BrokerId>>,
 }
 

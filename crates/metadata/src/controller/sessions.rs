@@ -1,4 +1,16 @@
-//! When the controller last heard of each broker. Volatile: a new controller starts over and gives everyone time.
+//! Broker sessions: when each broker last sent a heartbeat, and what it reported.
+//!
+//! A session starts at registration, and each heartbeat renews it. The controller fences a broker whose session is
+//! older than `broker.session.timeout.ms`, or whose process a probe has found dead. Fencing removes it from all ISRs
+//! and moves its leaderships. A later heartbeat unfences it, once the broker has applied the record that fenced it.
+//!
+//! The broker tracks its session too, and stops serving as a leader when it expires. It extends the session only after
+//! it has applied the metadata that was committed when the controller responded ([`super::HeartbeatReply::decided`]). A
+//! replaced leader therefore cannot keep serving on stale metadata.
+//!
+//! Sessions are not replicated. A new controller starts a new one for every unfenced broker, and learns the offline
+//! logs and log ends again from heartbeats. A change of controller can therefore delay a fencing, but does not hasten
+//! one. (The exception is [`super::Controller::on_predecessor_silent`].)
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,39 +18,39 @@ use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset, TopicPartition};
 
 use super::{Heartbeat, LogEnd};
 
-/// How long a report of full replicas holds unless it is repeated.
+/// How long a report of full replicas is valid unless the broker repeats it.
 const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
 
-/// What is known of one registration since this controller took over. Times are monotonic milliseconds.
+/// What this controller has learned about one broker registration. Times are monotonic milliseconds.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
-    pub(super) last_heard_ms: i64,
-    /// How far the broker has applied the metadata log.
+    pub(super) last_heartbeat_ms: i64,
+    /// The last metadata offset that the broker has applied.
     pub(super) applied: MetadataOffset,
-    /// The broker knows its own registration once it has applied this.
+    /// A broker that has applied this offset knows its own registration.
     pub(super) registered_at: MetadataOffset,
-    /// The broker knows that it was fenced, and leads nothing, once it has applied this. `None` while it is not fenced.
+    /// A broker that has applied this offset knows that it is fenced and leads nothing. `None` while it is unfenced.
     pub(super) fenced_at: Option<MetadataOffset>,
-    /// Once the other brokers have applied this, they know that a stopping broker leads nothing any more (trap 30).
-    pub(super) left_at: Option<MetadataOffset>,
-    /// Partitions whose log here has failed; `None` until the broker has told this controller.
+    /// In a controlled shutdown: a broker that has applied this offset knows that this broker's leaderships have moved.
+    pub(super) shutdown_at: Option<MetadataOffset>,
+    /// The partitions whose log has failed on this broker. `None` until its first heartbeat to this controller.
     pub(super) offline: Option<BTreeSet<TopicPartition>>,
-    /// How far logs here reach, of partitions that await it.
+    /// The log ends that the broker has reported for leaderless partitions.
     pub(super) log_ends: BTreeMap<TopicPartition, LogEnd>,
-    /// Partitions whose log directory here was full at `full_reported_ms`.
+    /// The partitions whose log directory on this broker was full at `full_reported_ms`.
     pub(super) full: BTreeSet<TopicPartition>,
     pub(super) full_reported_ms: i64,
-    /// Of the last heartbeat.
+    /// The sequence number of the last decided heartbeat.
     pub(super) sequence: i64,
 }
 
 impl Session {
-    /// A heartbeat has come. A broker that cannot serve counts as away: others lead in its place, after a while also those that
-    /// would have waited.
-    pub(super) fn hear(&mut self, heartbeat: &Heartbeat, now_ms: i64) {
+    /// Renews the session, unless the broker asks to be fenced. Such a broker cannot serve, so it counts as absent, and
+    /// elections stop waiting for it after a while.
+    pub(super) fn renew(&mut self, heartbeat: &Heartbeat, now_ms: i64) {
         if !heartbeat.want_fence {
-            self.last_heard_ms = now_ms;
+            self.last_heartbeat_ms = now_ms;
         }
     }
 }
@@ -46,7 +58,7 @@ impl Session {
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     sessions: BTreeMap<BrokerId, Session>,
-    /// When they were begun to be kept.
+    /// When this controller was elected.
     since_ms: i64,
     now_ms: i64,
 }
@@ -60,13 +72,13 @@ impl Sessions {
         self.now_ms = now_ms;
     }
 
-    /// For how long a broker has been silent, as far as this controller can know.
+    /// How long a broker has been silent, counted from this controller's election at the earliest.
     pub(super) fn silent_ms(&self, session: Option<&Session>) -> i64 {
-        let heard_ms = session.map_or(self.since_ms, |session| session.last_heard_ms.max(self.since_ms));
-        self.now_ms.saturating_sub(heard_ms)
+        let contact_ms = session.map_or(self.since_ms, |session| session.last_heartbeat_ms.max(self.since_ms));
+        self.now_ms.saturating_sub(contact_ms)
     }
 
-    /// Begins a session, in place of any earlier one of the broker.
+    /// Starts a session, replacing any earlier session of the broker.
     pub(super) fn begin(
         &mut self,
         broker_id: BrokerId,
@@ -76,11 +88,11 @@ impl Sessions {
     ) -> &mut Session {
         let session = Session {
             broker_epoch,
-            last_heard_ms: now_ms,
+            last_heartbeat_ms: now_ms,
             applied: MetadataOffset::default(),
             registered_at,
             fenced_at: None,
-            left_at: None,
+            shutdown_at: None,
             offline: None,
             log_ends: BTreeMap::new(),
             full: BTreeSet::new(),
@@ -94,7 +106,7 @@ impl Sessions {
         self.sessions.remove(&broker_id);
     }
 
-    /// The session of this very registration.
+    /// The session of the registration with this epoch.
     pub(super) fn get(&self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> Option<&Session> {
         self.sessions.get(&broker_id).filter(|session| session.broker_epoch == broker_epoch)
     }
@@ -103,7 +115,7 @@ impl Sessions {
         self.sessions.get_mut(&broker_id).filter(|session| session.broker_epoch == broker_epoch)
     }
 
-    /// The session of this very registration; begun now if this controller did not know it yet.
+    /// The session of the registration with this epoch. Starts one if there is none.
     pub(super) fn get_or_begin(
         &mut self,
         broker_id: BrokerId,
@@ -117,17 +129,17 @@ impl Sessions {
         self.sessions.get_mut(&broker_id).expect("the session was just found")
     }
 
-    /// Gives every session more time, after the controller itself was away.
+    /// Extends every session after a pause of the controller itself.
     pub(super) fn extend(&mut self, by_ms: i64, now_ms: i64) {
         for session in self.sessions.values_mut() {
-            session.last_heard_ms = session.last_heard_ms.saturating_add(by_ms).min(now_ms);
+            session.last_heartbeat_ms = session.last_heartbeat_ms.saturating_add(by_ms).min(now_ms);
         }
     }
 
-    /// Takes time from a session: its broker was silent before the session began.
+    /// Shortens the session of a broker that was already silent before the session started.
     pub(super) fn shorten(&mut self, broker_id: BrokerId, by_ms: i64) {
         if let Some(session) = self.sessions.get_mut(&broker_id) {
-            session.last_heard_ms = session.last_heard_ms.saturating_sub(by_ms);
+            session.last_heartbeat_ms = session.last_heartbeat_ms.saturating_sub(by_ms);
         }
     }
 
@@ -142,7 +154,7 @@ impl Sessions {
         })
     }
 
-    /// Partitions whose log has failed on this broker, if it has told this controller.
+    /// The partitions whose log has failed on this broker. `None` if it has not reported to this controller yet.
     pub(super) fn offline(&self, broker_id: BrokerId) -> Option<&BTreeSet<TopicPartition>> {
         self.sessions.get(&broker_id)?.offline.as_ref()
     }

@@ -1,4 +1,4 @@
-//! Topics: creation, more partitions, deletion.
+//! CreateTopics, CreatePartitions and DeleteTopics.
 
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
@@ -14,7 +14,7 @@ use super::{
 use crate::image::ClusterImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
 
-/// The topic that holds what groups have committed.
+/// The topic that holds the groups' committed offsets.
 pub const CONSUMER_OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The topic that holds the state of transactional ids.
@@ -37,7 +37,7 @@ impl Controller {
             let result = create_topic(&mut draft, topic, &mut self.metric_names, &mut budget);
             created.push(CreatedTopic { name: topic.name.clone(), result });
         }
-        decide_unless(request.validate_only, draft, created)
+        decide_unless_dry_run(request.validate_only, draft, created)
     }
 
     pub(super) fn create_partitions(
@@ -52,7 +52,7 @@ impl Controller {
         for topic in topics {
             expanded.push((topic.name.clone(), add_partitions(&mut draft, topic, &mut budget)));
         }
-        decide_unless(validate_only, draft, expanded)
+        decide_unless_dry_run(validate_only, draft, expanded)
     }
 
     pub(super) fn delete_topics(&self, image: &ClusterImage, topics: &[TopicSelector]) -> Decision<DeletedTopics> {
@@ -62,7 +62,7 @@ impl Controller {
     }
 }
 
-fn decide_unless<T>(validate_only: bool, draft: Draft<'_>, response: T) -> Decision<T> {
+fn decide_unless_dry_run<T>(validate_only: bool, draft: Draft<'_>, response: T) -> Decision<T> {
     if validate_only { Decision { records: vec![], response } } else { draft.decide(response) }
 }
 
@@ -186,7 +186,7 @@ fn check_assignments(draft: &Draft<'_>, request: &CreateTopic) -> Result<Vec<Vec
     Ok(request.assignments.values().cloned().collect())
 }
 
-/// New partitions, led by the first of their replicas that is up.
+/// Builds new partitions, each led by its first active replica.
 fn assign(
     draft: &Draft<'_>,
     topic_id: TopicId,
@@ -236,14 +236,14 @@ fn add_partitions(
         return Err(error(ErrorCode::InvalidPartitions, message));
     }
     if request.name == CONSUMER_OFFSETS_TOPIC {
-        // Groups are spread by this number: most would look for their offsets where they never were.
+        // Groups are assigned to partitions by this count. After a change, most would not find their offsets.
         let message = "The number of partitions for the offsets topic cannot be changed.";
         return Err(error(ErrorCode::InvalidPartitions, message));
     }
     let topic_id = topic.topic_id;
     let current = i32::try_from(topic.partitions.len()).expect("partitions are numbered by i32");
-    // That of the first partition, after any reassignment under way.
-    let replication_factor = topic.partitions.first().map_or(1, |first| first.staying_replicas().count());
+    // The replication factor of the first partition, once any reassignment completes.
+    let replication_factor = topic.partitions.first().map_or(1, |first| first.target_replicas().count());
     if request.count == current {
         let message = format!("Topic already has {current} partition(s).");
         return Err(error(ErrorCode::InvalidPartitions, message));
@@ -304,7 +304,7 @@ fn delete_topic(draft: &mut Draft<'_>, selector: &TopicSelector) -> Result<(Topi
     Ok(deleted)
 }
 
-/// One request must not fill the metadata log.
+/// Charges partitions to the request's budget, so that one request cannot fill the metadata log.
 fn spend(budget: &mut usize, partitions: usize) -> Result<(), ControllerError> {
     match budget.checked_sub(partitions) {
         Some(rest) => {

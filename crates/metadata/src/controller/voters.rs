@@ -32,11 +32,11 @@ pub enum VoterChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumMember {
     pub directory_id: DirectoryId,
-    /// Where it answers other nodes.
+    /// The port of its controller listener.
     pub port: u16,
-    /// It votes, or will once it has caught up.
+    /// Whether it votes, or will once it has caught up.
     pub is_voter: bool,
-    /// It is the leader, or has just answered the leader.
+    /// Whether it is the leader, or has recently responded to the leader.
     pub is_live: bool,
     pub is_caught_up: bool,
 }
@@ -71,7 +71,8 @@ impl VoterChange {
                 check_learner(image, node_id, members.get(&node_id), directory_id, ports)?;
             }
             Self::Remove { node_id, directory_id } => {
-                // A voter that came back with an empty disk is no member for a moment, and has no directory then.
+                // A voter that returned with an empty disk is briefly not a member, and then has no directory to
+                // compare.
                 let other =
                     members.get(&node_id).filter(|member| !is_directory_of(image, node_id, member, directory_id));
                 if !voters.remove(&node_id) {
@@ -124,13 +125,14 @@ impl Controller {
     }
 }
 
-/// Operators and Kafka's tool take the id from `meta.properties`, which in a log directory differs from that of the metadata log.
+/// Also accepts the id of one of the node's log directories. Operators and Kafka's tool read the id from
+/// `meta.properties`, and a log directory's id differs from the metadata log's.
 fn is_directory_of(image: &ClusterImage, node_id: BrokerId, member: &QuorumMember, directory_id: DirectoryId) -> bool {
     member.directory_id == directory_id
         || image.broker(node_id).is_some_and(|broker| broker.log_dirs.contains(&directory_id))
 }
 
-/// As in Kafka, a node that cannot be reached or has not caught up is a timeout.
+/// As in Kafka, a node that is unreachable or has not caught up gets REQUEST_TIMED_OUT.
 fn check_learner(
     image: &ClusterImage,
     node_id: BrokerId,

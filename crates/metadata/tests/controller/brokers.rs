@@ -5,7 +5,7 @@ use expect_test::expect;
 use crate::world::check;
 
 #[test]
-fn a_broker_is_unfenced_once_it_knows_of_its_registration() {
+fn a_broker_is_unfenced_once_it_has_applied_its_registration() {
     check(
         "
         register 1
@@ -30,9 +30,9 @@ fn a_broker_is_unfenced_once_it_knows_of_its_registration() {
     );
 }
 
-/// It was stopped, say, and goes on with what it knew: as the leader that it was.
+/// A broker that resumes after a pause would otherwise act on its former leaderships.
 #[test]
-fn trap_15_a_fenced_broker_is_let_in_when_it_knows_who_leads_in_its_place() {
+fn a_fenced_broker_is_unfenced_only_after_it_has_applied_its_fencing() {
     check(
         "
         up 1 2
@@ -60,7 +60,7 @@ fn trap_15_a_fenced_broker_is_let_in_when_it_knows_who_leads_in_its_place() {
 }
 
 #[test]
-fn a_broker_that_is_found_dead_while_it_is_fenced_has_nothing_new_to_know() {
+fn finding_a_fenced_broker_dead_does_not_delay_its_unfencing() {
     check(
         "
         up 1 2
@@ -131,7 +131,7 @@ fn a_silent_broker_is_fenced_and_its_partitions_move() {
 }
 
 #[test]
-fn a_controller_that_stood_still_fences_nobody_for_it() {
+fn a_controller_pause_does_not_expire_sessions() {
     check(
         "
         up 1
@@ -155,7 +155,7 @@ fn a_controller_that_stood_still_fences_nobody_for_it() {
 }
 
 #[test]
-fn a_new_controller_gives_everyone_time() {
+fn a_new_controller_starts_new_sessions() {
     check(
         "
         up 1
@@ -232,7 +232,7 @@ fn replicas_in_failed_directories_lead_nothing() {
 }
 
 #[test]
-fn an_unregistered_broker_is_gone_until_it_registers_anew() {
+fn an_unregistered_broker_is_rejected_until_it_registers_again() {
     check(
         "
         up 1 2

@@ -1,4 +1,4 @@
-//! Who leads when all that were in sync had an unclean shutdown.
+//! Elections from the last known ELR, after every in-sync replica had an unclean shutdown.
 
 use expect_test::expect;
 use vltava_metadata::controller::ControllerConfig;
@@ -6,10 +6,10 @@ use vltava_types::BrokerId;
 
 use crate::world::{World, check};
 
-/// The simulator's seed 2121: a turned bit had recovery cut one log, then all brokers lost power, and the one with the
-/// shortened log was back first.
+/// Found by simulator seed 2121: a flipped bit made recovery truncate one log, then all brokers lost power, and the
+/// broker with the truncated log returned first.
 #[test]
-fn a_log_that_was_cut_short_is_not_elected_while_others_can_come_back() {
+fn a_truncated_log_is_not_elected_while_other_members_may_return() {
     check(
         "
         up 1 2 3
@@ -62,9 +62,9 @@ fn a_log_that_was_cut_short_is_not_elected_while_others_can_come_back() {
     );
 }
 
-/// A shutdown in order leaves nothing to doubt.
+/// A clean shutdown loses no records.
 #[test]
-fn whoever_was_shut_down_cleanly_leads_at_once() {
+fn an_elr_member_is_elected_at_once_after_a_clean_shutdown() {
     check(
         "
         up 1 2 3
@@ -98,7 +98,7 @@ fn whoever_was_shut_down_cleanly_leads_at_once() {
 }
 
 #[test]
-fn a_later_leader_epoch_counts_for_more_than_a_longer_log() {
+fn a_higher_leader_epoch_outranks_a_longer_log() {
     check(
         "
         up 1 2
@@ -141,9 +141,9 @@ fn a_later_leader_epoch_counts_for_more_than_a_longer_log() {
     );
 }
 
-/// A bit of a batch's epoch may have turned over: no CRC covers it.
+/// No CRC covers a batch's leader epoch, so a bit in it may have flipped.
 #[test]
-fn an_epoch_that_was_never_given_out_counts_for_nothing() {
+fn a_last_epoch_that_was_never_assigned_is_ignored() {
     check(
         "
         up 1 2
@@ -174,9 +174,9 @@ fn an_epoch_that_was_never_given_out_counts_for_nothing() {
     );
 }
 
-/// Wiped or failed, it is not waited for: it will not come back with anything.
+/// A wiped or failed log will not return with any records.
 #[test]
-fn a_copy_that_is_gone_is_not_waited_for() {
+fn the_election_does_not_wait_for_a_lost_log() {
     check(
         "
         up 1 2 3
@@ -216,7 +216,7 @@ fn a_copy_that_is_gone_is_not_waited_for() {
 }
 
 #[test]
-fn what_a_log_was_before_another_leader_or_another_crash_does_not_count() {
+fn log_ends_from_an_earlier_leader_epoch_or_incarnation_are_ignored() {
     check(
         "
         up 1 2
@@ -280,7 +280,7 @@ fn what_a_log_was_before_another_leader_or_another_crash_does_not_count() {
 }
 
 #[test]
-fn a_new_controller_is_told_again() {
+fn a_new_controller_waits_for_log_ends_to_be_reported_again() {
     check(
         "
         up 1 2
@@ -315,9 +315,9 @@ fn a_new_controller_is_told_again() {
     );
 }
 
-/// With a smaller `min.insync.replicas` the ISR commits alone from now on; with none in sync nothing changes.
+/// With a lower `min.insync.replicas`, the ISR can commit alone. Nothing changes while the ISR is still below it.
 #[test]
-fn nobody_is_remembered_whom_the_high_watermark_does_not_wait_for() {
+fn the_last_known_elr_is_cleared_once_the_isr_can_commit_alone() {
     check(
         "
         up 1 2 3
@@ -348,9 +348,9 @@ fn nobody_is_remembered_whom_the_high_watermark_does_not_wait_for() {
     );
 }
 
-/// Who had everything is likelier to have it still than who had not.
+/// A replica that once held every committed record more likely holds them than one that did not.
 #[test]
-fn an_unclean_election_prefers_the_furthest_of_them() {
+fn an_unclean_election_prefers_the_most_up_to_date_last_known_member() {
     check(
         "
         up 1 2 3 4
@@ -394,9 +394,10 @@ fn an_unclean_election_prefers_the_furthest_of_them() {
     );
 }
 
-/// What is acknowledged in `flush` mode is on every in-sync replica's disk: one whose recovery has cut nothing needs nobody.
+/// In `flush` mode, every in-sync replica has the committed records on disk. If recovery truncated nothing, no
+/// comparison is needed.
 #[test]
-fn a_whole_log_leads_at_once_when_nobody_trusted_is_left() {
+fn a_complete_log_is_elected_at_once_when_isr_and_elr_are_empty() {
     check(
         "
         up 1 2 3
@@ -407,9 +408,9 @@ fn a_whole_log_leads_at_once_when_nobody_trusted_is_left() {
         register 1 run=2 previous=none
         heartbeat 1 end=t-0:0:70
         register 2 run=2 previous=none
-        heartbeat 2 end=t-0:0:100:whole
+        heartbeat 2 end=t-0:0:100:complete
         register 3 run=2 previous=none
-        heartbeat 2 end=t-0:0:100:whole
+        heartbeat 2 end=t-0:0:100:complete
         ",
         expect![[r#"
             up 1 2 3
@@ -426,35 +427,35 @@ fn a_whole_log_leads_at_once_when_nobody_trusted_is_left() {
             heartbeat 1 end=t-0:0:70 -> unfenced
             register 2 run=2 previous=none -> epoch 14
                 t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
-            heartbeat 2 end=t-0:0:100:whole -> unfenced
+            heartbeat 2 end=t-0:0:100:complete -> unfenced
             register 3 run=2 previous=none -> epoch 16
                 t-0: 1,2,3 leader 2 epoch 4 isr 2 last known elr 3,1
-            heartbeat 2 end=t-0:0:100:whole -> unfenced
+            heartbeat 2 end=t-0:0:100:complete -> unfenced
         "#]],
     );
 }
 
-/// The machine of the one that is trusted never comes back. A disk that lied may seem whole, so it is waited for a minute.
+/// The ELR member never returns. The controller waits a minute, because a disk that ignored flushes can look complete.
 #[test]
-fn a_whole_log_leads_when_the_last_one_stays_away() {
+fn a_complete_log_is_elected_after_the_elr_is_absent_for_a_minute() {
     let led_after = |log_end: &str| {
         let mut world = World::new(ControllerConfig::default());
         for command in ["up 1 2", "create t on=1,2 min.insync.replicas=2", "down 1", "down 2", "register 1 run=2"] {
-            world.told(command);
+            world.run(command);
         }
         (0..200).find(|_second| {
-            world.told(&format!("heartbeat 1 {log_end}"));
-            world.told("wait 1000");
+            world.run(&format!("heartbeat 1 {log_end}"));
+            world.run("wait 1000");
             world.image.partitions().all(|(_, partition)| partition.leader == Some(BrokerId(1)))
         })
     };
-    assert_eq!(led_after("end=t-0:0:100:whole"), Some(59));
+    assert_eq!(led_after("end=t-0:0:100:complete"), Some(59));
     assert_eq!(led_after("end=t-0:0:100"), None);
 }
 
-/// A new controller does not know for how long it was away.
+/// A new controller does not know how long the ELR member has been absent.
 #[test]
-fn a_new_controller_waits_anew_for_the_last_one() {
+fn a_new_controller_restarts_the_wait_for_the_elr() {
     check(
         "
         up 1 2
@@ -462,12 +463,12 @@ fn a_new_controller_waits_anew_for_the_last_one() {
         down 1
         down 2
         register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:100:whole
+        heartbeat 1 end=t-0:0:100:complete
         away 59000
         controller
-        heartbeat 1 end=t-0:0:100:whole
+        heartbeat 1 end=t-0:0:100:complete
         away 59000
-        heartbeat 1 end=t-0:0:100:whole
+        heartbeat 1 end=t-0:0:100:complete
         wait 1000
         ",
         expect![[r#"
@@ -480,21 +481,21 @@ fn a_new_controller_waits_anew_for_the_last_one() {
                 t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
             register 1 run=2 previous=none -> epoch 9
                 t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            heartbeat 1 end=t-0:0:100:whole -> unfenced
+            heartbeat 1 end=t-0:0:100:complete -> unfenced
             away 59000
             controller
-            heartbeat 1 end=t-0:0:100:whole -> unfenced
+            heartbeat 1 end=t-0:0:100:complete -> unfenced
             away 59000
-            heartbeat 1 end=t-0:0:100:whole -> unfenced
+            heartbeat 1 end=t-0:0:100:complete -> unfenced
             wait 1000
                 t-0: 1,2 leader 1 epoch 3 isr 1 elr 2
         "#]],
     );
 }
 
-/// Nobody of those that were cut knows what the one that is away has.
+/// The absent ELR member may hold records that the incomplete log has lost.
 #[test]
-fn a_log_that_was_cut_waits_for_the_last_one_however_long() {
+fn an_incomplete_log_waits_for_the_elr_indefinitely() {
     check(
         "
         up 1 2
@@ -531,10 +532,10 @@ fn a_log_that_was_cut_waits_for_the_last_one_however_long() {
     );
 }
 
-/// With `min.insync.replicas=1` the last one counts alone, though the others may only have been fenced before it. Its disk was
-/// replaced.
+/// With `min.insync.replicas=1`, the last ISR member is the only candidate, although the others may only have been
+/// fenced before it. Here one of its disks was replaced.
 #[test]
-fn the_last_one_does_not_lead_with_an_empty_log_while_others_hold_more() {
+fn a_sole_member_with_an_empty_log_loses_to_a_longer_log() {
     check(
         "
         up 1 2
@@ -571,7 +572,7 @@ fn the_last_one_does_not_lead_with_an_empty_log_while_others_hold_more() {
 }
 
 #[test]
-fn the_last_one_leads_at_once_with_a_whole_log() {
+fn a_sole_member_with_a_complete_log_is_elected_at_once() {
     check(
         "
         up 1 2 3
@@ -580,7 +581,7 @@ fn the_last_one_leads_at_once_with_a_whole_log() {
         down 3
         register 3 run=2 previous=none
         heartbeat 1 end=t-0:0:100
-        heartbeat 3 end=t-0:0:100:whole
+        heartbeat 3 end=t-0:0:100:complete
         ",
         expect![[r#"
             up 1 2 3
@@ -593,35 +594,36 @@ fn the_last_one_leads_at_once_with_a_whole_log() {
             register 3 run=2 previous=none -> epoch 11
                 t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
             heartbeat 1 end=t-0:0:100 -> unfenced
-            heartbeat 3 end=t-0:0:100:whole -> unfenced
+            heartbeat 3 end=t-0:0:100:complete -> unfenced
                 t-0: 3,1,2 leader 3 epoch 2 isr 3
         "#]],
     );
 }
 
-/// They may never come back, and a batch that was torn and never acknowledged is cut off after most losses of power.
+/// The wait is bounded because the others may never return, and recovery truncates a torn, unacknowledged batch after
+/// most power losses.
 #[test]
-fn the_last_one_waits_a_minute_for_others_to_compare_it_with() {
+fn a_sole_member_with_an_incomplete_log_waits_a_minute_for_absent_replicas() {
     let led_after = |others: &str| {
         let mut world = World::new(ControllerConfig::default());
         for command in ["up 1 2 3", "create t on=3,1,2", "isr t-0 3", "down 1", "down 3", "register 3 run=2"] {
-            world.told(command);
+            world.run(command);
         }
         (0..200).find(|_second| {
-            world.told("heartbeat 3 end=t-0:0:70");
-            world.told(others);
-            world.told("wait 1000");
+            world.run("heartbeat 3 end=t-0:0:70");
+            world.run(others);
+            world.run("wait 1000");
             world.image.partitions().all(|(_, partition)| partition.leader == Some(BrokerId(3)))
         })
     };
     assert_eq!(led_after("heartbeat 2 end=t-0:0:60"), Some(59));
     assert_eq!(led_after("heartbeat 2 offline=t-0"), Some(59));
-    assert_eq!(led_after("heartbeat 2"), None, "2 is there, and will tell");
+    assert_eq!(led_after("heartbeat 2"), None, "broker 2 is live, so the election waits for its log end");
 }
 
-/// The last one is dead for good. One that has nothing is the first in order.
+/// The last leader never returns, and the preferred replica has an empty log.
 #[test]
-fn an_unclean_election_elects_the_furthest_of_all_that_are_there() {
+fn an_unclean_election_elects_the_most_up_to_date_available_replica() {
     check(
         "
         up 1 2 3
@@ -657,9 +659,9 @@ fn an_unclean_election_elects_the_furthest_of_all_that_are_there() {
     );
 }
 
-/// The topic goes on without whoever is away, and yet with the most that there is.
+/// The election does not wait for absent brokers, but loses as few records as possible.
 #[test]
-fn where_unclean_elections_are_allowed_all_that_are_there_are_asked_first() {
+fn an_automatic_unclean_election_waits_for_all_available_replicas_to_report() {
     check(
         "
         up 1 2 3
@@ -684,9 +686,9 @@ fn where_unclean_elections_are_allowed_all_that_are_there_are_asked_first() {
     );
 }
 
-/// Retention has emptied its log, of which no epoch is known any more. The others were not in sync.
+/// Retention has emptied the log, so it has no last epoch. The other replicas were not in sync.
 #[test]
-fn the_last_one_leads_with_a_whole_log_wherever_that_ends() {
+fn a_sole_member_with_a_complete_log_wins_even_without_a_last_epoch() {
     check(
         "
         up 1 2 3
@@ -696,7 +698,7 @@ fn the_last_one_leads_with_a_whole_log_wherever_that_ends() {
         register 3 run=2 previous=none
         heartbeat 1 end=t-0:0:100
         heartbeat 2 end=t-0:0:60
-        heartbeat 3 end=t-0:-1:110:whole
+        heartbeat 3 end=t-0:-1:110:complete
         ",
         expect![[r#"
             up 1 2 3
@@ -710,15 +712,16 @@ fn the_last_one_leads_with_a_whole_log_wherever_that_ends() {
                 t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
             heartbeat 1 end=t-0:0:100 -> unfenced
             heartbeat 2 end=t-0:0:60 -> unfenced
-            heartbeat 3 end=t-0:-1:110:whole -> unfenced
+            heartbeat 3 end=t-0:-1:110:complete -> unfenced
                 t-0: 3,1,2 leader 3 epoch 2 isr 3
         "#]],
     );
 }
 
-/// 2 led for a moment, and wrote one batch that 1 has never seen. 1 has committed its own end since without writing anything.
+/// Broker 2 led briefly and wrote a batch that broker 1 never received. Broker 1 then committed its own tail without
+/// appending anything.
 #[test]
-fn the_last_one_leads_whatever_the_epochs_of_logs_that_end_no_later() {
+fn a_sole_member_outranks_a_shorter_log_with_a_higher_epoch() {
     check(
         "
         up 1 2
@@ -754,19 +757,19 @@ fn the_last_one_leads_whatever_the_epochs_of_logs_that_end_no_later() {
     );
 }
 
-/// Retention has emptied it, so that it knows no epoch. The other one was away for long, or has lost its end: offsets that were
-/// given out would be given out again.
+/// Retention has emptied the log, so it has no last epoch. The other replica was long absent or has lost its tail, and
+/// electing it would assign offsets twice.
 #[test]
-fn an_emptied_log_counts_by_its_end() {
+fn a_log_emptied_by_retention_is_ranked_by_its_end_offset() {
     for min_isr in [1, 2] {
         let mut world = World::new(ControllerConfig::default());
-        world.told("up 1 2");
-        world.told(&format!("create t on=1,2 min.insync.replicas={min_isr}"));
+        world.run("up 1 2");
+        world.run(&format!("create t on=1,2 min.insync.replicas={min_isr}"));
         for command in ["down 1", "down 2", "register 1 run=2", "register 2 run=2"] {
-            world.told(command);
+            world.run(command);
         }
-        world.told("heartbeat 1 end=t-0:0:500");
-        world.told("heartbeat 2 end=t-0:-1:1000");
+        world.run("heartbeat 1 end=t-0:0:500");
+        world.run("heartbeat 2 end=t-0:-1:1000");
         let is_led_by_2 = world.image.partitions().all(|(_, partition)| partition.leader == Some(BrokerId(2)));
         assert!(is_led_by_2, "min.insync.replicas={min_isr}");
     }

@@ -1,10 +1,10 @@
-//! Stories about the controller, and properties of whatever it decides.
+//! Scripted tests and property tests of the controller.
 
 mod brokers;
 mod full_disks;
 mod last_known;
 mod partitions;
 mod properties;
+mod rules;
 mod topics;
-mod traps;
 mod world;

@@ -60,7 +60,7 @@ fn elections_on_request() {
 }
 
 #[test]
-fn preferred_leaders_get_their_partitions_back_in_time() {
+fn preferred_leaders_are_restored_after_the_imbalance_check_interval() {
     check(
         "
         up 1 2
@@ -94,7 +94,7 @@ fn preferred_leaders_get_their_partitions_back_in_time() {
 }
 
 #[test]
-fn a_reassignment_completes_when_all_targets_are_in_sync_and_nobody_else() {
+fn a_reassignment_completes_when_the_isr_equals_the_target_replicas() {
     check(
         "
         up 1 2 3 4
@@ -130,9 +130,9 @@ fn a_reassignment_completes_when_all_targets_are_in_sync_and_nobody_else() {
     );
 }
 
-/// It may be cut off from the controller, and would serve clients for as long as its session lasts.
+/// The former leader may be isolated from the controller, and would serve clients until its session expires.
 #[test]
-fn trap_15_a_reassignment_waits_until_the_leader_that_it_removes_follows_or_is_away() {
+fn a_reassignment_waits_until_the_removed_leader_follows_or_is_fenced() {
     check(
         "
         up 1 2
@@ -164,9 +164,9 @@ fn trap_15_a_reassignment_waits_until_the_leader_that_it_removes_follows_or_is_a
     );
 }
 
-/// A stopping broker leaves the ISR at once, and goes on as the leader that it was until it hears of the next one.
+/// A stopping broker leaves the ISR at once, but acts as the leader until it learns of its successor.
 #[test]
-fn trap_15_a_reassignment_waits_until_a_replica_that_it_removes_has_stopped() {
+fn a_reassignment_waits_until_a_stopping_removed_replica_is_fenced() {
     check(
         "
         up 1 2 3
@@ -198,9 +198,9 @@ fn trap_15_a_reassignment_waits_until_a_replica_that_it_removes_has_stopped() {
     );
 }
 
-/// It waits for none of the others but the next leader: 2 may never come back.
+/// Of the original replicas, it waits only for the next leader, because broker 2 may never return.
 #[test]
-fn trap_15_a_cancellation_waits_until_the_leader_that_it_removes_follows() {
+fn a_cancellation_waits_until_the_removed_leader_follows() {
     check(
         "
         up 1 2 3
@@ -232,9 +232,10 @@ fn trap_15_a_cancellation_waits_until_the_leader_that_it_removes_follows() {
     );
 }
 
-/// `min.insync.replicas` is more than there were before: the one that there is commits alone until the copy is complete.
+/// `min.insync.replicas` exceeds the original replica count. The original replica commits alone until the new ones
+/// catch up.
 #[test]
-fn a_replica_that_is_being_filled_is_not_asked_to_be_in_sync() {
+fn an_adding_replica_outside_the_isr_does_not_raise_the_effective_min_isr() {
     check(
         "
         up 1 2 3
@@ -312,9 +313,9 @@ fn a_reassignment_can_be_cancelled_or_redirected() {
     );
 }
 
-/// Nothing else looks at the partition again: 1 leads at once when it is back, and 3 never was in sync.
+/// Only the periodic check can complete it: broker 1 is elected as soon as it returns, and broker 3 never was in sync.
 #[test]
-fn a_reassignment_that_is_cancelled_while_nobody_leads_ends_when_somebody_does() {
+fn a_reassignment_cancelled_without_a_leader_completes_after_the_election() {
     check(
         "
         up 1 3
@@ -343,9 +344,9 @@ fn a_reassignment_that_is_cancelled_while_nobody_leads_ends_when_somebody_does()
     );
 }
 
-/// A file with the former assignment is Kafka's usual way back. 2 may never return.
+/// Submitting the former assignment is the usual way to revert in Kafka. Broker 2 may never return.
 #[test]
-fn the_way_back_by_another_reassignment_waits_for_one_replica_as_a_cancellation_does() {
+fn reassigning_to_the_original_replicas_needs_only_one_of_them_in_sync() {
     check(
         "
         up 1 2 3 4
@@ -374,7 +375,8 @@ fn the_way_back_by_another_reassignment_waits_for_one_replica_as_a_cancellation_
     );
 }
 
-/// They would be asked to be in sync, and belong to the partition after a cancellation. 4 never was in sync, and 3 is gone.
+/// Otherwise they would count towards `min.insync.replicas`, and remain after a cancellation. Broker 4 never was in
+/// sync, and broker 3 is down.
 #[test]
 fn replicas_that_a_redirected_reassignment_no_longer_adds_do_not_count() {
     check(
@@ -405,7 +407,7 @@ fn replicas_that_a_redirected_reassignment_no_longer_adds_do_not_count() {
     );
 }
 
-/// What the leader has acknowledged may be on the added replica alone.
+/// The added replica may hold the only available copy of acknowledged records.
 #[test]
 fn a_cancellation_that_would_lose_records_is_refused() {
     check(
@@ -440,9 +442,9 @@ fn a_cancellation_that_would_lose_records_is_refused() {
     );
 }
 
-/// Whoever is only eligible may never come back, and whoever had an unclean shutdown may lack the end.
+/// An ELR member may never return, and a member of the last known ELR may lack its tail.
 #[test]
-fn a_cancellation_leaves_the_records_to_one_that_is_as_trusted_as_those_that_go() {
+fn a_cancellation_needs_an_original_replica_as_eligible_as_the_removed_ones() {
     check(
         "
         up 1 2 3 4

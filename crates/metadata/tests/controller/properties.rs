@@ -1,5 +1,5 @@
-//! Whatever happens in whatever order: images keep their shape, and committed records keep a holder that can be
-//! elected.
+//! Properties that hold for any sequence of events: images keep their invariants, and an electable replica holds every
+//! committed record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use crate::world::{World, registration};
 
 const BROKERS: i32 = 4;
 
-/// One thing that happens. The numbers choose whom it happens to, as far as there is a choice.
+/// One event. Its numbers select the affected broker or partition.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Start {
         broker: i32,
         how: Restart,
     },
-    Beat {
+    Heartbeat {
         broker: i32,
         shutdown: bool,
         fence: bool,
@@ -85,7 +85,7 @@ enum Event {
     Append {
         partition: usize,
     },
-    /// A follower takes over the leader's log.
+    /// A follower copies the leader's log.
     Replicate {
         partition: usize,
         broker: i32,
@@ -105,21 +105,21 @@ enum Restart {
     Wiped,
 }
 
-/// What may happen in a run.
+/// The faults that a run may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Weather {
-    /// Anything.
+enum Faults {
+    /// All faults.
     Anything,
-    /// Anything but what is known to lose records: wiped disks, and elections that are allowed to.
+    /// No fault that is known to lose records: no wiped disk and no unclean election.
     NothingLost,
-    /// The same with a disk that is bad: an unclean shutdown costs broker 1 the ends of its logs, whatever was flushed. All
-    /// is held by two at least.
+    /// Like `NothingLost`, but an unclean shutdown truncates broker 1's logs, even where they were flushed. Every
+    /// committed record has at least two copies.
     OneBadDisk,
-    /// The same where one replica is enough, which may be the one with the bad disk. Nobody stays away for long.
+    /// Like `OneBadDisk`, but one copy is enough, and it may be on the bad disk. No broker is absent for long.
     BadDiskAlone,
 }
 
-impl Weather {
+impl Faults {
     const fn has_bad_disk(self) -> bool {
         matches!(self, Self::OneBadDisk | Self::BadDiskAlone)
     }
@@ -127,11 +127,11 @@ impl Weather {
 
 const BAD_DISK: BrokerId = BrokerId(1);
 
-fn event(weather: Weather) -> impl Strategy<Value = Event> {
-    let anything = weather == Weather::Anything;
-    let copies = if weather == Weather::OneBadDisk { 2 } else { 1 };
-    let failing = if weather.has_bad_disk() { 1..=1 } else { 1..=BROKERS };
-    let longest_ms = if weather == Weather::BadDiskAlone { 1400 } else { 400_000 };
+fn event(faults: Faults) -> impl Strategy<Value = Event> {
+    let anything = faults == Faults::Anything;
+    let copies = if faults == Faults::OneBadDisk { 2 } else { 1 };
+    let failing = if faults.has_bad_disk() { 1..=1 } else { 1..=BROKERS };
+    let longest_ms = if faults == Faults::BadDiskAlone { 1400 } else { 400_000 };
     let broker = 1..=BROKERS;
     let partition = 0..64usize;
     let restart = prop_oneof![
@@ -142,7 +142,7 @@ fn event(weather: Weather) -> impl Strategy<Value = Event> {
     prop_oneof![
         12 => (broker.clone(), restart).prop_map(|(broker, how)| Event::Start { broker, how }),
         16 => (broker.clone(), prop::bool::weighted(0.1), prop::bool::weighted(0.05))
-            .prop_map(|(broker, shutdown, fence)| Event::Beat { broker, shutdown, fence }),
+            .prop_map(|(broker, shutdown, fence)| Event::Heartbeat { broker, shutdown, fence }),
         6 => broker.clone().prop_map(|broker| Event::Down { broker }),
         3 => broker.clone().prop_map(|first| Event::PowerLoss { first }),
         2 => (failing, partition.clone()).prop_map(|(broker, partition)| Event::FailLog { broker, partition }),
@@ -173,39 +173,39 @@ fn event(weather: Weather) -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A cluster whose brokers keep logs of record numbers, as simply as can be.
+/// A cluster whose brokers keep minimal logs of record numbers.
 struct Cluster {
     world: World,
     runs: BTreeMap<BrokerId, u8>,
     /// The log of each replica.
     logs: BTreeMap<(TopicPartition, BrokerId), Vec<u32>>,
-    /// What has once been below a high watermark.
+    /// The records that have ever been below a high watermark.
     committed: BTreeMap<TopicPartition, Vec<u32>>,
     /// The leader epochs of records.
     epochs: BTreeMap<u32, LeaderEpoch>,
     has_bad_disk: bool,
-    /// Replicas that recovery has cut, and that were not in sync since.
-    cut: BTreeSet<(TopicPartition, BrokerId)>,
+    /// The replicas that recovery has truncated, and that have not been in sync since.
+    truncated: BTreeSet<(TopicPartition, BrokerId)>,
     next_record: u32,
     next_topic: u8,
 }
 
 impl Cluster {
-    fn new(weather: Weather) -> Self {
+    fn new(faults: Faults) -> Self {
         let mut cluster = Self {
             world: World::new(ControllerConfig::default()),
             runs: BTreeMap::new(),
             logs: BTreeMap::new(),
             committed: BTreeMap::new(),
             epochs: BTreeMap::new(),
-            has_bad_disk: weather.has_bad_disk(),
-            cut: BTreeSet::new(),
+            has_bad_disk: faults.has_bad_disk(),
+            truncated: BTreeSet::new(),
             next_record: 0,
             next_topic: 0,
         };
         for broker in 1..=BROKERS {
             cluster.apply(Event::Start { broker, how: Restart::Unclean });
-            cluster.apply(Event::Beat { broker, shutdown: false, fence: false });
+            cluster.apply(Event::Heartbeat { broker, shutdown: false, fence: false });
         }
         cluster.apply(Event::Create { partitions: 2, replication_factor: 3, min_isr: 2 });
         cluster
@@ -228,11 +228,11 @@ impl Cluster {
     fn apply(&mut self, event: Event) {
         match event {
             Event::Start { broker, how } => self.start(BrokerId(broker), how),
-            Event::Beat { broker, shutdown, fence } => {
+            Event::Heartbeat { broker, shutdown, fence } => {
                 let flags = [("shutdown", shutdown), ("fence", fence)];
                 let flags: Vec<&str> = flags.into_iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
                 self.world.heartbeat(BrokerId(broker), &flags);
-                self.tell_log_ends(BrokerId(broker));
+                self.report_log_ends(BrokerId(broker));
             }
             Event::Down { broker } => self.stop(BrokerId(broker)),
             Event::PowerLoss { first } => {
@@ -241,7 +241,7 @@ impl Cluster {
                 for broker in brokers {
                     self.start(broker, Restart::Unclean);
                     self.world.heartbeat(broker, &[]);
-                    self.tell_log_ends(broker);
+                    self.report_log_ends(broker);
                 }
             }
             Event::FailLog { broker, partition } => {
@@ -284,7 +284,7 @@ impl Cluster {
             }
             Event::Expand { partition } => {
                 let Some(partition) = self.pick(partition) else { return };
-                let topic = self.world.image.topic(partition.topic_id).expect("it was picked");
+                let topic = self.world.image.topic(partition.topic_id).expect("the topic was just picked");
                 let count = i32::try_from(topic.partitions.len()).expect("few") + 1;
                 let topics = vec![CreatePartitionsTopic { name: topic.name.clone(), count, assignments: None }];
                 self.world.call(&ControllerRequest::CreatePartitions { topics, validate_only: false });
@@ -309,7 +309,7 @@ impl Cluster {
                 let replicas = (0..count).map(|step| BrokerId((first + step) % BROKERS + 1)).collect();
                 self.reassign(partition, Some(replicas));
             }
-            // Going back to replicas that are not in sync leaves what was committed to fewer than `min.insync.replicas`.
+            // Reverting to out-of-sync replicas leaves committed records on fewer than `min.insync.replicas` replicas.
             Event::Cancel { .. } if self.has_bad_disk => {}
             Event::Cancel { partition } => self.reassign(partition, None),
             Event::Append { partition } => {
@@ -339,7 +339,7 @@ impl Cluster {
         let is_in_sync = |(id, broker): &(TopicPartition, BrokerId)| {
             image.partition(id.topic_id, id.partition).is_some_and(|partition| partition.isr.contains(broker))
         };
-        self.cut.retain(|replica| !is_in_sync(replica));
+        self.truncated.retain(|replica| !is_in_sync(replica));
     }
 
     fn stop(&mut self, broker_id: BrokerId) {
@@ -370,20 +370,20 @@ impl Cluster {
                 for (replica, log) in self.logs.iter_mut().filter(|((_, holder), _)| *holder == broker_id) {
                     if log.len() > 1 {
                         log.truncate(log.len() * 2 / 3);
-                        self.cut.insert(*replica);
+                        self.truncated.insert(*replica);
                     }
                 }
             }
         }
     }
 
-    fn tell_log_ends(&mut self, broker_id: BrokerId) {
+    fn report_log_ends(&mut self, broker_id: BrokerId) {
         let awaited = self.world.image.partitions().filter(|(_, image)| image.awaits_log_ends());
         let awaited: Vec<_> = awaited.map(|(partition, image)| (partition, image.leader_epoch)).collect();
         let end = |(partition, leader_epoch): (TopicPartition, LeaderEpoch)| {
             let log = self.logs.get(&(partition, broker_id)).map_or(&[][..], Vec::as_slice);
             let last_epoch = log.last().map_or(LeaderEpoch::NONE, |last| self.epochs[last]);
-            let is_whole = !self.cut.contains(&(partition, broker_id));
+            let is_whole = !self.truncated.contains(&(partition, broker_id));
             LogEnd { partition, leader_epoch, last_epoch, log_end_offset: Offset(log.len() as i64), is_whole }
         };
         let log_ends = awaited.into_iter().map(end).collect();
@@ -445,7 +445,7 @@ impl Cluster {
         self.advance(partition);
     }
 
-    /// The high watermark moves to what the whole ISR holds, if the ISR is large enough (trap 6).
+    /// Advances the high watermark to the shortest log in the ISR, if the ISR has `min.insync.replicas` members.
     fn advance(&mut self, partition: TopicPartition) {
         let Some(image) = self.world.image.partition(partition.topic_id, partition.partition) else { return };
         let Some((_, log)) = self.leader_log(partition) else { return };
@@ -464,7 +464,7 @@ impl Cluster {
         }
     }
 
-    /// Whoever leads holds as much of what was committed as anybody.
+    /// Checks that no replica holds more committed records than the leader.
     fn check_best_leads(&self) {
         for (partition, image) in self.world.image.partitions() {
             let Some(committed) = self.committed.get(&partition) else { continue };
@@ -500,25 +500,25 @@ fn replayed(records: &[MetadataRecord]) -> ClusterImage {
     image
 }
 
-fn events(weather: Weather) -> impl Strategy<Value = Vec<Event>> {
-    prop::collection::vec(event(weather), 1..120)
+fn events(faults: Faults) -> impl Strategy<Value = Vec<Event>> {
+    prop::collection::vec(event(faults), 1..120)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(966), ..ProptestConfig::with_cases(400) })]
 
-    /// [`World::commit`] checks the image after each event. At the end: batching does not matter, and snapshots are
-    /// true.
+    /// [`World::commit`] checks the invariants after each event. At the end, any batching of the records and any
+    /// snapshot must give the same image.
     #[test]
-    fn images_keep_their_shape(events in events(Weather::Anything), cut in any::<prop::sample::Index>()) {
-        let mut cluster = Cluster::new(Weather::Anything);
+    fn images_keep_their_invariants(events in events(Faults::Anything), split in any::<prop::sample::Index>()) {
+        let mut cluster = Cluster::new(Faults::Anything);
         for event in events {
             cluster.apply(event);
         }
         let mut image = cluster.world.image.clone();
         (image.offset, image.term) = Default::default();
 
-        let (first, second) = cluster.world.log.split_at(cut.index(cluster.world.log.len() + 1));
+        let (first, second) = cluster.world.log.split_at(split.index(cluster.world.log.len() + 1));
         let published = Arc::new(replayed(first));
         let mut continued = ClusterImage::clone(&published);
         continued.replay_all(second);
@@ -531,31 +531,31 @@ proptest! {
         prop_assert_eq!(&restored, &image);
     }
 
-    /// LeaderCandidateCompleteness: while no disk is lost, every member of ISR and ELR holds every committed record, and so
-    /// do those that did and had an unclean shutdown since.
+    /// Leader candidate completeness (KIP-966): while no disk loses data, every member of the ISR, the ELR and the last
+    /// known ELR holds every committed record.
     #[test]
-    fn whoever_can_lead_holds_all_that_was_committed(events in events(Weather::NothingLost)) {
-        let mut cluster = Cluster::new(Weather::NothingLost);
+    fn every_leader_candidate_holds_all_committed_records(events in events(Faults::NothingLost)) {
+        let mut cluster = Cluster::new(Faults::NothingLost);
         for event in events {
             cluster.apply(event);
             cluster.check_nothing_is_lost();
         }
     }
 
-    /// A log that was cut short by an unclean shutdown is elected by nobody while another one has everything.
+    /// A log that an unclean shutdown truncated is never elected while another replica holds every committed record.
     #[test]
-    fn a_log_that_was_cut_short_costs_nothing(events in events(Weather::OneBadDisk)) {
-        let mut cluster = Cluster::new(Weather::OneBadDisk);
+    fn one_truncated_log_loses_no_committed_record(events in events(Faults::OneBadDisk)) {
+        let mut cluster = Cluster::new(Faults::OneBadDisk);
         for event in events {
             cluster.apply(event);
             cluster.check_nothing_is_lost();
         }
     }
 
-    /// The last member of the ISR counts alone, and may be the one whose log was cut short.
+    /// The last ISR member is the only candidate, and may be the one whose log was truncated.
     #[test]
-    fn a_log_that_was_cut_short_does_not_lead_while_another_reaches_further(events in events(Weather::BadDiskAlone)) {
-        let mut cluster = Cluster::new(Weather::BadDiskAlone);
+    fn a_truncated_log_is_not_elected_while_another_holds_more(events in events(Faults::BadDiskAlone)) {
+        let mut cluster = Cluster::new(Faults::BadDiskAlone);
         for event in events {
             // Replicas that were removed keep their logs here.
             if !matches!(event, Event::Reassign { .. }) {
@@ -565,10 +565,10 @@ proptest! {
         }
     }
 
-    /// A batch decided on a scratch image is as good as one request after another.
+    /// Deciding a batch on a scratch image is equivalent to committing the requests one at a time.
     #[test]
     fn decisions_build_on_each_other_within_a_batch(counts in prop::collection::vec(1..4i32, 1..20)) {
-        let mut cluster = Cluster::new(Weather::Anything);
+        let mut cluster = Cluster::new(Faults::Anything);
         let mut scratch = cluster.world.image.clone();
         let mut batch = vec![];
         for (count, id) in counts.into_iter().zip(100u8..) {

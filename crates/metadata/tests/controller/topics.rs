@@ -9,7 +9,7 @@ use vltava_types::{BrokerId, TopicId, Uuid};
 use crate::world::{World, check};
 
 #[test]
-fn names_are_kafkas() {
+fn topic_names_follow_kafkas_rules() {
     check(
         r#"
         up 1
@@ -40,14 +40,14 @@ fn names_are_kafkas() {
     );
     let long = "x".repeat(250);
     let mut world = World::new(ControllerConfig::default());
-    assert!(world.told(&format!("create {long}")).contains("is longer than the max allowed length 249"));
+    assert!(world.run(&format!("create {long}")).contains("is longer than the max allowed length 249"));
 }
 
 #[test]
 fn names_collide_within_a_request_of_thousands() {
     const TOPICS: u16 = 9_999;
     let mut world = World::new(ControllerConfig::default());
-    world.told("up 1");
+    world.run("up 1");
     let names = (0..TOPICS).map(|number| format!("orders.of.region.{number}"));
     let topics = names.chain(["orders_of.region_7".to_owned(), "orders-of-region-7".to_owned()]).zip(1_u128..);
     let topics = topics.map(|(name, id)| CreateTopic {
@@ -74,7 +74,7 @@ fn names_collide_within_a_request_of_thousands() {
 }
 
 #[test]
-fn counts_must_be_possible() {
+fn partition_and_replica_counts_are_validated() {
     check(
         "
         create t 1x1
@@ -196,14 +196,14 @@ fn racks_and_leaders_alternate() {
 #[test]
 fn leaders_and_replicas_spread_evenly() {
     let mut world = World::new(ControllerConfig::default());
-    world.told("up 1 2 3 4 5");
-    world.told("create t 500x3");
+    world.run("up 1 2 3 4 5");
+    world.run("create t 500x3");
     for id in 1..=5 {
         assert_eq!(world.image.partitions_led_by(BrokerId(id)).count(), 100, "leaderships of {id}");
         assert_eq!(world.image.partitions_hosted_by(BrokerId(id)).count(), 300, "replicas of {id}");
     }
     // When one fails, its leaderships spread over the others.
-    world.told("down 3");
+    world.run("down 3");
     for id in [1, 2, 4, 5] {
         let count = world.image.partitions_led_by(BrokerId(id)).count();
         assert!((115..=135).contains(&count), "leaderships of {id}: {count}");
@@ -275,7 +275,7 @@ fn configs_are_validated_and_lists_edited() {
     );
 }
 
-/// With a smaller number the ISR may commit without the ELR, which is out of date from then on.
+/// With a lower minimum, the ISR may commit without the ELR, whose members then lack committed records.
 #[test]
 fn a_smaller_min_isr_ends_eligibility_at_once() {
     check(
@@ -307,7 +307,7 @@ fn a_smaller_min_isr_ends_eligibility_at_once() {
 }
 
 #[test]
-fn an_internal_topic_grows_when_brokers_come() {
+fn an_internal_topic_grows_when_brokers_join() {
     check(
         "
         up 1
@@ -359,7 +359,7 @@ fn an_internal_topic_grows_when_brokers_come() {
 }
 
 #[test]
-fn a_topic_grows_on_another_broker_if_the_chosen_one_stays_away() {
+fn a_topic_grows_on_another_broker_if_the_chosen_one_does_not_return() {
     check(
         "
         up 1
@@ -424,8 +424,8 @@ fn a_topic_grows_over_racks() {
 fn partitions_whose_directory_names_would_be_too_long_are_refused() {
     let mut world = World::new(ControllerConfig::default());
     let name = "a".repeat(249);
-    world.told("up 1");
-    world.told(&format!("create {name} 1x1"));
-    assert!(world.told(&format!("expand {name} 100001")).contains("would exceed 255 bytes"));
-    assert!(!world.told(&format!("expand {name} 100000")).contains("would exceed 255 bytes"));
+    world.run("up 1");
+    world.run(&format!("create {name} 1x1"));
+    assert!(world.run(&format!("expand {name} 100001")).contains("would exceed 255 bytes"));
+    assert!(!world.run(&format!("expand {name} 100000")).contains("would exceed 255 bytes"));
 }

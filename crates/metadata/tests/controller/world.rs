@@ -1,6 +1,6 @@
-//! A controller with a metadata log of its own, driven by one-line commands.
+//! A controller with its own metadata log, driven by scripts of one-line commands.
 //!
-//! Every commit passes through the codec, and afterwards the invariants hold that every image must have.
+//! Every commit passes through the codec, and is followed by a check of the image's invariants.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -20,19 +20,20 @@ use vltava_types::{
     PartitionIndex, TopicId, TopicPartition,
 };
 
-/// Runs a story and compares what it says with what is expected.
-pub fn check(story: &str, expected: Expect) {
+/// Runs a script and compares its output with `expected`.
+pub fn check(script: &str, expected: Expect) {
     let mut world = World::new(ControllerConfig::default());
-    let mut told = String::new();
-    for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    let mut output = String::new();
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let before = world.image.clone();
-        let said = world.told(line);
-        writeln!(told, "{line}{}{said}", if said.is_empty() { "" } else { " -> " }).expect("strings can be written");
+        let result = world.run(line);
+        writeln!(output, "{line}{}{result}", if result.is_empty() { "" } else { " -> " })
+            .expect("strings can be written");
         for change in changes(&before, &world.image) {
-            writeln!(told, "    {change}").expect("strings can be written");
+            writeln!(output, "    {change}").expect("strings can be written");
         }
     }
-    expected.assert_eq(&told);
+    expected.assert_eq(&output);
 }
 
 pub struct World {
@@ -41,7 +42,7 @@ pub struct World {
     pub now_ms: i64,
     /// Every record ever committed.
     pub log: Vec<MetadataRecord>,
-    /// Set once a copy was given up for good, after which nobody may be left.
+    /// Set once a disk was wiped. A partition may then have no leader candidate.
     pub has_lost_disks: bool,
     config: ControllerConfig,
     largest_broker_epochs: BTreeMap<BrokerId, BrokerEpoch>,
@@ -49,7 +50,7 @@ pub struct World {
 }
 
 impl World {
-    /// Stories are told with sessions of three seconds.
+    /// Scripts run with a session timeout of three seconds.
     pub fn new(config: ControllerConfig) -> Self {
         let config = ControllerConfig { session_timeout_ms: 3000, ..config };
         let mut world = Self {
@@ -121,46 +122,52 @@ impl World {
     fn check_invariants(&self, before: &ClusterImage) {
         for (partition, image) in self.image.partitions() {
             let is_subset = |members: &[BrokerId]| members.iter().all(|member| image.replicas.contains(member));
-            let told = describe(&self.image, partition);
-            assert!(is_subset(&image.isr), "the isr is a subset of the replicas: {told}");
-            assert!(is_subset(&image.eligible_leader_replicas), "the elr is a subset of the replicas: {told}");
-            assert!(is_subset(&image.adding_replicas) && is_subset(&image.removing_replicas), "moves: {told}");
+            let state = describe(&self.image, partition);
+            assert!(is_subset(&image.isr), "the isr is a subset of the replicas: {state}");
+            assert!(is_subset(&image.eligible_leader_replicas), "the elr is a subset of the replicas: {state}");
+            assert!(
+                is_subset(&image.adding_replicas) && is_subset(&image.removing_replicas),
+                "adding and removing replicas are subsets of the replicas: {state}"
+            );
             let last_known = &image.last_known_eligible_replicas;
-            assert!(is_subset(last_known), "the last known eligible are a subset of the replicas: {told}");
+            assert!(is_subset(last_known), "the last known elr is a subset of the replicas: {state}");
             for members in [&image.replicas, &image.isr, &image.eligible_leader_replicas, last_known] {
-                assert!((1..members.len()).all(|end| !members[..end].contains(&members[end])), "no duplicates: {told}");
+                assert!(
+                    (1..members.len()).all(|end| !members[..end].contains(&members[end])),
+                    "no duplicates: {state}"
+                );
             }
             let is_disjoint = image.isr.iter().all(|member| !image.eligible_leader_replicas.contains(member));
-            assert!(is_disjoint, "isr and elr are disjoint: {told}");
-            let trusted = [&image.isr[..], &image.eligible_leader_replicas].concat();
-            let is_disjoint = trusted.iter().all(|member| !last_known.contains(member));
-            assert!(is_disjoint, "who is trusted is not among the last known eligible: {told}");
+            assert!(is_disjoint, "isr and elr are disjoint: {state}");
+            let isr_and_elr = [&image.isr[..], &image.eligible_leader_replicas].concat();
+            let is_disjoint = isr_and_elr.iter().all(|member| !last_known.contains(member));
+            assert!(is_disjoint, "the last known elr is disjoint from isr and elr: {state}");
             if image.isr.len() >= self.min_isr(partition) {
-                assert!(image.eligible_leader_replicas.is_empty(), "a full isr needs no elr: {told}");
-                assert!(last_known.is_empty(), "a full isr commits without the last known eligible: {told}");
+                assert!(image.eligible_leader_replicas.is_empty(), "a full isr needs no elr: {state}");
+                assert!(last_known.is_empty(), "a full isr needs no last known elr: {state}");
             }
-            assert!(image.isr.iter().all(|member| self.image.is_active(*member)), "the isr is active: {told}");
+            assert!(image.isr.iter().all(|member| self.image.is_active(*member)), "the isr is active: {state}");
             match image.leader {
-                Some(leader) => assert!(image.isr.contains(&leader), "the leader is in the isr: {told}"),
-                None => assert!(image.isr.is_empty(), "an isr elects a leader: {told}"),
+                Some(leader) => assert!(image.isr.contains(&leader), "the leader is in the isr: {state}"),
+                None => assert!(image.isr.is_empty(), "a non-empty isr has a leader: {state}"),
             }
             if !self.has_lost_disks {
-                assert!(trusted.len() + last_known.len() > 0, "a last copy is not given up: {told}");
+                assert!(isr_and_elr.len() + last_known.len() > 0, "the last copy stays a candidate: {state}");
             }
             if let Some(old) = before.partition(partition.topic_id, partition.partition) {
-                assert!(old.leader_epoch <= image.leader_epoch, "leader epochs never go back: {told}");
+                assert!(old.leader_epoch <= image.leader_epoch, "leader epochs never decrease: {state}");
                 if old.leader != image.leader {
-                    assert!(old.leader_epoch < image.leader_epoch, "each leader has its epoch: {told}");
+                    assert!(old.leader_epoch < image.leader_epoch, "a leader change bumps the leader epoch: {state}");
                 }
                 if old != image {
-                    assert!(old.partition_epoch < image.partition_epoch, "each change has its epoch: {told}");
+                    assert!(old.partition_epoch < image.partition_epoch, "a change bumps the partition epoch: {state}");
                 }
             }
         }
     }
 
-    /// Runs one command and says what came of it. See the stories for the language.
-    pub fn told(&mut self, line: &str) -> String {
+    /// Runs one command and returns its output. The tests show the syntax.
+    pub fn run(&mut self, line: &str) -> String {
         let mut words = line.split_whitespace();
         let command = words.next().expect("a command");
         let words: Vec<&str> = words.collect();
@@ -187,7 +194,7 @@ impl World {
                 let run = option("run").map_or(1, |run| run.parse().expect("a number"));
                 let previous = match option("previous").as_deref() {
                     None | Some("none") => BrokerEpoch::NONE,
-                    Some("clean") => self.image.broker(id).expect("it was there before").broker_epoch,
+                    Some("clean") => self.image.broker(id).expect("the broker is registered").broker_epoch,
                     Some(epoch) => BrokerEpoch(epoch.parse().expect("a number")),
                 };
                 let mut request = registration(id, run, previous);
@@ -223,7 +230,7 @@ impl World {
             }
             "down" => {
                 let id = broker(words[0]);
-                let epoch = self.image.broker(id).expect("it is registered").broker_epoch;
+                let epoch = self.image.broker(id).expect("the broker is registered").broker_epoch;
                 let epoch = option("epoch").map_or(epoch, |epoch| BrokerEpoch(epoch.parse().expect("a number")));
                 let records = self.controller.on_broker_down(&self.image, id, epoch);
                 self.commit(&records);
@@ -251,7 +258,7 @@ impl World {
                 match self.call(&ControllerRequest::DeleteTopics { topics }) {
                     ControllerResponse::DeleteTopics(topics) => match &topics[0].1 {
                         Ok((_, name)) => format!("deleted {name}"),
-                        Err(refused) => told(refused),
+                        Err(refused) => error_text(refused),
                     },
                     other => unreachable!("{other:?}"),
                 }
@@ -302,7 +309,7 @@ impl World {
                     partition: self.find(word.trim_end_matches(":stalled")),
                     is_stalled: word.ends_with(":stalled"),
                 });
-                let broker_epoch = self.image.broker(broker_id).expect("it is registered").broker_epoch;
+                let broker_epoch = self.image.broker(broker_id).expect("the broker is registered").broker_epoch;
                 let report = FullReplicas { broker_id, broker_epoch, replicas: replicas.collect() };
                 let response = self.call(&ControllerRequest::ReportFullReplicas(report));
                 assert_eq!(response, ControllerResponse::ReportFullReplicas(Ok(())));
@@ -313,11 +320,11 @@ impl World {
         }
     }
 
-    /// `t-0:5:100[:7][:whole]`: the last epoch, the end of the log, and the partition's leader epoch unless it is the current
-    /// one.
+    /// Parses `t-0:5:100[:7][:complete]`: the last epoch, the log end offset, and the partition's leader epoch unless
+    /// it is the current one.
     fn log_end(&self, word: &str) -> LogEnd {
-        let is_whole = word.ends_with(":whole");
-        let word = word.trim_end_matches(":whole");
+        let is_whole = word.ends_with(":complete");
+        let word = word.trim_end_matches(":complete");
         let words: Vec<&str> = word.split(':').collect();
         let partition = self.find(words[0]);
         let epoch = |word: &str| LeaderEpoch(word.parse().expect("an epoch"));
@@ -349,14 +356,14 @@ impl World {
         };
         match self.call(&ControllerRequest::Heartbeat(request)) {
             ControllerResponse::Heartbeat(Ok(reply)) => {
-                let mut said = vec![if reply.is_fenced { "fenced" } else { "unfenced" }];
+                let mut result = vec![if reply.is_fenced { "fenced" } else { "unfenced" }];
                 if !reply.is_caught_up {
-                    said.push("behind");
+                    result.push("behind");
                 }
                 if reply.should_shut_down {
-                    said.push("may exit");
+                    result.push("may exit");
                 }
-                said.join(", ")
+                result.join(", ")
             }
             ControllerResponse::Heartbeat(Err(refused)) => refused.code.to_string(),
             other => unreachable!("{other:?}"),
@@ -390,7 +397,7 @@ impl World {
         match self.call(&ControllerRequest::CreateTopics(request)) {
             ControllerResponse::CreateTopics(topics) => match &topics[0].result {
                 Ok(detail) => format!("{}x{}", detail.partition_count, detail.replication_factor),
-                Err(refused) => told(refused),
+                Err(refused) => error_text(refused),
             },
             other => unreachable!("{other:?}"),
         }
@@ -402,7 +409,7 @@ impl World {
         let number = |name: &str| option(name).map(|value| value.parse::<i32>().expect("a number"));
         let partition = self.find(words[0]);
         let current = self.partition(partition).clone();
-        let by = option("by").map(broker).or(current.leader).expect("someone proposes");
+        let by = option("by").map(broker).or(current.leader).expect("the partition has a leader to propose the change");
         let epoch_of = |id: BrokerId| {
             let current = self.image.broker(id).map_or(BrokerEpoch(0), |broker| broker.broker_epoch);
             option(&format!("epoch-of-{id}")).map_or(current, |epoch| BrokerEpoch(epoch.parse().expect("a number")))
@@ -459,7 +466,7 @@ impl World {
                     let configs = configs.into_iter().flat_map(|configs| configs.iter());
                     configs.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
                 }
-                Err(refused) => told(refused),
+                Err(refused) => error_text(refused),
             },
             other => unreachable!("{other:?}"),
         }
@@ -500,7 +507,7 @@ fn brokers(word: &str) -> Vec<BrokerId> {
 fn outcome(answer: &Result<(), ControllerError>) -> String {
     match answer {
         Ok(()) => "ok".to_owned(),
-        Err(refused) => told(refused),
+        Err(refused) => error_text(refused),
     }
 }
 
@@ -508,11 +515,11 @@ fn code(answer: &Result<(), ControllerError>) -> ErrorCode {
     answer.as_ref().map_or_else(|refused| refused.code, |()| ErrorCode::None)
 }
 
-fn told(refused: &ControllerError) -> String {
+fn error_text(refused: &ControllerError) -> String {
     format!("{}: {}", refused.code, refused.message)
 }
 
-/// What differs between two images, one line each.
+/// The partitions that differ between two images, one line each.
 fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<String> {
     let mut lines = vec![];
     for (partition, image) in after.partitions() {
@@ -527,7 +534,7 @@ fn name(image: &ClusterImage, partition: TopicPartition) -> String {
     format!("{}-{}", image.topic_name(partition.topic_id).unwrap_or("?"), partition.partition)
 }
 
-/// `t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3`, and what is out of the ordinary.
+/// `t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3`, followed by any other field that is set.
 fn describe(image: &ClusterImage, partition: TopicPartition) -> String {
     let name = name(image, partition);
     let Some(partition) = image.partition(partition.topic_id, partition.partition) else {

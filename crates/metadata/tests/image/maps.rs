@@ -109,7 +109,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn versions_agree_with_a_b_tree_and_know_their_differences(first in edits(1500), second in edits(30), start in 0..1000_u16) {
+    fn versions_match_a_btree_map_and_report_their_differences(first in edits(1500), second in edits(30), start in 0..1000_u16) {
         let (mut before, mut model_before) = Default::default();
         apply(&mut before, &mut model_before, first);
         let (mut after, mut model) = (before.clone(), model_before.clone());

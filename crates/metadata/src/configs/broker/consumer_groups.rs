@@ -8,57 +8,57 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .says("The least time between two target assignments of a consumer group."),
+        .doc("The least time between two target assignments of a consumer group."),
     boolean("group.consumer.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
     list("group.consumer.assignors", "uniform,range", Medium)
         .honoured()
-        .says("The assignors that consumers may choose, of uniform and range. The first is the default."),
+        .doc("The assignors that consumers may choose, of uniform and range. The first is the default."),
     int("group.consumer.heartbeat.interval.ms", "5000", Medium)
         .at_least(1)
         .honoured()
-        .says("How often members of a consumer group send heartbeats."),
+        .doc("How often members of a consumer group send heartbeats."),
     int("group.consumer.max.assignment.interval.ms", "15000", Medium)
         .at_least(0)
         .honoured()
-        .says("The upper bound of the group config consumer.assignment.interval.ms."),
+        .doc("The upper bound of the group config consumer.assignment.interval.ms."),
     int("group.consumer.max.heartbeat.interval.ms", "15000", Medium)
         .at_least(1)
         .honoured()
-        .says("The upper bound of the group config consumer.heartbeat.interval.ms."),
+        .doc("The upper bound of the group config consumer.heartbeat.interval.ms."),
     int("group.consumer.max.session.timeout.ms", "60000", Medium)
         .at_least(1)
         .honoured()
-        .says("The upper bound of the group config consumer.session.timeout.ms."),
+        .doc("The upper bound of the group config consumer.session.timeout.ms."),
     int("group.consumer.max.size", "2147483647", Medium)
         .at_least(1)
         .honoured()
-        .says("The maximum number of members of a consumer group."),
+        .doc("The maximum number of members of a consumer group."),
     string("group.consumer.migration.policy", "bidirectional", Medium)
         .honoured()
-        .says("How a group with members may change protocol: bidirectional, upgrade, downgrade or disabled."),
+        .doc("How a group with members may change protocol: bidirectional, upgrade, downgrade or disabled."),
     int("group.consumer.min.assignment.interval.ms", "0", Medium)
         .at_least(0)
         .honoured()
-        .says("The lower bound of the group config consumer.assignment.interval.ms."),
+        .doc("The lower bound of the group config consumer.assignment.interval.ms."),
     int("group.consumer.min.heartbeat.interval.ms", "5000", Medium)
         .at_least(1)
         .honoured()
-        .says("The lower bound of the group config consumer.heartbeat.interval.ms."),
+        .doc("The lower bound of the group config consumer.heartbeat.interval.ms."),
     int("group.consumer.min.session.timeout.ms", "45000", Medium)
         .at_least(1)
         .honoured()
-        .says("The lower bound of the group config consumer.session.timeout.ms."),
+        .doc("The lower bound of the group config consumer.session.timeout.ms."),
     int("group.consumer.regex.refresh.interval.ms", "600000", Medium).at_least(10_000).internal(),
     int("group.consumer.session.timeout.ms", "45000", Medium)
         .at_least(1)
         .honoured()
-        .says("How long a member of a consumer group may go without a heartbeat."),
+        .doc("How long a member of a consumer group may go without a heartbeat."),
     int("group.coordinator.append.linger.ms", "-1", Medium).at_least(-1),
     int("group.coordinator.background.threads", "2", High).at_least(1),
     int("group.coordinator.cached.buffer.max.bytes", "1048588", Medium).at_least(524_288).cluster_wide(),
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams", Medium)
         .list_of(&["consumer", "classic", "share", "streams"])
         .honoured()
-        .says("Omit consumer to disable the consumer group protocol. Share and streams groups are not available."),
+        .doc("Omit consumer to disable the consumer group protocol. Share and streams groups are not available."),
     int("group.coordinator.threads", "4", High).at_least(1),
 ];

@@ -10,35 +10,35 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("transaction.max.timeout.ms", "900000", High)
         .at_least(1)
         .honoured()
-        .says("The longest transaction timeout that a producer may ask for."),
+        .doc("The longest transaction timeout that a producer may ask for."),
     boolean("transaction.partition.verification.enable", "true", Low).cluster_wide(),
     int("transaction.remove.expired.transaction.cleanup.interval.ms", "3600000", Low)
         .at_least(1)
         .honoured()
-        .says("How often expired transactional ids are removed."),
+        .doc("How often expired transactional ids are removed."),
     int("transaction.state.log.load.buffer.size", "5242880", High)
         .at_least(1)
         .honoured()
-        .says("Bytes read at a time while a transaction coordinator loads."),
+        .doc("Bytes read at a time while a transaction coordinator loads."),
     int("transaction.state.log.min.isr", "2", High)
         .at_least(1)
         .honoured()
-        .says("min.insync.replicas of __transaction_state, at most its number of replicas."),
+        .doc("min.insync.replicas of __transaction_state, at most its number of replicas."),
     int("transaction.state.log.num.partitions", "50", High)
         .at_least(1)
         .honoured()
-        .says("Partitions of __transaction_state."),
+        .doc("Partitions of __transaction_state."),
     short("transaction.state.log.replication.factor", "3", High)
         .at_least(1)
         .honoured()
-        .says("Replicas of __transaction_state. With fewer brokers it starts smaller and grows."),
+        .doc("Replicas of __transaction_state. With fewer brokers it starts smaller and grows."),
     int("transaction.state.log.segment.bytes", "104857600", High)
         .at_least(1)
         .honoured()
-        .says("segment.bytes of __transaction_state."),
+        .doc("segment.bytes of __transaction_state."),
     boolean("transaction.two.phase.commit.enable", "false", Low),
     int("transactional.id.expiration.ms", "604800000", High)
         .at_least(1)
         .honoured()
-        .says("How long an idle transactional id is remembered."),
+        .doc("How long an idle transactional id is remembered."),
 ];

@@ -130,7 +130,7 @@ fn each_users_alteration_succeeds_or_fails_alone() {
 }
 
 #[test]
-fn initial_users_are_stored_once_and_replace_nobody() {
+fn initial_users_are_stored_once_and_replace_no_user() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.call(Request::AlterScramCredentials(vec![scram("old", Some(5000))])), Ok(vec![OK]));
     assert!(cluster.call(initial(&["admin", ""])).is_err());

@@ -1,12 +1,12 @@
-//! One story for each replication trap that is the controller's to avoid.
+//! Tests of the rules in docs/replication-rules.md that the controller enforces.
 
 use expect_test::expect;
 
 use crate::world::check;
 
-/// KIP-497: an ISR change counts only if it was proposed on the state that the controller has.
+/// KIP-497: an ISR change is accepted only if it was proposed on the controller's current state.
 #[test]
-fn trap_07_isr_changes_are_compare_and_set() {
+fn isr_changes_are_compare_and_set() {
     check(
         "
         up 1 2 3
@@ -45,10 +45,10 @@ fn trap_07_isr_changes_are_compare_and_set() {
     );
 }
 
-/// The leader goes on without the replica. A copy of the same proposal may have been held up by a network that was cut, and
-/// arrive when the replica is eligible again but lacks what was committed meanwhile.
+/// The leader continues without the replica. A network partition may delay a duplicate of the proposal until the
+/// replica is eligible again but lacks the records committed in the meantime.
 #[test]
-fn trap_07_an_isr_change_that_was_refused_is_not_accepted_later() {
+fn a_rejected_isr_change_is_not_accepted_later() {
     check(
         "
         up 1 2
@@ -75,9 +75,9 @@ fn trap_07_an_isr_change_that_was_refused_is_not_accepted_later() {
     );
 }
 
-/// KIP-841: whoever is fenced or stopping is not put back into an ISR.
+/// KIP-841: a fenced or stopping broker cannot rejoin an ISR.
 #[test]
-fn trap_09_fenced_replicas_do_not_join_an_isr() {
+fn fenced_replicas_do_not_join_an_isr() {
     check(
         "
         up 1 2 3
@@ -108,9 +108,9 @@ fn trap_09_fenced_replicas_do_not_join_an_isr() {
     );
 }
 
-/// KIP-903: a leader that knows the follower by an earlier registration proposes a replica that is no more.
+/// KIP-903: with an old broker epoch, the leader proposes a log that may no longer exist.
 #[test]
-fn trap_10_a_reborn_broker_does_not_join_under_its_old_epoch() {
+fn a_restarted_broker_does_not_join_an_isr_under_its_old_epoch() {
     check(
         "
         up 1 2
@@ -139,9 +139,9 @@ fn trap_10_a_reborn_broker_does_not_join_under_its_old_epoch() {
     );
 }
 
-/// KIP-966: the last replica standing loses its unflushed end; those that left the ISR before it still have everything.
+/// KIP-966: the last replica standing loses its unflushed tail. The ELR members still hold every committed record.
 #[test]
-fn trap_11_the_last_replica_standing_is_not_trusted_after_an_unclean_shutdown() {
+fn the_last_replica_standing_is_not_elected_after_an_unclean_shutdown() {
     check(
         "
         up 1 2 3
@@ -177,9 +177,9 @@ fn trap_11_the_last_replica_standing_is_not_trusted_after_an_unclean_shutdown() 
     );
 }
 
-/// The last copy of all is kept, however it shut down: to give it up would lose what it does hold.
+/// The only copy stays electable after any shutdown, because dropping it would lose the records that it still holds.
 #[test]
-fn trap_11_the_last_copy_is_not_given_up() {
+fn the_only_copy_is_elected_after_an_unclean_shutdown() {
     check(
         "
         up 1 2
@@ -204,7 +204,7 @@ fn trap_11_the_last_copy_is_not_given_up() {
 
 /// A marker with the epoch of the last registration is the only proof of a clean shutdown.
 #[test]
-fn trap_12_only_the_current_epoch_in_the_marker_counts_as_clean() {
+fn only_the_current_epoch_in_the_marker_counts_as_clean() {
     check(
         "
         up 1 2 3
@@ -245,10 +245,10 @@ fn trap_12_only_the_current_epoch_in_the_marker_counts_as_clean() {
     );
 }
 
-/// A broker that comes back with other disks has nothing, even where it had the last copy. Only an operator may decide
-/// to go on without it.
+/// A broker that returns with new disks has no records, even if it had the last copy. Only an operator may decide to
+/// continue without them.
 #[test]
-fn trap_12_wiped_disks_lose_last_copies() {
+fn a_wiped_last_copy_needs_an_unclean_election() {
     check(
         "
         up 1 2
@@ -280,9 +280,10 @@ fn trap_12_wiped_disks_lose_last_copies() {
     );
 }
 
-/// The marker speaks for the disks that are there. What lay on one that is not may be needed, and another copy has it.
+/// The marker covers only the disks that are present. A missing disk may have held records that another replica still
+/// has.
 #[test]
-fn trap_12_a_missing_disk_is_not_made_up_for_by_a_clean_shutdown() {
+fn a_missing_disk_counts_as_an_unclean_shutdown() {
     check(
         "
         up 1 2
@@ -310,9 +311,10 @@ fn trap_12_a_missing_disk_is_not_made_up_for_by_a_clean_shutdown() {
     );
 }
 
-/// The last controller knew that 2's log is damaged. So 2 begins it anew, and the leader may not have heard of that yet.
+/// The previous controller knew that broker 2's log is corrupt. Broker 2 therefore resets it, which the leader may not
+/// know yet.
 #[test]
-fn trap_26_a_new_controller_lets_nobody_into_an_isr_whom_it_has_not_heard() {
+fn a_new_controller_adds_a_replica_to_an_isr_only_after_its_heartbeat() {
     check(
         "
         up 1 2
@@ -346,9 +348,10 @@ fn trap_26_a_new_controller_lets_nobody_into_an_isr_whom_it_has_not_heard() {
     );
 }
 
-/// It comes over a connection that was given up. 2 begins its log anew once the controller knows that it is damaged.
+/// The delayed heartbeat arrives over an abandoned connection. Broker 2 resets its log once the controller knows that
+/// it is corrupt.
 #[test]
-fn trap_26_a_heartbeat_that_was_overtaken_mends_no_log() {
+fn a_delayed_heartbeat_does_not_bring_a_failed_log_back_online() {
     check(
         "
         up 1 2
@@ -379,7 +382,7 @@ fn trap_26_a_heartbeat_that_was_overtaken_mends_no_log() {
 
 /// Two incarnations must not share a registration.
 #[test]
-fn trap_29_a_new_incarnation_waits_for_the_old_ones_fencing() {
+fn a_new_incarnation_waits_until_the_old_one_is_fenced() {
     check(
         "
         register 1 run=1
@@ -420,9 +423,9 @@ fn trap_29_a_new_incarnation_waits_for_the_old_ones_fencing() {
     );
 }
 
-/// The leaderships move, the others learn of it, and only then may the process exit.
+/// The process may exit only after its leaderships have moved and the other brokers have applied that change.
 #[test]
-fn trap_30_a_stopping_broker_waits_until_all_others_know() {
+fn a_stopping_broker_waits_until_all_brokers_know_the_new_leaders() {
     check(
         "
         up 1 2 3
@@ -460,9 +463,9 @@ fn trap_30_a_stopping_broker_waits_until_all_others_know() {
     );
 }
 
-/// Whoever takes over in the middle of a shutdown does not let the broker go early.
+/// A controller that takes over during a shutdown does not let the broker exit early.
 #[test]
-fn trap_30_holds_across_a_change_of_controller() {
+fn a_controlled_shutdown_still_waits_after_a_controller_change() {
     check(
         "
         up 1 2
@@ -489,7 +492,7 @@ fn trap_30_holds_across_a_change_of_controller() {
 
 /// A recreated topic shares nothing with the one before it.
 #[test]
-fn trap_31_a_recreated_topic_has_another_id_and_no_configs_of_the_old() {
+fn a_recreated_topic_has_a_new_id_and_none_of_the_old_configs() {
     check(
         "
         up 1 2
@@ -515,9 +518,10 @@ fn trap_31_a_recreated_topic_has_another_id_and_no_configs_of_the_old() {
     );
 }
 
-/// Off by default; where allowed, the leader is marked and alone in its ISR until it has recovered.
+/// Unclean election is off by default. Where it is enabled, the leader is marked as recovering, and is alone in the ISR
+/// until it has recovered.
 #[test]
-fn trap_32_an_uncleanly_elected_leader_is_marked() {
+fn an_uncleanly_elected_leader_is_marked_as_recovering() {
     check(
         "
         up 1 2
