@@ -72,7 +72,7 @@ def test_disks_that_are_really_full_refuse_records_and_nothing_else(small_disks,
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     admin.delete_topics(["unwanted"], operation_timeout=20)["unwanted"].result(30)
     admin.create_topics([NewTopic("begun-while-full", 1, 3)], operation_timeout=20)["begun-while-full"].result(30)
-    reserves = sum("the metadata log goes on with its reserve" in broker.log_text() for broker in cluster.brokers)
+    reserves = sum("released the space reserved" in broker.log_text() for broker in cluster.brokers)
     report(f"{reserves} brokers wrote metadata to their reserve")
     assert reserves == 3
 
@@ -105,11 +105,11 @@ def test_disks_that_are_full_again_before_the_metadata_has_its_reserve_back_cost
             wait_for(f"broker {broker.node_id} to say: {text}", lambda: text in broker.log_text(), timeout=30)
 
     def without_room() -> list:
-        return [broker for broker in cluster.brokers if "waits for room on its disk" in broker.log_text()]
+        return [broker for broker in cluster.brokers if "waits for free disk space" in broker.log_text()]
 
     fill(cluster, disks)
     create("with-the-reserve").result(30)
-    wait_for_log(cluster.brokers, "goes on with its reserve")
+    wait_for_log(cluster.brokers, "released the space reserved")
     # The reserve that was given up is free now, and somebody takes it.
     for disk in disks.values():
         disk.fill()

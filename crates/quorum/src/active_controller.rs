@@ -1,11 +1,12 @@
-//! The active controller: decides while this node leads, and only on what it has applied.
+//! Runs the controller while this node is the Raft leader.
 //!
-//! One entry at a time: whatever has queued up is decided, request after request, on a scratch copy of the image, and
-//! proposed as one entry. The answers wait until it is committed and applied, but for those that rest on nothing in it. So
-//! every decision is made on an image that contains all before it, and the scratch copy never outlives an entry that failed.
+//! One entry is in flight at a time. The queued requests are decided in order on a scratch copy of the image, and their
+//! records are proposed as one entry. Responses wait until that entry is committed and applied, unless they do not
+//! depend on it. Every decision therefore sees all earlier ones, and the scratch copy is discarded if the entry fails.
 //!
-//! A new leader first commits a `NoOp` of its own term. Once that is applied, so is everything that any earlier leader
-//! has committed (trap 14). Entries are void in any other term than the one they were decided in.
+//! A new leader must not decide on stale metadata, so it first commits a `NoOp` in its own term. Once that is applied,
+//! so is every entry that an earlier leader committed. An entry has no effect in any term other than the one in which
+//! it was decided.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,25 +26,27 @@ use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
 use crate::membership;
 use crate::metrics;
-use crate::probe::is_gone;
-use crate::standing::Standing;
+use crate::probe::is_dead;
+use crate::role_state::RoleState;
 use crate::types::{Applied, Raft, RecordSet, term_of};
 
-/// Requests that wait to be decided.
+/// The maximum number of requests that wait to be decided.
 pub(crate) const MAX_QUEUED_REQUESTS: usize = 1024;
 
-/// Requests that are decided into one entry.
+/// The maximum number of requests that are taken from the queue for one entry.
 const MAX_BATCH: usize = 256;
 
-/// No further request is decided into an entry whose records take so many bytes: it has to fit into a message to a follower.
+/// An entry takes no further request once its records reach this size, because it must fit into a message to a
+/// follower.
 const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a broker whose session was reset is probed. After that, only the expiry of its session tells.
-const PROBE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a broker is probed after its session stream was reset. If that proves nothing, only session expiry fences
+/// it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A request, and where its answer goes: `None` means that this node is not the active controller, or ceased to be.
+/// A request and its reply channel. A reply of `None` means that this node is not, or no longer, the active controller.
 pub(crate) struct Request {
     pub request: ControllerRequest,
     pub reply: oneshot::Sender<Option<ControllerResponse>>,
@@ -52,45 +55,46 @@ pub(crate) struct Request {
 /// Work for the controller other than a [`Request`].
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The session of a node was reset: its process may have died.
+    /// A node's session stream was reset, so its process may have died.
     SessionReset(BrokerId),
-    /// The process that registered under this epoch is gone.
+    /// A probe found that the process which registered with this epoch is dead.
     BrokerDown(BrokerId, BrokerEpoch),
     /// The nodes have reported their supported ranges for an update.
     UpdateFeatures(PendingUpdate),
 }
 
-/// When a leader of the quorum last reached this node, or a voter that has answered this node's candidacy. Every majority
-/// that has acknowledged a leader shares a voter with the majority that elects the next: so the next knows for how long
-/// the one before it can have gone on, also if it was cut off from this node long before.
+/// The last time that a Raft leader contacted this node, or any voter that responded to this node's vote request.
+///
+/// Every majority that acknowledged a leader overlaps the majority that elects the next one. The new leader therefore
+/// knows how long the old one can have been active, even if it lost contact with the old one much earlier.
 pub(crate) struct LeaderContact(Mutex<(Option<u64>, Instant)>);
 
 impl Default for LeaderContact {
-    /// What was before the start of this process is forgotten: it may have been a moment ago.
+    /// Contacts before this process started are unknown, so assume that there was one just now.
     fn default() -> Self {
         Self(Mutex::new((None, Instant::now())))
     }
 }
 
 impl LeaderContact {
-    pub fn heard_from(&self, leader_id: u64) {
-        self.learn(Some(leader_id), Duration::ZERO);
+    pub fn record_contact(&self, leader_id: u64) {
+        self.record_silence(Some(leader_id), Duration::ZERO);
     }
 
-    /// A leader was last heard of so long ago, by this node or by a voter.
-    pub fn learn(&self, leader_id: Option<u64>, silence: Duration) {
+    /// Records that this node or a voter last had contact with a leader `silence` ago.
+    pub fn record_silence(&self, leader_id: Option<u64>, silence: Duration) {
         let now = Instant::now();
-        let heard_at = now.checked_sub(silence).unwrap_or(now);
+        let contact_at = now.checked_sub(silence).unwrap_or(now);
         let mut last = self.0.lock();
-        if heard_at >= last.1 {
-            *last = (leader_id.or(last.0), heard_at);
+        if contact_at >= last.1 {
+            *last = (leader_id.or(last.0), contact_at);
         }
     }
 
-    /// The last leader, and for how long it has been silent at least.
+    /// The last leader, and a lower bound on how long it has been silent.
     pub fn silence(&self) -> (Option<u64>, Duration) {
-        let (leader_id, heard_at) = *self.0.lock();
-        (leader_id, heard_at.elapsed())
+        let (leader_id, contact_at) = *self.0.lock();
+        (leader_id, contact_at.elapsed())
     }
 }
 
@@ -98,42 +102,42 @@ pub(crate) struct ActiveController {
     pub identity: Arc<Identity>,
     pub leader_contact: Arc<LeaderContact>,
     pub raft: Raft,
-    pub standing: watch::Receiver<Standing>,
+    pub role_state: watch::Receiver<RoleState>,
     pub controller: Controller,
     pub images: watch::Receiver<Arc<ClusterImage>>,
     pub requests: mpsc::Receiver<Request>,
     pub events: mpsc::Receiver<Event>,
-    /// For the probes that this starts.
+    /// Probes send their results here.
     pub event_sender: mpsc::Sender<Event>,
-    /// How long a leader that no majority has acknowledged may still answer. Shorter than the lease that followers
-    /// give it, so that it has stopped before another can be elected, whatever their clocks do.
+    /// How long a leader may still respond after a majority last acknowledged it. This is shorter than the lease that
+    /// followers grant, so that it stops before another leader can be elected, even with clock drift.
     pub lease: Duration,
     pub started_at: Instant,
 }
 
-/// How long a leader waits that Raft does not let write at the moment.
-const REFUSED_PAUSE: Duration = Duration::from_millis(5);
+/// The backoff before the leader retries an entry that Raft refused to append.
+const REFUSED_BACKOFF: Duration = Duration::from_millis(5);
 
-/// What became of an entry.
-enum Written {
+/// The outcome of one attempt to write an entry.
+enum WriteOutcome {
     Applied,
-    /// It was not appended, and will not be.
+    /// Raft did not append the entry, and will not.
     Refused,
 }
 
-/// What the active controller does next.
-enum Turn {
+/// The active controller's next piece of work.
+enum Work {
     Event(Event),
     Tick,
-    /// Those in the batch.
+    /// Decide the requests in the batch.
     Requests,
 }
 
-/// Why this node decides nothing any more.
-enum Ended {
-    /// It does not lead, or not in the same term.
+/// Why this node stopped being the active controller.
+enum Resignation {
+    /// It is no longer the leader in this term.
     Deposed,
-    /// Raft has stopped for good.
+    /// Raft has shut down.
     Stopped,
 }
 
@@ -144,25 +148,25 @@ impl ActiveController {
                 return;
             };
             tracing::info!(term, "this node is the active controller");
-            let ended = self.lead(term).await;
+            let resignation = self.lead(term).await;
             tracing::info!(term, "this node is no longer the active controller");
-            if matches!(ended, Ended::Stopped) {
+            if matches!(resignation, Resignation::Stopped) {
                 return;
             }
         }
     }
 
-    /// Refuses requests until this node leads. `None` once Raft has stopped.
+    /// Rejects requests until this node is the leader, and returns the term. `None` once Raft has stopped.
     async fn wait_until_elected(&mut self) -> Option<u64> {
-        let mut standing = self.standing.clone();
+        let mut role_state = self.role_state.clone();
         loop {
-            let current = metrics::standing(&self.raft);
+            let current = metrics::role_state(&self.raft);
             if current.state == ServerState::Leader {
                 return Some(current.term);
             }
             tokio::select! {
                 biased;
-                changed = standing.changed() => changed.ok()?,
+                changed = role_state.changed() => changed.ok()?,
                 request = self.requests.recv() => refuse(request?),
                 event = self.events.recv() => {
                     event?;
@@ -171,18 +175,19 @@ impl ActiveController {
         }
     }
 
-    async fn lead(&mut self, term: u64) -> Ended {
-        // Formed in an entry of its own: until the NoOp is applied, the image may not tell of a cluster that exists.
+    async fn lead(&mut self, term: u64) -> Resignation {
+        // The cluster is formed in a separate entry. Until the NoOp is applied, the image may lack an existing
+        // cluster's id.
         let mut image = match self.propose(term, vec![MetadataRecord::NoOp]).await {
             Ok(image) => image,
-            Err(ended) => return ended,
+            Err(resignation) => return resignation,
         };
         let mut formation = self.controller.form_cluster(&image, &self.identity.cluster_id());
         if !formation.is_empty() {
             features::retain_supported(&self.identity, &mut formation).await;
             image = match self.propose(term, formation).await {
                 Ok(image) => image,
-                Err(ended) => return ended,
+                Err(resignation) => return resignation,
             };
         }
         for broker_id in self.controller.on_elected(&image, self.now_ms()) {
@@ -192,52 +197,53 @@ impl ActiveController {
             && leader_id != self.identity.node_id
             && let Ok(predecessor) = i32::try_from(leader_id)
         {
-            // It may have answered its own broker for another lease, which went on serving then: its session begins
-            // with that, so that the broker has stopped before it is fenced (trap 15).
+            // The old leader may have renewed its own broker's session for one more lease. Count the session from then,
+            // so that the broker stops serving before it is fenced.
             let silence = silence.saturating_sub(self.lease);
             let silent_ms = i64::try_from(silence.as_millis()).unwrap_or(i64::MAX);
             self.controller.on_predecessor_silent(BrokerId(predecessor), silent_ms);
         }
         let mut ticks = ticks();
-        let mut standing = self.standing.clone();
+        let mut role_state = self.role_state.clone();
         let mut batch = Vec::new();
         let mut are_requests_next = false;
         loop {
             if !self.leads(term) {
-                return Ended::Deposed;
+                return Resignation::Deposed;
             }
             image = self.images.borrow().clone();
-            let turn = tokio::select! {
+            let work = tokio::select! {
                 biased;
-                changed = standing.changed() => {
+                changed = role_state.changed() => {
                     if changed.is_err() {
-                        return Ended::Stopped;
+                        return Resignation::Stopped;
                     }
                     continue;
                 }
-                turn = next_turn(are_requests_next, &mut self.events, &mut ticks, &mut self.requests, &mut batch) => turn,
+                work = next_work(are_requests_next, &mut self.events, &mut ticks, &mut self.requests, &mut batch) => work,
             };
-            are_requests_next = !matches!(turn, Some(Turn::Requests));
-            let outcome = match turn {
-                None => return Ended::Stopped,
-                Some(Turn::Event(event)) => self.on_event(term, &image, event).await,
-                Some(Turn::Tick) => {
+            are_requests_next = !matches!(work, Some(Work::Requests));
+            let outcome = match work {
+                None => return Resignation::Stopped,
+                Some(Work::Event(event)) => self.on_event(term, &image, event).await,
+                Some(Work::Tick) => {
                     let now_ms = self.now_ms();
-                    self.hear(&mut batch, now_ms);
+                    self.drain_requests(&mut batch, now_ms);
                     let mut records = self.controller.tick(&image, now_ms);
                     records.extend(membership::voters_to_record(&self.identity, &image));
                     self.propose_if_any(term, records).await
                 }
-                Some(Turn::Requests) => self.decide(term, &image, &mut batch).await,
+                Some(Work::Requests) => self.decide(term, &image, &mut batch).await,
             };
-            if let Err(ended) = outcome {
-                return ended;
+            if let Err(resignation) = outcome {
+                return resignation;
             }
         }
     }
 
-    /// Takes in what has come while an entry was written, so that nobody counts as silent whose heartbeat is here.
-    fn hear(&mut self, batch: &mut Vec<Request>, now_ms: i64) {
+    /// Moves the requests that arrived during a write into the batch, and renews sessions for the heartbeats among
+    /// them. A broker must not be fenced while its heartbeat is queued.
+    fn drain_requests(&mut self, batch: &mut Vec<Request>, now_ms: i64) {
         while batch.len() < MAX_QUEUED_REQUESTS
             && let Ok(request) = self.requests.try_recv()
         {
@@ -245,28 +251,28 @@ impl ActiveController {
         }
         for waiting in batch {
             if let ControllerRequest::Heartbeat(heartbeat) = &waiting.request {
-                self.controller.on_heartbeat_waiting(heartbeat, now_ms);
+                self.controller.on_heartbeat_queued(heartbeat, now_ms);
             }
         }
     }
 
-    /// Decides a batch of requests as one entry, or as many of them as it can hold. Heartbeats go first: most change nothing, and
-    /// need not wait for an entry that may take as long as a session.
-    async fn decide(&mut self, term: u64, image: &ClusterImage, batch: &mut Vec<Request>) -> Result<(), Ended> {
+    /// Decides as many requests of the batch as fit into one entry. Heartbeats come first: most change nothing, and
+    /// need not wait for a commit that may take as long as a session.
+    async fn decide(&mut self, term: u64, image: &ClusterImage, batch: &mut Vec<Request>) -> Result<(), Resignation> {
         let now_ms = self.now_ms();
         batch.sort_by_key(|waiting| !matches!(waiting.request, ControllerRequest::Heartbeat(_)));
         let mut scratch = image.clone();
         let mut records = Vec::new();
         let mut bytes = 0;
         let mut answers = Vec::with_capacity(batch.len());
-        // So many of the answers rest on nothing but what is committed.
-        let mut settled = 0;
+        // This many leading responses depend only on committed state.
+        let mut independent = 0;
         let mut waiting = std::mem::take(batch).into_iter();
         while bytes < MAX_ENTRY_BYTES
             && let Some(Request { mut request, reply }) = waiting.next()
         {
             if reply.is_closed() {
-                // Whoever asked has given up, and will not learn what happened.
+                // The caller has timed out, and would never learn the outcome.
                 continue;
             }
             draw_topic_ids(&mut request);
@@ -275,24 +281,25 @@ impl ActiveController {
             }
             let decision = self.controller.handle(&scratch, &request, now_ms);
             scratch.replay_all(&decision.records);
-            if let Some(broker_id) = duplicate(&request, &decision.response) {
+            if let Some(broker_id) = duplicate_broker(&request, &decision.response) {
                 self.probe(image, broker_id);
             }
             bytes += codec::encode_records(&decision.records).len();
             records.extend(decision.records);
             answers.push((reply, decision.response));
             if records.is_empty() {
-                settled = answers.len();
+                independent = answers.len();
             }
         }
         *batch = waiting.collect();
-        if settled > 0 && self.has_lease(term).await {
-            for (reply, response) in answers.drain(..settled) {
-                // An error means that nobody waits any more.
+        if independent > 0 && self.has_lease(term).await {
+            for (reply, response) in answers.drain(..independent) {
+                // An error means that the caller is no longer waiting.
                 let _ = reply.send(Some(response));
             }
         }
-        // The others wait for the entry. It proves that this node still leads; without one, nothing does.
+        // The remaining responses wait for the entry, whose commit proves that this node still leads. Without an entry
+        // there is no proof, so they get `None`.
         let has_entry = !records.is_empty();
         let outcome = self.propose_if_any(term, records).await;
         let is_answered = has_entry && outcome.is_ok();
@@ -302,7 +309,7 @@ impl ActiveController {
         outcome
     }
 
-    async fn on_event(&mut self, term: u64, image: &ClusterImage, event: Event) -> Result<(), Ended> {
+    async fn on_event(&mut self, term: u64, image: &ClusterImage, event: Event) -> Result<(), Resignation> {
         match event {
             Event::SessionReset(broker_id) => self.probe(image, broker_id),
             Event::BrokerDown(broker_id, broker_epoch) => {
@@ -324,8 +331,8 @@ impl ActiveController {
         Ok(())
     }
 
-    /// Finds out whether a broker's process is alive. The epoch is taken before the probe: a process that has started
-    /// meanwhile registers with another.
+    /// Checks in the background whether a broker's process is alive. The epoch is read before the probe, so that a
+    /// result cannot apply to a process that has restarted since.
     fn probe(&self, image: &ClusterImage, broker_id: BrokerId) {
         let Some(broker) = image.broker(broker_id).filter(|broker| !broker.fenced).cloned() else {
             return;
@@ -333,40 +340,39 @@ impl ActiveController {
         let Ok(node_id) = u64::try_from(broker_id.value()) else { return };
         let events = self.event_sender.clone();
         task::spawn(async move {
-            if is_gone(&broker.peer, node_id, Some(broker.incarnation_id), PROBE_PATIENCE).await {
+            if is_dead(&broker.peer, node_id, Some(broker.incarnation_id), PROBE_TIMEOUT).await {
                 // If the queue is full, expiry of the session fences the broker a little later.
                 let _ = events.try_send(Event::BrokerDown(broker_id, broker.broker_epoch));
             }
         });
     }
 
-    async fn propose_if_any(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<(), Ended> {
+    async fn propose_if_any(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<(), Resignation> {
         if records.is_empty() {
             return Ok(());
         }
         self.propose(term, records).await.map(|_| ())
     }
 
-    /// Commits and applies records, and returns an image that contains them. An error leaves open whether they
-    /// will be.
-    async fn propose(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Ended> {
+    /// Commits and applies records, and returns an image that contains them. After an error they may still commit.
+    async fn propose(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Resignation> {
         let set = RecordSet { term, records: Bytes::from(codec::encode_records(&records)) };
         let (proposed_at, unclean) = (Instant::now(), unclean_elections(&self.images.borrow(), &records));
         loop {
             match self.write(term, set.clone()).await? {
-                Written::Applied => {
+                WriteOutcome::Applied => {
                     self.identity.commits.lock().record(records.len(), unclean, proposed_at, Instant::now());
                     return Ok(self.images.borrow().clone());
                 }
-                Written::Refused => sleep(REFUSED_PAUSE).await,
+                WriteOutcome::Refused => sleep(REFUSED_BACKOFF).await,
             }
         }
     }
 
-    /// Writes one entry, or learns that Raft would not even append it, and waits as long as this node leads.
-    async fn write(&mut self, term: u64, set: RecordSet) -> Result<Written, Ended> {
+    /// Writes one entry. Waits until it is applied, Raft refuses to append it, or this node loses its leadership.
+    async fn write(&mut self, term: u64, set: RecordSet) -> Result<WriteOutcome, Resignation> {
         let raft = self.raft.clone();
-        let mut standing = self.standing.clone();
+        let mut role_state = self.role_state.clone();
         let mut ticks = ticks();
         let write = raft.client_write(set);
         tokio::pin!(write);
@@ -375,42 +381,42 @@ impl ActiveController {
                 biased;
                 written = &mut write => {
                     let error = match written {
-                        Ok(response) if response.data == Applied::Replayed => return Ok(Written::Applied),
-                        Ok(_) => return Err(Ended::Deposed),
+                        Ok(response) if response.data == Applied::Replayed => return Ok(WriteOutcome::Applied),
+                        Ok(_) => return Err(Resignation::Deposed),
                         Err(error) => error,
                     };
-                    // A leader whose majority has not answered for a while, or not yet, takes no entries.
+                    // Raft refuses entries on a leader that no majority has acknowledged recently.
                     let is_refused = matches!(&error, RaftError::APIError(ClientWriteError::ForwardToLeader(_)));
                     if is_refused && self.leads(term) {
-                        return Ok(Written::Refused);
+                        return Ok(WriteOutcome::Refused);
                     }
                     tracing::info!(term, %error, "an entry was not committed");
                     let is_fatal = matches!(error, RaftError::Fatal(_));
-                    return Err(if is_fatal { Ended::Stopped } else { Ended::Deposed });
+                    return Err(if is_fatal { Resignation::Stopped } else { Resignation::Deposed });
                 }
-                changed = standing.changed() => {
+                changed = role_state.changed() => {
                     if changed.is_err() {
-                        return Err(Ended::Stopped);
+                        return Err(Resignation::Stopped);
                     }
                     if !self.leads(term) {
-                        return Err(Ended::Deposed);
+                        return Err(Resignation::Deposed);
                     }
                 }
                 _ = ticks.tick() => {
                     let now_ms = self.now_ms();
-                    self.controller.on_awake(now_ms);
+                    self.controller.compensate_for_pause(now_ms);
                 }
             }
         }
     }
 
     fn leads(&self, term: u64) -> bool {
-        let current = metrics::standing(&self.raft);
+        let current = metrics::role_state(&self.raft);
         current.state == ServerState::Leader && current.term == term
     }
 
-    /// Whether a majority has acknowledged this leader so recently that no other can have been elected when this is asked. If
-    /// not, they are asked to at once: while their disks were busy with an entry, they acknowledged nothing.
+    /// Whether a majority has acknowledged this leader so recently that no other leader can have been elected. If not,
+    /// it asks the followers at once, because they acknowledge nothing while their disks are busy with an entry.
     async fn has_lease(&self, term: u64) -> bool {
         let option = LinearizerOption::new(Some(self.lease), true).with_wait_timeout(self.lease);
         let read = self.raft.get_read_linearizer(option).await;
@@ -418,21 +424,22 @@ impl ActiveController {
     }
 
     fn now_ms(&self) -> i64 {
-        i64::try_from(self.started_at.elapsed().as_millis()).expect("a process does not run that long")
+        i64::try_from(self.started_at.elapsed().as_millis()).expect("the uptime in milliseconds fits into an i64")
     }
 }
 
-/// A request comes twice where its answer was late, and the topic may have been deleted in between. What is created then is
-/// another topic: under the same identity, a replica that was away would show the earlier one's records.
+/// Gives each topic a new id. A request is retried if its response is late, and the topic may have been deleted in
+/// between. If the second topic had the same id, a replica that missed the deletion would serve the first one's
+/// records.
 fn draw_topic_ids(request: &mut ControllerRequest) {
     if let ControllerRequest::CreateTopics(request) = request {
         request.topics.iter_mut().for_each(|topic| topic.topic_id = TopicId::from_random(random::bytes()));
     }
 }
 
-/// The broker whose registration was refused because an earlier run of it counts as alive. If it is not, the next
-/// attempt should succeed.
-fn duplicate(request: &ControllerRequest, response: &ControllerResponse) -> Option<BrokerId> {
+/// The broker whose registration was rejected because its previous incarnation still has a session. If a probe finds
+/// that incarnation dead, the next attempt succeeds.
+fn duplicate_broker(request: &ControllerRequest, response: &ControllerResponse) -> Option<BrokerId> {
     match (request, response) {
         (ControllerRequest::RegisterBroker(request), ControllerResponse::RegisterBroker(Err(error)))
             if error.code == ErrorCode::DuplicateBrokerRegistration =>
@@ -443,35 +450,38 @@ fn duplicate(request: &ControllerRequest, response: &ControllerResponse) -> Opti
     }
 }
 
-/// Not at once: an attempt to write that Raft refuses must not count as time in which brokers were silent.
+/// The first tick comes after one interval. Time in which Raft refuses writes then counts as a pause of the controller,
+/// and not as silence of the brokers.
 fn ticks() -> Interval {
     let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
 
-/// Events and ticks go before requests, but not twice in a row. Each may write an entry, and when that takes long, the next tick
-/// is due already: heartbeats would lie unread while one broker after another is fenced for its silence. Of requests, those that
-/// are left in the batch go first. `None` at the end.
-async fn next_turn<T>(
+/// Picks the next piece of work. `None` once a channel has closed.
+///
+/// Events and ticks take priority over requests, but not twice in a row. Each may write an entry, and after a slow
+/// write the next tick is already due. Heartbeats would then stay unread while one broker after another is fenced.
+/// Requests left over in the batch come before new ones.
+async fn next_work<T>(
     are_requests_next: bool,
     events: &mut mpsc::Receiver<Event>,
     ticks: &mut Interval,
     requests: &mut mpsc::Receiver<T>,
     batch: &mut Vec<T>,
-) -> Option<Turn> {
+) -> Option<Work> {
     let are_requests_next = are_requests_next && !(batch.is_empty() && requests.is_empty());
     tokio::select! {
         biased;
-        event = events.recv(), if !are_requests_next => event.map(Turn::Event),
-        _ = ticks.tick(), if !are_requests_next => Some(Turn::Tick),
-        () = std::future::ready(()), if !batch.is_empty() => Some(Turn::Requests),
-        count = requests.recv_many(batch, MAX_BATCH) => (count > 0).then_some(Turn::Requests),
+        event = events.recv(), if !are_requests_next => event.map(Work::Event),
+        _ = ticks.tick(), if !are_requests_next => Some(Work::Tick),
+        () = std::future::ready(()), if !batch.is_empty() => Some(Work::Requests),
+        count = requests.recv_many(batch, MAX_BATCH) => (count > 0).then_some(Work::Requests),
     }
 }
 
 fn refuse(request: Request) {
-    // An error means that nobody waits any more.
+    // An error means that the caller is no longer waiting.
     let _ = request.reply.send(None);
 }
 
@@ -491,76 +501,76 @@ mod tests {
     };
     use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset};
 
-    use super::{ActiveController, Event, LeaderContact, REFUSED_PAUSE, Request, Turn, next_turn, ticks};
-    use crate::standing::follow;
+    use super::{ActiveController, Event, LeaderContact, REFUSED_BACKOFF, Request, Work, next_work, ticks};
+    use crate::role_state::publish;
     use crate::testing::start_raft;
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
-    /// Several brokers have died, and the disk of the quorum is slow.
+    /// Several brokers have died, and the quorum's disk is slow.
     #[tokio::test(start_paused = true)]
-    async fn heartbeats_are_heard_between_entries_that_take_long() {
+    async fn heartbeats_are_handled_between_slow_entries() {
         let (event_sender, mut events) = mpsc::channel(10);
         let (request_sender, mut requests) = mpsc::channel(10);
-        let (mut ticks, mut batch, mut heard) = (ticks(), vec![], 0);
+        let (mut ticks, mut batch, mut handled) = (ticks(), vec![], 0);
         for id in 1..=2 {
-            event_sender.try_send(Event::SessionReset(BrokerId(id))).expect("there is room");
+            event_sender.try_send(Event::SessionReset(BrokerId(id))).expect("the queue has capacity");
         }
-        let mut turns = vec![];
+        let mut sequence = vec![];
         for _ in 0..8 {
-            request_sender.try_send("heartbeat").expect("there is room");
-            let are_requests_next = turns.last().is_some_and(|last| *last != "requests");
-            let turn = next_turn(are_requests_next, &mut events, &mut ticks, &mut requests, &mut batch).await;
-            turns.push(match turn.expect("it goes on") {
-                Turn::Event(_) => "event",
-                Turn::Tick => "tick",
-                Turn::Requests => {
-                    heard += std::mem::take(&mut batch).len();
+            request_sender.try_send("heartbeat").expect("the queue has capacity");
+            let are_requests_next = sequence.last().is_some_and(|last| *last != "requests");
+            let work = next_work(are_requests_next, &mut events, &mut ticks, &mut requests, &mut batch).await;
+            sequence.push(match work.expect("the channels are open") {
+                Work::Event(_) => "event",
+                Work::Tick => "tick",
+                Work::Requests => {
+                    handled += std::mem::take(&mut batch).len();
                     "requests"
                 }
             });
             advance(ms(500)).await;
         }
-        assert_eq!(turns, ["event", "requests", "event", "requests", "tick", "requests", "tick", "requests"]);
-        assert_eq!(heard, 8);
+        assert_eq!(sequence, ["event", "requests", "event", "requests", "tick", "requests", "tick", "requests"]);
+        assert_eq!(handled, 8);
     }
 
-    /// Or all brokers would be fenced for that time when the network is back.
+    /// Otherwise all brokers would be fenced for that time when the network recovers.
     #[tokio::test(start_paused = true)]
-    async fn while_raft_refuses_entries_nobody_counts_as_silent() {
-        assert!(timeout(REFUSED_PAUSE, ticks().tick()).await.is_err());
+    async fn time_in_which_raft_refuses_entries_does_not_expire_sessions() {
+        assert!(timeout(REFUSED_BACKOFF, ticks().tick()).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_one_entry_could_not_hold_goes_into_the_next_without_another_request() {
+    async fn leftover_requests_are_decided_without_waiting_for_a_new_one() {
         let (_event_sender, mut events) = mpsc::channel(1);
         let (_request_sender, mut requests) = mpsc::channel(1);
         let (mut ticks, mut batch) = (ticks(), vec!["left"]);
-        let turn = next_turn(true, &mut events, &mut ticks, &mut requests, &mut batch).await;
-        assert!(matches!(turn, Some(Turn::Requests)));
+        let work = next_work(true, &mut events, &mut ticks, &mut requests, &mut batch).await;
+        assert!(matches!(work, Some(Work::Requests)));
         assert_eq!(batch, ["left"]);
     }
 
     #[test]
     fn a_heartbeat_does_not_wait_until_an_entry_is_on_disk() {
-        // There is one thread to wait for disks, and it is kept busy below.
+        // The runtime has one blocking thread for disk I/O, which the test occupies below.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
         runtime.expect("a runtime").block_on(async {
             let directory = tempfile::tempdir().expect("a temporary directory");
             let (identity, raft, _log_store, images) = start_raft(directory.path(), openraft::Config::default()).await;
             identity.log_store.bind("cluster", None).await.expect("stored");
             raft.initialize(BTreeMap::from([(1, identity.member())])).await.expect("a quorum of one");
-            let (standing_sender, standing) = watch::channel(crate::metrics::standing(&raft));
-            task::spawn(follow(raft.clone(), standing_sender, watch::channel(None).0));
+            let (role_state_sender, role_state) = watch::channel(crate::metrics::role_state(&raft));
+            task::spawn(publish(raft.clone(), role_state_sender, watch::channel(None).0));
             let (requests, request_queue) = mpsc::channel(10);
             let (event_sender, events) = mpsc::channel(10);
             let active_controller = ActiveController {
                 identity,
                 leader_contact: Arc::default(),
                 raft: raft.clone(),
-                standing,
+                role_state,
                 controller: Controller::new(ControllerConfig::default()),
                 images,
                 requests: request_queue,
@@ -572,10 +582,13 @@ mod tests {
             task::spawn(active_controller.run());
             let ask = |request: &ControllerRequest| {
                 let (reply, answer) = oneshot::channel();
-                assert!(requests.try_send(Request { request: request.clone(), reply }).is_ok(), "there is room");
+                assert!(
+                    requests.try_send(Request { request: request.clone(), reply }).is_ok(),
+                    "the queue has capacity"
+                );
                 answer
             };
-            // It is refused, which changes nothing either.
+            // The controller rejects this heartbeat, so it writes no records.
             let heartbeat = ControllerRequest::Heartbeat(Heartbeat {
                 broker_id: BrokerId(1),
                 broker_epoch: BrokerEpoch(1),
@@ -600,34 +613,35 @@ mod tests {
                 replace_all: false,
                 validate_only: false,
             }));
-            let answered = timeout(ms(20_000), ask(&heartbeat)).await.expect("it waits for no disk");
+            let answered =
+                timeout(ms(20_000), ask(&heartbeat)).await.expect("the heartbeat does not wait for the disk");
             assert!(answered.expect("an answer").is_some());
             assert!(altered.try_recv().is_err(), "the entry cannot be on disk");
             drop(free);
             assert!(altered.await.expect("an answer").is_some());
-            raft.shutdown().await.expect("it stops");
+            raft.shutdown().await.expect("raft shuts down");
         });
     }
 
-    /// Node 1 leads, and reaches node 3 for longer than this one: a majority all the while.
+    /// Leader 1 loses contact with this node, but keeps its majority through node 3.
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_has_gone_on_for_others_was_silent_for_less() {
+    async fn a_voters_later_contact_shortens_the_leaders_silence() {
         let contact = LeaderContact::default();
-        contact.heard_from(1);
+        contact.record_contact(1);
         advance(ms(10_000)).await;
         assert_eq!(contact.silence(), (Some(1), ms(10_000)));
-        contact.learn(Some(1), ms(700));
+        contact.record_silence(Some(1), ms(700));
         assert_eq!(contact.silence(), (Some(1), ms(700)));
-        contact.learn(Some(2), ms(9_000));
-        assert_eq!(contact.silence(), (Some(1), ms(700)), "an earlier one");
+        contact.record_silence(Some(2), ms(9_000));
+        assert_eq!(contact.silence(), (Some(1), ms(700)), "an earlier contact is ignored");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_restarted_voter_has_forgotten_may_have_been_just_before() {
+    async fn a_restarted_voter_counts_its_start_as_a_leader_contact() {
         let contact = LeaderContact::default();
-        contact.heard_from(1);
+        contact.record_contact(1);
         advance(ms(900)).await;
-        contact.learn(None, ms(20));
+        contact.record_silence(None, ms(20));
         assert_eq!(contact.silence(), (Some(1), ms(20)));
     }
 }

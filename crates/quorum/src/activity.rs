@@ -1,4 +1,4 @@
-//! What this node has done as the active controller, and its own place in Raft, for metrics.
+//! Metrics of this node's Raft role and of its work as the active controller.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::types::RaftMetrics;
 /// As in Kafka, rates and averages cover the current window and the one before it.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// One node's part in the quorum.
+/// One node's role and work in the quorum.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Activity {
@@ -22,7 +22,7 @@ pub struct Activity {
     pub vote: Option<BrokerId>,
     /// The last entry of this node's log, committed or not.
     pub log_end_offset: MetadataOffset,
-    /// Since the start of the process.
+    /// Counted since the start of the process.
     pub unclean_elections: u64,
     /// Metadata records that this node has committed as the controller.
     pub records_per_second: f64,
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn averages_cover_two_windows_and_the_count_stays() {
+    fn averages_cover_two_windows_and_the_election_count_never_resets() {
         let mut commits = Commits::default();
         let start = commits.window_start;
         let at = |seconds| start + Duration::from_secs(seconds);

@@ -1,4 +1,5 @@
-//! Which Raft requests reach this node's Raft. Applies the rules of [`crate::identity`] and [`crate::history`].
+//! Checks incoming Raft requests against the rules of [`crate::identity`] and [`crate::history`] before OpenRaft sees
+//! them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::membership::leads_with_current_image;
 use crate::metrics;
 use crate::types::{Raft, TypeConfig};
 
-/// A refused leader retries many times a second.
+/// Limits the error log, because a refused leader retries many times a second.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Admission {
@@ -58,9 +59,10 @@ impl Admission {
         envelope: &Envelope,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), CallError> {
-        // A deposed leader may hold entries that were never committed. Raft tells it of the newer term.
+        // A deposed leader may hold entries that were never committed. Let it through, so that Raft returns the newer
+        // term.
         let term = request.vote.leader_id.term;
-        let is_deposed = term < metrics::standing(&self.raft).term;
+        let is_deposed = term < metrics::role_state(&self.raft).term;
         let required = |index| self.identity.log_store.required_entry(index, term);
         let node_id = envelope.sender_id;
         let leader = RefusedLeader { node_id, directory_id: envelope.sender_directory_id.clone(), term };
@@ -99,7 +101,8 @@ impl Admission {
         checked
     }
 
-    /// Such a cluster is an accident, and every record that it acknowledges is lost when the node rejoins its own.
+    /// Whether this node formed a cluster by accident. Any record that it acknowledges is lost when it rejoins its real
+    /// cluster.
     fn has_just_formed_alone(&self) -> bool {
         let image = self.images.borrow().clone();
         let metrics = metrics::current(&self.raft);

@@ -1,4 +1,7 @@
-//! What a node does next when it is not a member of the quorum, or hears no leader: form, join or wait.
+//! Decides whether a node that is not a member, or has no leader, should form a quorum, join one or wait.
+//!
+//! This module is pure. [`crate::formation`] collects its input, performs the step, and explains why the rules are
+//! safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +13,8 @@ use crate::history::{self, FormationId};
 use crate::identity::directory_from_wire;
 use crate::types::Member;
 
-/// The node that decides.
-pub(crate) struct Own<'a> {
+/// The state and settings of the node that decides.
+pub(crate) struct LocalNode<'a> {
     pub node_id: u64,
     pub directory_id: DirectoryId,
     pub is_pristine: bool,
@@ -35,14 +38,14 @@ pub(crate) enum Step {
         voters: BTreeMap<u64, Member>,
         with_id: bool,
     },
-    /// Ask the leader at this address.
+    /// Ask the leader at this address to add this node.
     Join(Endpoint),
     Wait(String),
     /// The only leader found belongs to another formation.
     ForeignLeader(u64),
 }
 
-pub(crate) fn decide(own: &Own<'_>, answers: &[Answer]) -> Step {
+pub(crate) fn decide(own: &LocalNode<'_>, answers: &[Answer]) -> Step {
     let formation_of = |answer: &Answer| history::id_from_wire(&answer.description.formation_id);
     let leads = |answer: &&Answer| answer.description.leader_id == Some(answer.description.node_id);
     let (related, foreign): (Vec<_>, Vec<_>) =
@@ -62,11 +65,12 @@ pub(crate) fn decide(own: &Own<'_>, answers: &[Answer]) -> Step {
     decide_formation(own, answers)
 }
 
-/// Prefers the address at which the leader itself has answered: the settings of either node may be out of date.
-fn find_leader(own: &Own<'_>, answers: &[&Answer]) -> Option<Endpoint> {
+/// Prefers the address at which the leader itself responded, because the settings of either node may be out of date.
+fn find_leader(own: &LocalNode<'_>, answers: &[&Answer]) -> Option<Endpoint> {
     let with_leader = || answers.iter().map(|answer| &answer.description).filter(|other| other.leader_id.is_some());
     let leads = |other: &DescribeResponse| other.leader_id == Some(other.node_id);
-    // Terms are comparable within one formation. A follower may be left over from another one, so a leader's word counts.
+    // Terms are comparable only within one formation. A follower may be left over from another one, so prefer the
+    // formation of a node that is itself a leader.
     let formation_id = &with_leader().max_by_key(|other| (leads(other), other.term))?.formation_id;
     let candidates = answers
         .iter()
@@ -86,7 +90,7 @@ fn find_leader(own: &Own<'_>, answers: &[&Answer]) -> Option<Endpoint> {
 }
 
 /// The first voters are those of `controller.quorum.voters`, or else the bootstrap servers if this node is one of them.
-fn decide_formation(own: &Own<'_>, answers: &[Answer]) -> Step {
+fn decide_formation(own: &LocalNode<'_>, answers: &[Answer]) -> Step {
     if let Err(reason) = check_founder(own, answers) {
         return Step::Wait(reason);
     }
@@ -108,8 +112,8 @@ fn decide_formation(own: &Own<'_>, answers: &[Answer]) -> Step {
     Step::Form { voters, with_id: answers.iter().all(|answer| answer.description.supports_formation_id) }
 }
 
-/// Fails with what this node waits for, unless it should form the quorum now.
-fn check_founder(own: &Own<'_>, answers: &[Answer]) -> Result<(), String> {
+/// Succeeds if this node should form the quorum now. Otherwise returns the reason to wait.
+fn check_founder(own: &LocalNode<'_>, answers: &[Answer]) -> Result<(), String> {
     let is_static = !own.voters.is_empty();
     let voters = own.voters.iter().filter(|(id, _)| **id != own.node_id).map(|(_, endpoint)| endpoint);
     let servers = own.bootstrap_servers.iter().filter(|server| !is_static && *server != own.endpoint);
@@ -121,7 +125,7 @@ fn check_founder(own: &Own<'_>, answers: &[Answer]) -> Result<(), String> {
         return Err(format!("this node has a log and waits for a leader{silent}"));
     }
     if answers.iter().any(|answer| !answer.description.pristine) {
-        return Err(format!("another node has a log, so this one waits for a leader to take it in{silent}"));
+        return Err(format!("another node has a log, so this node waits for a leader to add it{silent}"));
     }
     if !silent.is_empty() {
         return Err(format!("a new quorum is formed when every voter can be reached{silent}"));
@@ -179,7 +183,7 @@ mod tests {
 
     /// `own` is the node's id, whether it is pristine, and its formation.
     fn step(own: (u64, bool, Option<u8>), voters: &[u64], servers: &[u64], answers: &[Answer]) -> String {
-        let own = Own {
+        let own = LocalNode {
             node_id: own.0,
             directory_id: directory(own.0),
             is_pristine: own.1,
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_formed_while_a_voter_is_silent_or_remembers() {
+    fn no_quorum_forms_while_a_voter_is_unreachable_or_has_a_log() {
         check(
             (1, true),
             &[answer(2, true, None)],
@@ -223,7 +227,7 @@ mod tests {
         check(
             (1, true),
             &[answer(2, true, None), answer(3, false, None)],
-            "wait: another node has a log, so this one waits for a leader to take it in",
+            "wait: another node has a log, so this node waits for a leader to add it",
         );
         let others = "wait: the voter with the lowest id forms the quorum";
         check((2, true), &[answer(1, true, None), answer(3, true, None)], others);
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bootstrap_server_without_the_controller_role_is_named() {
+    fn a_bootstrap_server_without_the_controller_role_is_reported() {
         let mut answers = [answer(2, true, None), answer(3, true, None)];
         answers[1].description.may_be_first_voter = false;
         let step = step((1, true, None), &[], &[1, 2, 3], &answers);

@@ -1,5 +1,6 @@
-//! Our own encoding of what Raft keeps and sends: log entries, memberships and snapshot metadata. OpenRaft's is not
-//! stable between releases, ours begins with a version. All numbers are big-endian.
+//! The encoding of Raft's log entries, memberships and snapshot metadata, on disk and on the wire.
+//!
+//! OpenRaft's own formats are not stable between its releases. Ours start with a version. All numbers are big-endian.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ const KIND_BLANK: u8 = 0;
 const KIND_RECORDS: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 
-/// The bytes are not what this release, or any before it, has written.
+/// The bytes are not in a format that this or an earlier release writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what}")]
 pub struct Malformed {
@@ -28,7 +29,7 @@ impl From<Malformed> for std::io::Error {
     }
 }
 
-/// A log entry without its log id: that is the batch's base offset and leader epoch.
+/// Encodes a log entry without its log id, which is stored as the batch's base offset and leader epoch.
 pub(crate) fn encode_payload(payload: &Payload) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(VERSION);
@@ -205,10 +206,10 @@ mod tests {
     }
 
     #[test]
-    fn cut_off_or_foreign_bytes_are_refused() {
-        let whole = encode_payload(&Payload::Membership(membership()));
-        for length in 0..whole.len() {
-            assert!(decode_payload(whole.slice(..length)).is_err(), "cut at {length}");
+    fn truncated_or_unknown_bytes_are_rejected() {
+        let original = encode_payload(&Payload::Membership(membership()));
+        for length in 0..original.len() {
+            assert!(decode_payload(original.slice(..length)).is_err(), "truncated at {length}");
         }
         assert!(decode_payload(Bytes::from_static(&[2, 0])).is_err(), "another version");
         assert!(decode_payload(Bytes::from_static(&[1, 9])).is_err(), "another kind");

@@ -1,18 +1,19 @@
-//! How a quorum comes into being, and how nodes come into it.
+//! Forms a new quorum, or joins an existing one.
 //!
-//! There is no format step, so the first start must tell a new cluster from a node that lost its disk. The rule: the
-//! voter with the lowest id writes the first membership, once, if **every** configured voter has answered that its
-//! directory is pristine: no entry, no vote, ever. One voter that remembers something, or cannot be asked, and nothing
-//! is formed. Directory ids are part of that membership, and a node votes only when asked under its present directory id;
-//! so a voter that is wiped between answering and voting does not vote. Bootstrap servers that include this node count as
-//! configured voters.
+//! There is no format step, so a node with an empty disk must distinguish a new cluster from the loss of its own disk.
+//! A directory is *pristine* if it has never held an entry or a vote. The voter with the lowest id, the *founder*,
+//! writes the first membership only after **every** configured voter has reported a pristine directory. If one voter
+//! has a log or is unreachable, no quorum forms. Bootstrap servers that include this node count as configured voters.
 //!
-//! If the founder dies after writing the membership and before anybody voted, it finds its own log on restart and stands
-//! for election. If it is wiped then, all directories are pristine again.
+//! Failures during formation:
+//! - The membership records directory ids, and a node votes only if a request names its current one. A voter that is
+//!   wiped between its report and the election therefore does not vote.
+//! - If the founder crashes after writing the membership and before any vote, it restarts with its log and starts an
+//!   election. If it is wiped instead, all directories are pristine again and formation starts over.
 //!
-//! Everybody else waits to be found: voters of a formed quorum are written to by its leader, all others ask it to be
-//! taken in, and go on asking until it is committed that they are members as they are. Whoever hears of no leader asks
-//! again: it may have been removed while it was away.
+//! The leader then replicates to the other first voters. Every other node sends it join requests until a committed
+//! membership has the node's current directory id and address. A member that has no leader asks again, because it may
+//! have been removed while it was down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use vltava_peer::raft::{JoinRequest, RaftClient};
 use vltava_types::{DirectoryId, Uuid};
 
 use crate::active_controller::LeaderContact;
-use crate::discovery::{Answer, Own, Step, decide};
+use crate::discovery::{Answer, LocalNode, Step, decide};
 use crate::history::REMEDY;
 use crate::identity::Identity;
 use crate::membership::JoinRefusal;
@@ -37,22 +38,22 @@ use crate::standalone::is_only_voter;
 use crate::types::{Member, Raft, RaftMetrics};
 use crate::wire;
 
-/// How often other voters are asked.
+/// The interval between attempts to form or join.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often a node that cannot join repeats the reason.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Changing the membership takes several entries, and a slow disk.
+/// Generous, because a membership change takes several entries and the disk may be slow.
 const JOIN_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How often a member makes sure that it is one.
+/// How often a member checks that it is still a member.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A member that hears of no leader for so long asks whether it still is one. Elections take less.
+/// A member without leader contact for this long asks to join again. Elections take less time.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
-/// Forms the quorum or joins it, then keeps this node recorded as it is. Never ends.
+/// Forms or joins the quorum, then keeps this node's entry in the membership up to date. Never returns.
 pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc<LeaderContact>) {
     let configured = identity.voters.iter().filter(|(id, _)| **id != identity.node_id).map(|(_, endpoint)| endpoint);
     let configured: Vec<_> = configured.chain(identity.other_bootstrap_servers()).map(dial).collect();
@@ -60,13 +61,13 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
     loop {
         if is_recorded(&identity, &metrics::current(&raft)) {
             sleep(RECHECK_INTERVAL).await;
-            if is_led(&raft, &leader_contact) {
+            if has_leader(&raft, &leader_contact) {
                 continue;
             }
         }
         let answers = describe([configured.clone(), other_voters(&identity, &configured)].concat()).await;
         announce_new_address(&identity, &raft, &answers).await;
-        let own = Own {
+        let own = LocalNode {
             node_id: identity.node_id,
             directory_id: identity.directory_id,
             is_pristine: identity.log_store.is_pristine(),
@@ -115,8 +116,8 @@ async fn form(identity: &Identity, raft: &Raft, voters: BTreeMap<u64, Member>, w
     raft.initialize(voters).await.map_err(|error| failed(&error))
 }
 
-/// A member that has moved tells the nodes that do not lead, too: they may need its vote to elect a leader. They refuse the
-/// request, and remember the address.
+/// A member with a new address also sends join requests to the non-leaders, which may need its vote to elect a leader.
+/// They reject the request, but remember the address.
 async fn announce_new_address(identity: &Identity, raft: &Raft, answers: &[Answer]) {
     let is_recorded = is_recorded(identity, &metrics::current(raft));
     if !is_recorded && identity.is_member(identity.node_id, identity.directory_id) {
@@ -128,7 +129,7 @@ async fn announce_new_address(identity: &Identity, raft: &Raft, answers: &[Answe
 
 async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), JoinRefusal> {
     let log = identity.log_store.summary();
-    // Addressed to nobody in particular: this node may not know the leader's directory.
+    // The envelope names no target, because this node may not know the leader's directory id.
     let request = JoinRequest {
         envelope: Some(identity.envelope(0, DirectoryId::ZERO)),
         host: identity.endpoint.host.clone(),
@@ -137,8 +138,7 @@ async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), JoinRefusal>
         committed: log.committed.map(wire::digest_to_wire),
         last: log.last.map(wire::digest_to_wire),
     };
-    let explain =
-        |reason| format!("the leader at {}:{} does not take this node in: {reason}", leader.host, leader.port);
+    let explain = |reason| format!("the leader at {}:{} has not added this node: {reason}", leader.host, leader.port);
     match RaftClient::new(leader).join(request, JOIN_DEADLINE).await {
         Ok(response) if response.accepted => Ok(()),
         Ok(response) if response.is_history_conflict => Err(JoinRefusal::HistoryConflict(explain(response.message))),
@@ -147,8 +147,8 @@ async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), JoinRefusal>
     }
 }
 
-/// Whether it is committed that this node is a member, as it is. A leader writes to new members before that, and may be
-/// deposed: the next one has never heard of them.
+/// Whether the committed membership has this node's directory id and address. An uncommitted one is not enough: the
+/// leader replicates to new members before the commit, and its successor may not know them.
 fn is_recorded(identity: &Identity, metrics: &RaftMetrics) -> bool {
     metrics
         .committed_membership_config
@@ -156,17 +156,18 @@ fn is_recorded(identity: &Identity, metrics: &RaftMetrics) -> bool {
         .is_some_and(|member| member.directory_id == identity.directory_id && identity.is_own_address(&member.endpoint))
 }
 
-/// Whether this node leads, or a leader has reached it since it started, and lately.
-fn is_led(raft: &Raft, leader_contact: &LeaderContact) -> bool {
+/// Whether this node is the leader, or a leader has contacted this process within [`MAX_SILENCE`].
+fn has_leader(raft: &Raft, leader_contact: &LeaderContact) -> bool {
     let (leader_id, silence) = leader_contact.silence();
     leads(raft) || (leader_id.is_some() && silence < MAX_SILENCE)
 }
 
 fn leads(raft: &Raft) -> bool {
-    metrics::standing(raft).state == ServerState::Leader
+    metrics::role_state(raft).state == ServerState::Leader
 }
 
-/// The voters in this node's log, at addresses that its settings do not name. All the configured ones may have been replaced.
+/// The voters in this node's log at addresses that its settings do not name. All configured voters may have been
+/// replaced.
 fn other_voters(identity: &Identity, configured: &[(Endpoint, RaftClient)]) -> Vec<(Endpoint, RaftClient)> {
     let Some(membership) = identity.membership() else { return vec![] };
     let client = |id| {
@@ -187,15 +188,15 @@ mod tests {
     use crate::testing::start_raft;
     use crate::types::{Entry, Membership, Payload, TypeConfig, Vote, log_id};
 
-    const PATIENCE: Option<Duration> = Some(Duration::from_secs(20));
+    const TIMEOUT: Option<Duration> = Some(Duration::from_secs(20));
 
     fn directory(id: u64) -> DirectoryId {
         DirectoryId(Uuid([u8::try_from(id).expect("a small id"); 16]))
     }
 
-    /// The leader that writes to it may be deposed before anybody else has heard of this node.
+    /// The leader may be deposed before any other node has stored the new membership.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_node_is_taken_in_once_that_is_committed() {
+    async fn a_node_is_a_member_only_once_its_membership_is_committed() {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let (identity, raft, ..) = start_raft(temporary.path(), openraft::Config::default()).await;
         let leader = Member { directory_id: directory(7), endpoint: identity.endpoint.clone() };
@@ -210,12 +211,12 @@ mod tests {
 
         raft.append_entries(request(None, vec![entry], None)).await.expect("stored");
         let is_known = |metrics: &RaftMetrics| metrics.membership_config.get_node(&1).is_some();
-        let metrics = raft.wait(PATIENCE).metrics(is_known, "stored").await.expect("the node follows it");
+        let metrics = raft.wait(TIMEOUT).metrics(is_known, "stored").await.expect("the node uses the new membership");
         assert!(!is_recorded(&identity, &metrics));
 
         raft.append_entries(request(Some(stored), vec![], Some(stored))).await.expect("committed");
         let is_member = |metrics: &RaftMetrics| is_recorded(&identity, metrics);
-        raft.wait(PATIENCE).metrics(is_member, "committed").await.expect("the node is a member");
-        raft.shutdown().await.expect("it stops");
+        raft.wait(TIMEOUT).metrics(is_member, "committed").await.expect("the node is a member");
+        raft.shutdown().await.expect("raft shuts down");
     }
 }

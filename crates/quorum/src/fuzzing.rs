@@ -1,4 +1,4 @@
-//! Doors for the fuzzers in `/fuzz`: what comes from other nodes and from the disk, as bytes.
+//! Entry points for the fuzzers in `/fuzz`: the decoders of bytes from other nodes and from the disk.
 
 use bytes::Bytes;
 use vltava_peer::fuzzing::{raft_message as decode, snapshot_header};
@@ -7,7 +7,7 @@ use crate::encoding::{decode_payload, decode_snapshot_meta, encode_payload};
 use crate::state_file::StateFile;
 use crate::{snapshot, wire};
 
-/// A message of Raft, from its bytes to what OpenRaft is given.
+/// Decodes a Raft message into OpenRaft's type.
 pub fn raft_message(kind: u8, bytes: Bytes) {
     match kind {
         0 => {
@@ -32,8 +32,8 @@ pub fn raft_message(kind: u8, bytes: Bytes) {
 /// The payload of an entry of the log.
 pub fn log_entry(bytes: Bytes) {
     let Ok(payload) = decode_payload(bytes) else { return };
-    let again = decode_payload(encode_payload(&payload)).expect("what we encoded can be decoded");
-    assert_eq!(again, payload, "an entry keeps its meaning");
+    let again = decode_payload(encode_payload(&payload)).expect("an encoded entry decodes");
+    assert_eq!(again, payload, "an entry round-trips");
 }
 
 /// The contents of a snapshot file; returns the records of the image in it.
@@ -42,9 +42,9 @@ pub fn snapshot(contents: Bytes) -> Option<Bytes> {
     snapshot::parse(contents).ok().map(|snapshot| snapshot.snapshot)
 }
 
-/// The contents of `quorum-state`, whose CRC no fuzzer would guess.
+/// Parses `quorum-state`, with and without the CRC check, because a fuzzer cannot guess a CRC.
 pub fn quorum_state(text: &str) {
     let _ = StateFile::parse(text);
     let Some(state) = StateFile::parse_values(text) else { return };
-    assert_eq!(StateFile::parse(&state.format()).as_ref(), Some(&state), "the file keeps its meaning");
+    assert_eq!(StateFile::parse(&state.format()).as_ref(), Some(&state), "the file round-trips");
 }

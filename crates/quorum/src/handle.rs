@@ -1,4 +1,4 @@
-//! What the rest of the process holds of the quorum.
+//! [`Handle`], the quorum's interface to the rest of the process, and the start-up of its tasks.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use vltava_host::task::{self, vital};
+use vltava_host::task::{self, critical};
 use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::UpdateFeatures;
 use vltava_metadata::{ClusterImage, Endpoint, codec};
@@ -32,12 +32,12 @@ use crate::membership::{self, MAX_QUEUED_JOINS};
 use crate::metrics;
 use crate::network::Network;
 use crate::peers;
-use crate::pre_vote::Backing;
+use crate::pre_vote::PreVoteLock;
 use crate::retained::{self, MAX_RETAINED_BYTES};
+use crate::role_state::{self, RoleState};
 use crate::service::Service;
 use crate::session::{self, MAX_QUEUED_HEARTBEATS, SessionCall};
 use crate::standalone::{self, SeparateCluster};
-use crate::standing::{self, Standing};
 use crate::state_machine::StateMachine;
 use crate::status::{self, QuorumStatus};
 use crate::types::{Raft, RaftMetrics};
@@ -46,8 +46,8 @@ use crate::voters::{self, Voters};
 /// Threads of the quorum's own runtime.
 const THREADS: usize = 2;
 
-/// So many heartbeats of Raft's leader go into an election timeout.
-const HEARTBEATS: u64 = 5;
+/// The number of Raft heartbeats per election timeout.
+const HEARTBEATS_PER_TIMEOUT: u64 = 5;
 
 /// The pause before a request is sent to the controller again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -55,11 +55,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest a single attempt to reach the controller may take; a caller's deadline may allow several.
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long a node that is taken for the leader may take to describe the quorum.
+/// How long the presumed leader may take to describe the quorum.
 const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 
 /// How long an orderly shutdown waits for Raft, which may wait for its disk.
-const RAFT_PATIENCE: Duration = Duration::from_secs(5);
+const RAFT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long an orderly shutdown waits for another leader.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
@@ -67,30 +67,30 @@ const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
 /// The default of [`QuorumConfig::election_timeout`]. Kafka's is 1000 ms.
 pub const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the quorum has to know of its node.
+/// The quorum's settings for one node.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
     pub node_id: BrokerId,
-    /// This run of the process, as it is also given when the broker registers.
+    /// Identifies this run of the process. The broker registers with the same id.
     pub incarnation_id: IncarnationId,
-    /// Where this node's control-plane server answers other nodes.
+    /// The endpoint of this node's control-plane server.
     pub peer: Endpoint,
-    /// `controller.quorum.voters`. A node that is not among them follows as a learner. Empty, and without bootstrap
-    /// servers: this node alone.
+    /// `controller.quorum.voters`. A node that is not listed joins as a learner. Without voters and bootstrap servers,
+    /// this node is the only voter.
     pub voters: BTreeMap<BrokerId, Endpoint>,
     /// `controller.quorum.bootstrap.servers`: nodes to ask for the leader besides the voters. If there are no voters and
     /// `peer` is among them, they form a new quorum once all of them are running with empty logs.
     pub bootstrap_servers: Vec<Endpoint>,
     /// `metadata.log.dir`; the log is `__cluster_metadata-0` in it.
     pub metadata_log_dir: PathBuf,
-    /// `vltava.metadata.reserve.bytes`: room kept for the metadata log while its disk is full.
+    /// `vltava.metadata.reserve.bytes`: disk space set aside so that the metadata log stays writable on a full disk.
     pub reserve_bytes: u64,
     /// `cluster.id`, if configured: refused if the quorum has another one.
     pub cluster_id: Option<String>,
-    /// `controller.quorum.election.timeout.ms`: a follower that hears nothing for so long lets others be elected, and
-    /// stands for election itself after between one and a half times and twice this time.
+    /// `controller.quorum.election.timeout.ms`. A follower without leader contact for this long grants votes to other
+    /// candidates. It starts an election itself after 1.5 to 2 times this duration.
     pub election_timeout: Duration,
-    /// Entries after which a snapshot is taken and the log before it may go.
+    /// The number of entries between snapshots. The log before a snapshot may be purged.
     pub snapshot_every: u64,
 }
 
@@ -106,7 +106,7 @@ struct Inner {
     raft: Raft,
     control_plane: Mutex<Option<Arc<PlaneServer>>>,
     images: watch::Receiver<Arc<ClusterImage>>,
-    standing: watch::Receiver<Standing>,
+    role_state: watch::Receiver<RoleState>,
     leader: watch::Receiver<Option<BrokerId>>,
     requests: mpsc::Sender<Request>,
     session: mpsc::Sender<SessionCall>,
@@ -137,10 +137,10 @@ pub enum StartError {
 }
 
 impl Handle {
-    /// Starts this node's member of the quorum on a runtime of its own, and returns once its log is open. Forming or
-    /// joining the quorum goes on in the background. `controller` decides while this node leads.
+    /// Starts this node's quorum member on its own runtime, and returns once the log is open. It forms or joins the
+    /// quorum in the background. `controller` runs while this node is the leader.
     ///
-    /// Control-plane connections must be offered to [`Handle::control_plane`] from now on.
+    /// The caller must then pass control-plane connections to [`Handle::control_plane`].
     pub async fn start(config: QuorumConfig, controller: Controller) -> Result<Self, StartError> {
         Self::launch_boxed(config, controller, false).await
     }
@@ -167,14 +167,24 @@ impl Handle {
         let member = run(config, controller, has_data, started, stopped);
         let runtime = task::spawn_isolated("quorum", THREADS, member)?;
         let parts = start.await.map_err(|_| StartError::Consensus("the quorum's runtime ended".to_owned()))??;
-        let Parts { identity, raft, control_plane, images, standing, leader, requests, session, features, stop_reason } =
-            parts;
+        let Parts {
+            identity,
+            raft,
+            control_plane,
+            images,
+            role_state,
+            leader,
+            requests,
+            session,
+            features,
+            stop_reason,
+        } = parts;
         let inner = Inner {
             identity,
             raft,
             control_plane: Mutex::new(Some(control_plane)),
             images,
-            standing,
+            role_state,
             leader,
             requests,
             session,
@@ -205,7 +215,7 @@ impl Handle {
         self.inner.leader.clone()
     }
 
-    /// The identity of this node's metadata directory.
+    /// The id of this node's metadata directory.
     #[must_use]
     pub fn directory_id(&self) -> DirectoryId {
         self.inner.identity.directory_id
@@ -217,8 +227,8 @@ impl Handle {
         self.inner.identity.cluster_id()
     }
 
-    /// Sends a request to the active controller, wherever it is, and retries changes of leader until `deadline`.
-    /// An error leaves the outcome unknown: the records may commit later.
+    /// Sends a request to the active controller, and retries across leader changes until `deadline`. After an error the
+    /// outcome is unknown: the records may commit later.
     pub async fn call(&self, request: ControllerRequest, deadline: Instant) -> Result<ControllerResponse, Unavailable> {
         let encoded = Bytes::from(codec::encode_request(&request));
         loop {
@@ -242,7 +252,7 @@ impl Handle {
     ) -> Result<Result<(), ControllerError>, Unavailable> {
         let attempts = async {
             loop {
-                let leader = metrics::standing(&self.inner.raft).leader;
+                let leader = metrics::role_state(&self.inner.raft).leader;
                 if let Some(leader) = leader
                     && let Some(outcome) =
                         self.inner.features.send_update(leader, request.clone(), ATTEMPT_DEADLINE).await
@@ -260,7 +270,7 @@ impl Handle {
         standalone::confirm_voters(&self.inner.identity, &self.inner.raft, &self.inner.images).await
     }
 
-    /// What this node knows of the quorum.
+    /// This node's local view of the quorum.
     #[must_use]
     pub fn status(&self) -> QuorumStatus {
         status::current(self.inner.identity.node_id, &metrics::current(&self.inner.raft))
@@ -276,16 +286,16 @@ impl Handle {
     /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.
     #[must_use]
     pub fn refused_leader(&self) -> Option<BrokerId> {
-        metrics::standing(&self.inner.raft).leader.filter(|id| self.inner.identity.refuses(*id)).map(broker_id)
+        metrics::role_state(&self.inner.raft).leader.filter(|id| self.inner.identity.refuses(*id)).map(broker_id)
     }
 
-    /// Who may vote, as far as this node knows.
+    /// The voters, as far as this node knows.
     #[must_use]
     pub fn voters(&self) -> Voters {
         voters::current(&self.inner.identity, &metrics::current(&self.inner.raft))
     }
 
-    /// What the leader knows of the quorum, asked of it wherever it is, until `deadline`.
+    /// Asks the leader for its view of the quorum. Retries until `deadline`.
     pub async fn leader_status(&self, deadline: Instant) -> Result<QuorumStatus, Unavailable> {
         loop {
             let attempt_deadline = deadline.min(Instant::now() + STATUS_DEADLINE);
@@ -299,10 +309,10 @@ impl Handle {
         }
     }
 
-    /// Waits until this member has failed for good, as when its disk does, and says why. Whoever runs it should end the
-    /// process: a node without metadata serves nobody.
+    /// Waits until this member has failed permanently, as after a disk failure, and returns the reason. The caller
+    /// should then end the process, because a node cannot serve without metadata.
     pub async fn failed(&self) -> String {
-        let mut standing = self.inner.standing.clone();
+        let mut role_state = self.inner.role_state.clone();
         let mut stop_reason = self.inner.stop_reason.clone();
         loop {
             if let Some(reason) = stop_reason.borrow_and_update().clone() {
@@ -314,27 +324,27 @@ impl Handle {
             tokio::select! {
                 biased;
                 Ok(()) = stop_reason.changed() => {}
-                changed = standing.changed() => {
+                changed = role_state.changed() => {
                     if changed.is_err() {
-                        return "raft has ended".to_owned();
+                        return "raft has stopped".to_owned();
                     }
                 }
             }
         }
     }
 
-    /// Lets another voter lead the quorum, if this node does. It goes on as a follower.
+    /// If this node is the Raft leader, transfers the leadership to another voter. This node continues as a follower.
     pub async fn hand_over(&self) {
         self.inner.hand_over().await;
     }
 
-    /// Leaves in order: hands leadership over if this node leads, then stops.
+    /// Shuts down gracefully: transfers the leadership if this node has it, then stops.
     pub async fn shutdown(&self) {
         self.hand_over().await;
-        match timeout(RAFT_PATIENCE, self.inner.raft.shutdown()).await {
+        match timeout(RAFT_SHUTDOWN_TIMEOUT, self.inner.raft.shutdown()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "raft did not end in order"),
-            Err(_) => tracing::warn!("raft did not end in time: its disk does not answer, or is full"),
+            Ok(Err(error)) => tracing::warn!(%error, "raft did not shut down cleanly"),
+            Err(_) => tracing::warn!("raft did not shut down in time: its disk is unresponsive or full"),
         }
         self.inner.control_plane.lock().take();
         self.inner.stop.send_replace(true);
@@ -353,12 +363,13 @@ impl Inner {
         encoded: &Bytes,
         deadline: Instant,
     ) -> Option<ControllerResponse> {
-        let leader_id = metrics::standing(&self.raft).leader.filter(|id| !self.identity.refuses(*id))?;
+        let leader_id = metrics::role_state(&self.raft).leader.filter(|id| !self.identity.refuses(*id))?;
         let mut leader = self.leader.clone();
         tokio::select! {
             biased;
             response = self.ask(leader_id, request, encoded, deadline) => response,
-            // A leader that vanished silently never answers. An error means that the member has stopped.
+            // An unreachable leader never responds, so give up when the leader changes. An error means that the member
+            // has stopped.
             _ = leader.wait_for(|leader| *leader != Some(broker_id(leader_id))) => None,
         }
     }
@@ -389,7 +400,7 @@ impl Inner {
             Ok(ControllerReply::Response(response)) => match codec::decode_response(&response) {
                 Ok(response) => Some(response),
                 Err(error) => {
-                    tracing::warn!(leader_id, %error, "the controller's answer cannot be read");
+                    tracing::warn!(leader_id, %error, "cannot decode the controller's response");
                     None
                 }
             },
@@ -401,7 +412,7 @@ impl Inner {
         }
     }
 
-    /// What the leader says of itself, if the node that this one takes for the leader agrees that it is.
+    /// The presumed leader's status, if that node confirms that it is the leader.
     async fn leader_status(&self, deadline: Instant) -> Option<QuorumStatus> {
         let metrics = metrics::current(&self.raft);
         let leader_id = metrics.current_leader.filter(|id| !self.identity.refuses(*id))?;
@@ -416,7 +427,7 @@ impl Inner {
         (status.leader == Some(broker_id(leader_id))).then_some(status)
     }
 
-    /// Lets the voter that is furthest along take over, so that nobody has to wait for an election timeout.
+    /// Transfers the leadership to the most up-to-date voter, which saves the cluster an election timeout.
     async fn hand_over(&self) {
         let metrics = metrics::current(&self.raft);
         if metrics.state != ServerState::Leader {
@@ -432,14 +443,14 @@ impl Inner {
         let own_id = broker_id(self.identity.node_id);
         let changed = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own_id));
         if timeout(HANDOVER_DEADLINE, changed).await.is_err() {
-            tracing::info!("nobody has taken over from this node as leader of the quorum");
+            tracing::info!("no other voter took over the quorum's leadership in time");
         }
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // Everything that has not ended by itself ends with the runtime.
+        // Stops the runtime, and with it any task that is still running.
         self.stop.send_replace(true);
     }
 }
@@ -450,7 +461,7 @@ struct Parts {
     raft: Raft,
     control_plane: Arc<PlaneServer>,
     images: watch::Receiver<Arc<ClusterImage>>,
-    standing: watch::Receiver<Standing>,
+    role_state: watch::Receiver<RoleState>,
     leader: watch::Receiver<Option<BrokerId>>,
     requests: mpsc::Sender<Request>,
     session: mpsc::Sender<SessionCall>,
@@ -458,7 +469,7 @@ struct Parts {
     stop_reason: watch::Receiver<Option<String>>,
 }
 
-/// The member's life, on its own runtime.
+/// The member's main task, on its own runtime.
 async fn run(
     config: QuorumConfig,
     controller: Controller,
@@ -471,7 +482,7 @@ async fn run(
     let result = start(config, controller, has_data, &mut tasks).await;
     let raft = result.as_ref().ok().map(|parts| parts.raft.clone());
     let (Some(raft), Ok(())) = (raft, started.send(result)) else { return };
-    // The tasks end with Raft. Should one have ended before it, Raft ends too, and [`Handle::failed`] tells.
+    // The tasks end when Raft stops. If one ends first, stop Raft too, which [`Handle::failed`] reports.
     let end_together = async {
         tasks.join_next().await;
         let _ = raft.shutdown().await;
@@ -499,11 +510,14 @@ async fn start(
     identity.set_images(images.clone());
     let state_machine = StateMachine::open(&config.metadata_log_dir, image_sender, log_store.clone()).await?;
     let raft_config = Arc::new(raft_config(&config)?);
-    let patience = Duration::from_millis(raft_config.election_timeout_min);
-    let backing = Arc::new(Mutex::new(Backing::new(node_id, patience)));
+    let hold_time = Duration::from_millis(raft_config.election_timeout_min);
+    let pre_vote_lock = Arc::new(Mutex::new(PreVoteLock::new(node_id, hold_time)));
     let leader_contact = Arc::<LeaderContact>::default();
-    let network =
-        Network { identity: identity.clone(), backing: backing.clone(), leader_contact: Arc::clone(&leader_contact) };
+    let network = Network {
+        identity: identity.clone(),
+        pre_vote_lock: pre_vote_lock.clone(),
+        leader_contact: Arc::clone(&leader_contact),
+    };
     let raft = Raft::new(node_id, raft_config, network, log_store.clone(), state_machine)
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?;
@@ -513,7 +527,7 @@ async fn start(
     let (events, event_queue) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let (joins, join_queue) = mpsc::channel(MAX_QUEUED_JOINS);
     let (session, session_queue) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
-    let (standing_sender, standing) = watch::channel(metrics::standing(&raft));
+    let (role_state_sender, role_state) = watch::channel(metrics::role_state(&raft));
     let (leader_sender, leader) = watch::channel(None);
     let features =
         Arc::new(FeatureService { identity: identity.clone(), images: images.clone(), events: events.clone() });
@@ -526,7 +540,7 @@ async fn start(
         requests: requests.clone(),
         events: events.clone(),
         leader_contact: Arc::clone(&leader_contact),
-        backing,
+        pre_vote_lock,
         features: Arc::clone(&features),
     });
     let routes = controller::add_routes(raft::add_routes(Routes::new(), service.clone()), service);
@@ -536,7 +550,7 @@ async fn start(
         identity: identity.clone(),
         leader_contact: Arc::clone(&leader_contact),
         raft: raft.clone(),
-        standing: standing.clone(),
+        role_state: role_state.clone(),
         controller,
         images: images.clone(),
         requests: request_queue,
@@ -546,15 +560,15 @@ async fn start(
         started_at: Instant::now(),
     };
     let forming = formation::run(identity.clone(), raft.clone(), leader_contact);
-    tasks.spawn(vital("active controller", active_controller.run()));
-    tasks.spawn(vital("connections", peers::keep_connected(identity.clone())));
-    tasks.spawn(vital("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
-    tasks.spawn(vital("session", session::run(identity.clone(), raft.clone(), standing.clone(), session_queue)));
-    tasks.spawn(vital("standing", standing::follow(raft.clone(), standing_sender, leader_sender)));
-    tasks.spawn(vital("elections", hold_elections(identity.clone(), raft.clone(), standing.clone())));
-    tasks.spawn(vital("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
-    tasks.spawn(vital("formation", forming));
-    Ok(Parts { identity, raft, control_plane, images, standing, leader, requests, session, features, stop_reason })
+    tasks.spawn(critical("active controller", active_controller.run()));
+    tasks.spawn(critical("connections", peers::keep_connected(identity.clone())));
+    tasks.spawn(critical("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
+    tasks.spawn(critical("session", session::run(identity.clone(), raft.clone(), role_state.clone(), session_queue)));
+    tasks.spawn(critical("role state", role_state::publish(raft.clone(), role_state_sender, leader_sender)));
+    tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));
+    tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
+    tasks.spawn(critical("formation", forming));
+    Ok(Parts { identity, raft, control_plane, images, role_state, leader, requests, session, features, stop_reason })
 }
 
 fn identity(config: &QuorumConfig, node_id: u64, log_store: &LogStore) -> Result<Identity, StartError> {
@@ -591,20 +605,20 @@ fn raft_config(config: &QuorumConfig) -> Result<openraft::Config, StartError> {
     let election_timeout = millis(config.election_timeout);
     let raft_config = openraft::Config {
         cluster_name: "vltava".to_owned(),
-        heartbeat_interval: (election_timeout / HEARTBEATS).max(1),
-        // OpenRaft takes the larger one for the lease of a leader, and waits for that to run out before it waits for a
-        // time drawn from between the two. The smaller one is also how long a request for a vote may take.
+        heartbeat_interval: (election_timeout / HEARTBEATS_PER_TIMEOUT).max(1),
+        // OpenRaft uses the maximum as the leader lease. A follower waits for the lease to expire, and then for a
+        // random time between the two values. The minimum is also the timeout of a vote request.
         election_timeout_min: election_timeout / 2,
         election_timeout_max: election_timeout,
         install_snapshot_timeout: 30_000,
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         max_in_snapshot_log_to_keep: config.snapshot_every / 5,
         enable_pre_vote: Some(true),
-        // A restarted leader's sessions and queues are gone: it must be elected again like any other.
+        // A restarted leader has lost its sessions and queues, so it must win a new election.
         enable_leader_restore: Some(false),
-        // A follower whose disk has lost the end of its log is sent it again. What a majority had is still committed then.
+        // Replicate again to a follower whose disk has lost the tail of its log. Committed entries remain committed.
         allow_log_reversion: Some(true),
-        // Switched on once this node's own log says that it may vote.
+        // Enabled once this node's own log records it as a voter.
         enable_elect: false,
         backoff: "50ms".to_owned(),
         ..openraft::Config::default()
@@ -612,32 +626,32 @@ fn raft_config(config: &QuorumConfig) -> Result<openraft::Config, StartError> {
     raft_config.validate().map_err(|error| StartError::Consensus(error.to_string()))
 }
 
-/// Lets Raft start elections exactly while this node's own log records its directory as a voter.
-async fn hold_elections(identity: Arc<Identity>, raft: Raft, mut standing: watch::Receiver<Standing>) {
+/// Enables Raft elections only while this node's own log records its directory as a voter.
+async fn enable_elections(identity: Arc<Identity>, raft: Raft, mut role_state: watch::Receiver<RoleState>) {
     let mut is_enabled = false;
     loop {
-        let may_stand = identity.may_stand_for_election();
-        if may_stand != is_enabled {
-            is_enabled = may_stand;
-            raft.runtime_config().elect(may_stand);
+        let is_electable = identity.may_start_election();
+        if is_electable != is_enabled {
+            is_enabled = is_electable;
+            raft.runtime_config().elect(is_electable);
             let is_alone = metrics::membership(&raft).voter_ids().count() == 1;
-            if may_stand && is_alone && raft.trigger().elect(false).await.is_err() {
+            if is_electable && is_alone && raft.trigger().elect(false).await.is_err() {
                 return;
             }
         }
-        if standing.changed().await.is_err() {
+        if role_state.changed().await.is_err() {
             return;
         }
     }
 }
 
-/// The voter that is furthest along, of those that have answered lately.
+/// The most up-to-date voter among those that have responded recently.
 pub(crate) fn successor(metrics: &RaftMetrics) -> Option<u64> {
     let replication = metrics.replication.as_ref()?;
     metrics
         .membership_config
         .voter_ids()
-        .filter(|voter| *voter != metrics.id && membership::has_answered(metrics, *voter, HANDOVER_DEADLINE))
+        .filter(|voter| *voter != metrics.id && membership::has_responded(metrics, *voter, HANDOVER_DEADLINE))
         .filter_map(|voter| replication.get(&voter)?.as_ref().map(|matched| (matched.index, voter)))
         .max()
         .map(|(_, voter)| voter)

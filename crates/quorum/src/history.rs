@@ -20,7 +20,7 @@ use crate::types::{Entry, LogId, StoredMembership, TypeConfig, term_of};
 /// The level of `controller.version` from which every cluster has a formation id.
 const FORMATION_ID_LEVEL: i16 = 2;
 
-/// What to do with a node that belongs to another history than its quorum.
+/// The operator's remedy for a node whose log has another history than its quorum's.
 pub(crate) const REMEDY: &str = "a node probably formed a new cluster after it lost its disk, or was restored from a \
                                  backup. If a majority of the original voters still has its logs, stop that node, empty \
                                  its directories, and list all controllers in its controller.quorum.bootstrap.servers. \
@@ -50,11 +50,11 @@ pub(crate) fn id_from_upgrade(records: &[MetadataRecord], membership: &StoredMem
     Some(membership.get_node(&membership.voter_ids().min()?)?.directory_id.0)
 }
 
-/// An entry, as a node describes it to a leader that it asks to join.
+/// Identifies a log entry in a join request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryDigest {
     pub log_id: LogId,
-    /// Of the payload. `None` if the entry has been purged.
+    /// The payload's CRC. `None` if the entry has been purged.
     pub crc: Option<u32>,
 }
 
@@ -63,8 +63,8 @@ impl EntryDigest {
         Self { log_id: entry.log_id, crc: Some(crc32c::crc32c(&encode_payload(&entry.payload))) }
     }
 
-    /// Whether a leader's log may contain this entry. `entry` is the leader's at the same index. What it has purged cannot
-    /// be compared.
+    /// Whether a leader's log may contain this entry. `entry` is the leader's entry at the same index. An entry that
+    /// the leader has purged cannot be compared, and is assumed to match.
     pub fn is_contained(self, entry: Option<&Entry>, purged: Option<LogId>) -> bool {
         let is_contained = match entry.map(Self::of) {
             Some(own) => own.log_id == self.log_id && (self.crc.is_none() || own.crc == self.crc),
@@ -82,10 +82,10 @@ pub(crate) struct RefusedLeader {
     pub term: u64,
 }
 
-/// What a node that asks to join says of its log.
+/// The summary of its log that a node sends in a join request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogSummary {
-    /// The last entry known to be committed. After a crash, that knowledge may be a second old.
+    /// The last entry known to be committed. After a crash, this may be a second out of date.
     pub committed: Option<EntryDigest>,
     pub last: Option<EntryDigest>,
 }
@@ -97,7 +97,8 @@ impl LogSummary {
     }
 }
 
-/// The index of the first entry that a leader's request contradicts, of those that it must hold. `required` looks one up.
+/// The index of the first required entry that a leader's request contradicts. `required` returns this node's entry at
+/// an index if the leader must hold it too.
 pub(crate) fn contradicted_index(
     request: &AppendEntriesRequest<TypeConfig>,
     required: impl Fn(u64) -> Option<Entry>,

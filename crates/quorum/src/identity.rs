@@ -1,14 +1,14 @@
-//! Who this node is, and who it takes others for.
+//! This node's identity, and the checks on the identity of other nodes.
 //!
-//! A Raft node id must never be used with an empty log by a node that had voted or acknowledged entries under it
-//! (trap 13). So identity is the pair of node id and directory id: the membership records both, every request names
-//! both, and a node
+//! Raft is unsafe if a node that has voted or acknowledged entries returns with an empty log under the same id. A
+//! member is therefore identified by node id and directory id together (as in KIP-853). The membership records both,
+//! and every request names both. Two rules follow:
 //!
-//! - accepts only requests meant for its own directory: nothing that it answers is ever counted for a directory that
-//!   was wiped;
-//! - stands for election only while the membership it follows records its own directory as a voter.
+//! 1. A node accepts only requests that are addressed to its current directory. Its responses are never counted for a
+//!    directory that was wiped.
+//! 2. A node starts an election only while its latest membership records its current directory as a voter.
 //!
-//! The second rule matters while a wiped node catches up: it then replays memberships that list its old directory.
+//! The second rule matters while a wiped node catches up, because it replays memberships that list its old directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -32,13 +32,13 @@ use crate::metrics;
 use crate::peers::Peers;
 use crate::types::{Raft, StoredMembership};
 
-/// Shared by everything that talks to other nodes.
+/// This node's identity and settings, shared by all tasks that talk to other nodes.
 pub(crate) struct Identity {
     pub node_id: u64,
     pub directory_id: DirectoryId,
     /// This run of the process.
     pub incarnation_id: IncarnationId,
-    /// Where this node answers others.
+    /// This node's endpoint for other nodes.
     pub endpoint: Endpoint,
     /// `controller.quorum.voters`, this node among them if it votes.
     pub voters: BTreeMap<u64, Endpoint>,
@@ -81,7 +81,7 @@ impl Identity {
         }
     }
 
-    /// Raft needs the network, which needs this, so it is known a moment later.
+    /// Set after construction, because Raft needs the network, and the network needs this identity.
     pub fn set_raft(&self, raft: Raft) {
         assert!(self.raft.set(raft).is_ok(), "raft is started once");
     }
@@ -110,7 +110,7 @@ impl Identity {
         self.log_store.formation_id()
     }
 
-    /// Whether the log of this node, which Raft takes for the leader, has contradicted this one's.
+    /// Whether this node refuses the current Raft leader because their logs contradict each other.
     pub fn refuses(&self, leader_id: u64) -> bool {
         self.refused_leader.lock().as_ref().is_some_and(|refused| refused.node_id == leader_id)
     }
@@ -145,28 +145,29 @@ impl Identity {
     }
 
     /// Whether this node's own log says that this directory may vote.
-    pub fn may_stand_for_election(&self) -> bool {
+    pub fn may_start_election(&self) -> bool {
         self.membership().is_some_and(|membership| is_recorded_voter(&membership, self.node_id, self.directory_id))
     }
 
-    /// Waits a moment for that to become true: what is published of the membership may lag behind Raft's own view.
-    pub async fn wait_to_stand_for_election(&self, patience: Duration) -> bool {
+    /// Waits up to `max_wait` for [`Self::may_start_election`], because Raft's published membership may lag behind its
+    /// own.
+    pub async fn wait_until_electable(&self, max_wait: Duration) -> bool {
         let Some(raft) = self.raft.get() else {
             return false;
         };
         let mut changes = raft.metrics();
         let recorded = async {
-            while !self.may_stand_for_election() {
+            while !self.may_start_election() {
                 if changes.changed().await.is_err() {
                     return false;
                 }
             }
             true
         };
-        timeout(patience, recorded).await.unwrap_or(false)
+        timeout(max_wait, recorded).await.unwrap_or(false)
     }
 
-    /// Where a node answers: where it was last found, else as configured, else as the membership records it.
+    /// A node's address: where it was last found, or else the configured one, or else the one in the membership.
     pub fn endpoint_of(&self, node_id: u64) -> Option<Endpoint> {
         let membership = self.membership();
         let member = membership.as_ref().and_then(|membership| membership.get_node(&node_id));
@@ -174,7 +175,7 @@ impl Identity {
         found.or_else(|| self.voters.get(&node_id).or(member.map(|member| &member.endpoint)).cloned())
     }
 
-    /// Addresses a request.
+    /// The envelope of a request to this node and directory.
     pub fn envelope(&self, target_id: u64, target_directory_id: DirectoryId) -> Envelope {
         Envelope {
             cluster_id: self.cluster_id(),
@@ -205,11 +206,11 @@ impl Identity {
         Ok(())
     }
 
-    /// Refuses a request that is meant for another node, another cluster, or a directory that is no more.
+    /// Rejects a request that is addressed to another node, cluster or directory.
     pub fn check<'a>(&self, envelope: Option<&'a Envelope>) -> Result<&'a Envelope, CallError> {
         let refuse = |reason: String| Err(CallError::Refused(reason));
         let Some(envelope) = envelope else {
-            return refuse("the request does not say whom it is meant for".to_owned());
+            return refuse("the request has no envelope".to_owned());
         };
         if envelope.target_id != self.node_id {
             return refuse(format!("this is node {}, not {}", self.node_id, envelope.target_id));
@@ -222,7 +223,7 @@ impl Identity {
     }
 }
 
-/// Where in the log a membership stands.
+/// The log index of a membership.
 pub(crate) fn membership_index(membership: &StoredMembership) -> Option<u64> {
     membership.log_id().as_ref().map(|log_id| log_id.index)
 }

@@ -1,19 +1,25 @@
-//! The metadata quorum: Raft over the metadata log, the cluster image it yields, and the active controller.
+//! The metadata quorum: Raft over the metadata log, the resulting cluster image, and the active controller.
 //!
-//! This is the only crate that names OpenRaft. Everything runs on a runtime of its own ([`vltava_host::task`]), so that
-//! a saturated data path cannot starve elections. [`Handle`] is all that the rest of the process sees.
+//! This is the only crate that uses OpenRaft. It runs on its own runtime ([`vltava_host::task`]), so that a saturated
+//! data path cannot starve elections. The rest of the process uses only [`Handle`].
 //!
-//! What must survive a crash (log, vote, snapshots) is on disk before it is answered, whatever the data path does.
+//! The log, the vote and snapshots are flushed before they are acknowledged, whatever the durability mode of the
+//! topics. `log_store` explains their crash safety, `formation` the first start, and `identity` and `history` the
+//! protection against lost disks.
 //!
-//! When the leader is cut off silently, and with it the broker that leads partitions, writes wait for the longer of two
-//! times, with default settings counted from its last sign of life:
+//! # Failover time
 //!
-//! - its broker's session, 2000 ms, and 250 ms for which it may still have answered its own broker (`active_controller`);
-//! - an election, after 500 ms of lease and 250 to 500 ms drawn at random (`handle`), undisturbed by another candidate
-//!   (`pre_vote`), and the quarter of a session that a new controller gives its predecessor to be heard of.
+//! If the Raft leader becomes unreachable without closing its connections, writes to the partitions that its broker
+//! leads wait for the longer of two times. With default settings, counted from its last contact:
 //!
-//! The second leaves time for one election that fails. A follower that was stopped itself, and takes its own absence
-//! for the leader's, is turned down by those that still hear the leader.
+//! - The broker's session of 2000 ms, plus the 250 ms in which the leader may still have renewed it
+//!   (`active_controller`).
+//! - A Raft election, plus the quarter of a session that a new controller grants its predecessor. The election starts
+//!   after a lease of 500 ms and a random 250 to 500 ms (`handle`). `pre_vote` keeps a second candidate from splitting
+//!   the vote.
+//!
+//! The second time is short enough to allow for one failed election. A follower that was paused may mistake its own
+//! pause for a leader failure, but the voters that still have contact with the leader reject its pre-vote.
 
 mod active_controller;
 mod activity;
@@ -40,12 +46,12 @@ mod pre_vote;
 mod probe;
 mod reserve;
 mod retained;
+mod role_state;
 mod runtime;
 mod service;
 mod session;
 mod snapshot;
 mod standalone;
-mod standing;
 mod state_file;
 mod state_machine;
 mod status;

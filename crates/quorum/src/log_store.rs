@@ -1,15 +1,30 @@
-//! Raft's log, vote and commit point on disk.
+//! Raft's durable state: the log, the vote and the commit index.
 //!
-//! The log is a partition log like any other, `__cluster_metadata-0`: one record batch per entry, whose base offset is
-//! the Raft index and whose leader epoch is the term. Everything that changes the disk goes through one queue to one
-//! writer, in order: OpenRaft requires that votes and entries are never reordered. The writer appends whatever has
-//! queued up, waits once for the disk, and only then reports the entries as flushed (group commit).
+//! The log is an ordinary partition log, `__cluster_metadata-0`. Each entry is one record batch, with the Raft index as
+//! its base offset and the term as its leader epoch. The vote, the commit index and the purge point are in
+//! `quorum-state` ([`crate::state_file`]), which is replaced atomically.
 //!
-//! All entries that have not been purged are kept in memory too. Snapshots bound how many those are, and [`crate::retained`]
-//! how many bytes.
+//! All writes go through one queue to one writer, because OpenRaft requires that votes and entries are never reordered.
+//! The writer appends all queued entries, flushes once, and only then reports them as flushed (group commit). It
+//! flushes pending entries before a vote, a truncation or a purge.
 //!
-//! A crash at any point leaves the state file and a prefix of the log's writes; what was reported as flushed is in
-//! both. A purge is recorded in the state file before anything is removed, and completed at the next opening.
+//! All unpurged entries are also kept in memory. Snapshots bound their number, and [`crate::retained`] their size.
+//!
+//! # Crash safety
+//!
+//! A crash leaves a complete state file and a prefix of the log's writes. Everything that was reported as durable
+//! survives.
+//! - **Append.** Recovery checks every batch and truncates a torn tail, which was never acknowledged.
+//! - **Vote and truncation.** The call returns only after the change is on disk. A vote is on disk before any entry of
+//!   its term, so recovery can check the last entry's term, which no CRC covers, against it.
+//! - **Purge.** The state file records it before any segment is deleted, and the next start completes it.
+//! - **Commit index.** It is written up to a second late, and never beyond the end of the log. A log that ends before
+//!   it has lost committed entries, and the node refuses to start.
+//! - **Creation.** The log is created before the state file. A directory without a state file is created again if it
+//!   holds no entries, and is an error otherwise.
+//!
+//! After an I/O error, all later writes fail too. A full disk is not such an error: the writer releases the
+//! [`Reserve`], and if that is not enough, waits for free space.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
@@ -30,7 +45,7 @@ use vltava_types::{LeaderEpoch, Offset, TopicId, Uuid, mutation};
 
 use crate::encoding::{decode_payload, encode_payload};
 use crate::history::{EntryDigest, FormationId, LogSummary};
-use crate::reserve::{ROOM_PAUSE, Reserve, TAKE_INTERVAL, is_full};
+use crate::reserve::{ALLOCATE_INTERVAL, FULL_DISK_BACKOFF, Reserve, is_full};
 use crate::state_file::{STATE_FILE, StateFile};
 use crate::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
 
@@ -43,14 +58,13 @@ const METADATA_TOPIC_ID: TopicId = TopicId(Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
 /// Small segments, because only whole ones can be removed after a snapshot.
 const SEGMENT_BYTES: u32 = 16 * 1024 * 1024;
 
-/// Writes that wait for the writer. Raft waits when there are more.
+/// The capacity of the writer's queue. Raft waits when it is full.
 const MAX_QUEUED_WRITES: usize = 1024;
 
-/// Entries that go to a follower in one request take about so many bytes together: what is not answered in time is sent again
-/// as a whole.
+/// The approximate size limit of the entries in one AppendEntries request. A request that times out is resent in full.
 const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 
-/// How long the commit point on disk may lag behind.
+/// How long the commit index on disk may lag behind.
 const COMMITTED_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The log as OpenRaft sees it. Clones share it.
@@ -62,10 +76,10 @@ pub(crate) struct LogStore {
     has_partition_data: bool,
 }
 
-/// What is in memory: ahead of the disk by what is queued.
+/// The in-memory state. It is ahead of the disk by the queued writes.
 pub(crate) struct Shared {
     pub entries: BTreeMap<u64, Entry>,
-    /// What the entries take, by [`size_of_entry`].
+    /// The total size of the entries, by [`size_of_entry`].
     bytes: usize,
     pub state: StateFile,
 }
@@ -79,7 +93,7 @@ impl Shared {
     /// The entry at this index, if it is committed.
     pub fn committed(&self, index: u64) -> Option<&Entry> {
         let last = self.state.committed.filter(|last| index <= last.index)?;
-        // While a snapshot is installed, the commit point is ahead of entries that it replaces.
+        // While a snapshot is being installed, the commit index is ahead of the entries that the snapshot replaces.
         self.entries.get(&last.index).filter(|entry| entry.log_id == last)?;
         self.entries.get(&index)
     }
@@ -114,7 +128,7 @@ impl LogStore {
         #[cfg(vltava_sim)]
         crate::observer::register(&shared);
         let (writes, queue) = mpsc::channel(MAX_QUEUED_WRITES);
-        task::spawn(task::vital("metadata log", write_in_order(disk, queue)));
+        task::spawn(task::critical("metadata log", write_in_order(disk, queue)));
         Ok(Self { shared, writes, reserve, has_partition_data: false })
     }
 
@@ -123,17 +137,17 @@ impl LogStore {
         Self { has_partition_data, ..self }
     }
 
-    /// The room kept for this log and its snapshots.
+    /// The disk space set aside for this log and its snapshots.
     pub fn reserve(&self) -> &Arc<Reserve> {
         &self.reserve
     }
 
-    /// Who this directory belongs to, and what was voted for in it.
+    /// The directory's identity, vote, commit index and purge point.
     pub fn state(&self) -> StateFile {
         self.shared.lock().state.clone()
     }
 
-    /// Whether nothing was ever written or voted for in this directory.
+    /// Whether this node has never stored an entry, a vote, a formation id or partition data.
     pub fn is_pristine(&self) -> bool {
         let shared = self.shared.lock();
         !self.has_partition_data
@@ -152,8 +166,8 @@ impl LogStore {
         self.shared.lock().state.formation_id
     }
 
-    /// The entry at this index, if the leader of `term` must hold it too: it is committed, or that leader has written the end
-    /// of this log.
+    /// The entry at this index, if the leader of `term` must hold it too: the entry is committed, or that leader wrote
+    /// the last entry of this log.
     pub fn required_entry(&self, index: u64, term: u64) -> Option<Entry> {
         let shared = self.shared.lock();
         let ends_in_term = shared.entries.last_key_value().is_some_and(|(_, last)| term_of(&last.log_id) == term);
@@ -170,14 +184,13 @@ impl LogStore {
         }
     }
 
-    /// Whether this log contains another node's entry, as far as that can be told.
+    /// Whether this log may contain another node's entry. A purged entry cannot be compared.
     pub fn contains(&self, digest: EntryDigest) -> bool {
         let shared = self.shared.lock();
         digest.is_contained(shared.entries.get(&digest.log_id.index), shared.state.purged)
     }
 
-    /// If the entries in memory take more than `max` bytes: the last one of those that have to go so that `kept` bytes
-    /// remain.
+    /// If the entries in memory exceed `max` bytes, the last index to purge so that at most `kept` bytes remain.
     pub fn oversized(&self, max: usize, kept: usize) -> Option<u64> {
         let shared = self.shared.lock();
         if shared.bytes <= max {
@@ -200,7 +213,7 @@ impl LogStore {
         if is_bound(&self.shared.lock().state) {
             return Ok(());
         }
-        let slot = self.writes.reserve().await.map_err(|_| writer_is_gone())?;
+        let slot = self.writes.reserve().await.map_err(|_| writer_closed())?;
         let (done, durable) = oneshot::channel();
         {
             let state = &mut self.shared.lock().state;
@@ -210,14 +223,14 @@ impl LogStore {
             state.formation_id = state.formation_id.or(formation_id);
             slot.send(Write::Cluster { cluster_id: state.cluster_id.clone(), formation_id: state.formation_id, done });
         }
-        durable.await.map_err(|_| writer_is_gone())?
+        durable.await.map_err(|_| writer_closed())?
     }
 
     /// Queues a write and waits until it is durable.
     async fn write(&self, write: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Write) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
-        self.writes.send(write(done)).await.map_err(|_| writer_is_gone())?;
-        durable.await.map_err(|_| writer_is_gone())?
+        self.writes.send(write(done)).await.map_err(|_| writer_closed())?;
+        durable.await.map_err(|_| writer_closed())?
     }
 }
 
@@ -236,7 +249,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.shared.lock().state.vote)
     }
 
-    /// One entry at least, however large it is.
+    /// Returns at least one entry, however large.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
@@ -271,7 +284,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.lock().state.committed = committed;
-        self.writes.send(Write::Committed { committed }).await.map_err(|_| writer_is_gone())
+        self.writes.send(Write::Committed { committed }).await.map_err(|_| writer_closed())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -298,7 +311,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         };
         let append = Write::Append { first_index, batches, flushed };
-        self.writes.send(append).await.map_err(|_| writer_is_gone())
+        self.writes.send(append).await.map_err(|_| writer_closed())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
@@ -317,7 +330,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// A change of the disk. `done` and `flushed` are told once it is durable.
+/// A queued write. `done` or `flushed` is notified once it is durable.
 enum Write {
     Append { first_index: u64, batches: Vec<u8>, flushed: IOFlushed<TypeConfig> },
     Truncate { end: u64, done: oneshot::Sender<io::Result<()>> },
@@ -331,7 +344,7 @@ impl Write {
     fn end(self, result: io::Result<()>) {
         match self {
             Self::Append { flushed, .. } => flushed.io_completed(result),
-            // Nobody waits if Raft was stopped meanwhile.
+            // The receiver is gone if Raft has stopped.
             Self::Truncate { done, .. }
             | Self::Purge { done, .. }
             | Self::Vote { done, .. }
@@ -341,18 +354,18 @@ impl Write {
     }
 }
 
-/// The writer: takes what has queued up, writes it in order, and waits for the disk as seldom as order allows. On a disk
-/// that is full it waits for room.
+/// The writer task. It performs the queued writes in order, with as few flushes as that order allows. On a full disk it
+/// waits for free space.
 async fn write_in_order(mut disk: Disk, mut queue: mpsc::Receiver<Write>) {
     let mut received = Vec::new();
     let mut writes = VecDeque::new();
     loop {
-        if disk.waits_for_room {
+        if disk.waits_for_space {
             if queue.is_closed() {
                 return;
             }
-            sleep(ROOM_PAUSE).await;
-        } else if let Some(wait) = disk.wait_at_most() {
+            sleep(FULL_DISK_BACKOFF).await;
+        } else if let Some(wait) = disk.idle_timeout() {
             if let Ok(0) = timeout(wait, queue.recv_many(&mut received, MAX_QUEUED_WRITES)).await {
                 return;
             }
@@ -368,19 +381,19 @@ async fn write_in_order(mut disk: Disk, mut queue: mpsc::Receiver<Write>) {
     }
 }
 
-/// What the writer owns. After the first error nothing is written any more: a disk that failed to flush may claim
-/// later that all is well (trap 27).
+/// The writer's state. After the first I/O error it writes nothing more, because a retried flush can succeed although
+/// the data was lost.
 struct Disk {
     directory: PathBuf,
     log: Log,
     reserve: Arc<Reserve>,
     state: StateFile,
-    /// Entries appended and not yet flushed.
+    /// The callbacks of appends that are not flushed yet.
     unflushed: Vec<IOFlushed<TypeConfig>>,
     committed: Option<LogId>,
     committed_written_at: Instant,
-    /// The oldest write, or the flush of those before it, waits for room on the disk.
-    waits_for_room: bool,
+    /// The oldest pending write, or the flush before it, is waiting for free space.
+    waits_for_space: bool,
     failure: Option<(io::ErrorKind, String)>,
 }
 
@@ -405,7 +418,7 @@ impl Disk {
         if let Some(vote) = &state.vote {
             // A vote is on disk before any entry of its term. No CRC covers the terms of entries.
             let term = i32::try_from(vote.leader_id.term).map_err(|_| invalid_data("a vote for an impossible term"))?;
-            log.settle_last_epoch(LeaderEpoch(term)).map_err(io_error)?;
+            log.repair_last_epoch(LeaderEpoch(term)).map_err(io_error)?;
         }
         let mut disk = Self {
             directory,
@@ -415,7 +428,7 @@ impl Disk {
             state,
             unflushed: Vec::new(),
             committed_written_at: Instant::now(),
-            waits_for_room: false,
+            waits_for_space: false,
             failure: None,
         };
         disk.finish_purge()?;
@@ -426,7 +439,7 @@ impl Disk {
             // The node crashed before it took part in that formation, which may never complete.
             state.cluster_id.clear();
         }
-        disk.reserve.take();
+        disk.reserve.allocate();
         Ok((disk, entries))
     }
 
@@ -451,8 +464,8 @@ impl Disk {
             let read_from = next;
             for view in batch::batches(&bytes) {
                 let view = view.map_err(io::Error::other)?;
-                let whole = bytes.slice(view.position..view.position + view.bytes.len());
-                let entry = decode_entry(&whole, view.header.partition_leader_epoch)?;
+                let batch_bytes = bytes.slice(view.position..view.position + view.bytes.len());
+                let entry = decode_entry(&batch_bytes, view.header.partition_leader_epoch)?;
                 next = offset(entry.log_id.index + 1);
                 if entry.log_id.index >= first {
                     entries.insert(entry.log_id.index, entry);
@@ -470,7 +483,8 @@ impl Disk {
         }
     }
 
-    /// A node that lost entries it has acknowledged must not go on as if it still had them.
+    /// Fails if the log ends before the stored commit index. A node that lost acknowledged entries must not act as if
+    /// it still had them.
     fn check_complete(&self, entries: &BTreeMap<u64, Entry>) -> io::Result<()> {
         let last = entries.values().next_back().map(|entry| entry.log_id).or(self.state.purged);
         if self.state.committed > last {
@@ -482,43 +496,43 @@ impl Disk {
         Ok(())
     }
 
-    /// Performs these in order. What is left in the end lacks room.
+    /// Performs the writes in order. Any that remain in `writes` are waiting for free space.
     fn perform(&mut self, writes: &mut VecDeque<Write>) {
         let mut waits = false;
         while let Some(write) = writes.front() {
             let result = self.change(write);
             waits = result.as_ref().is_err_and(is_full);
             if waits {
-                self.leave_out_what_fitted(writes.front_mut().expect("seen above"));
+                self.skip_written_entries(writes.front_mut().expect("the queue is not empty"));
                 break;
             }
-            match (writes.pop_front().expect("seen above"), result) {
+            match (writes.pop_front().expect("the queue is not empty"), result) {
                 (Write::Append { flushed, .. }, Ok(())) => self.unflushed.push(flushed),
                 (write, result) => write.end(result),
             }
         }
         waits |= self.flush().is_err_and(|error| is_full(&error));
-        if waits != std::mem::replace(&mut self.waits_for_room, waits) {
-            tracing::warn!(directory = %self.directory.display(), waits, "the metadata log waits for room on its disk");
+        if waits != std::mem::replace(&mut self.waits_for_space, waits) {
+            tracing::warn!(directory = %self.directory.display(), waits, "the metadata log waits for free disk space");
         }
         if self.is_committed_behind() && self.committed_written_at.elapsed() >= COMMITTED_WRITE_INTERVAL {
-            // A failure is remembered, and reported to whoever writes next.
+            // A failure is stored, and the next write reports it.
             let _ = self.attempt(Self::write_state);
         }
-        self.reserve.take();
+        self.reserve.allocate();
     }
 
-    /// After how long there may be something to do although nobody writes.
-    fn wait_at_most(&self) -> Option<Duration> {
-        // There may be room for the reserve.
-        let reserve = self.reserve.is_wanted().then_some(TAKE_INTERVAL);
+    /// How long the writer may sleep without a new write before it has periodic work to do.
+    fn idle_timeout(&self) -> Option<Duration> {
+        // Space for the reserve may have become free.
+        let reserve = self.reserve.is_wanted().then_some(ALLOCATE_INTERVAL);
         let committed = self
             .is_committed_behind()
             .then(|| COMMITTED_WRITE_INTERVAL.saturating_sub(self.committed_written_at.elapsed()));
         reserve.into_iter().chain(committed).min()
     }
 
-    /// Whether more is known to be committed than the state file says. Entries that it does not cover can be lost unnoticed.
+    /// Whether the commit index in the state file is out of date. The loss of entries beyond it would go undetected.
     fn is_committed_behind(&self) -> bool {
         self.failure.is_none() && self.committed > self.state.committed && self.holds_committed()
     }
@@ -558,8 +572,8 @@ impl Disk {
         }
     }
 
-    /// Of entries some may have fitted before the disk was full: those are in the log.
-    fn leave_out_what_fitted(&self, write: &mut Write) {
+    /// Removes from a pending append the entries that were written before the disk became full.
+    fn skip_written_entries(&self, write: &mut Write) {
         let end = self.log.log_end_offset();
         if let Write::Append { first_index, batches, .. } = write
             && offset(*first_index) < end
@@ -569,7 +583,8 @@ impl Disk {
         }
     }
 
-    /// Waits for the disk and reports everything appended so far, unless only a checkpoint beside it lacks room.
+    /// Flushes the log and reports the result for all pending appends. If only a checkpoint file lacked space, the
+    /// appends stay pending.
     fn flush(&mut self) -> io::Result<()> {
         if self.unflushed.is_empty() {
             return Ok(());
@@ -593,12 +608,12 @@ impl Disk {
     fn append(&mut self, first_index: u64, batches: &[u8]) -> io::Result<()> {
         let start = offset(first_index);
         if self.log.log_end_offset() != start && self.log.log_start_offset() == self.log.log_end_offset() {
-            // An empty log may begin anywhere: after a snapshot.
+            // An empty log may start at any offset, as it does after a snapshot is installed.
             self.log.truncate_fully_and_start_at(start).map_err(io_error)?;
         }
         match self.log.append_as_leader(batches) {
             Err(StorageError::Full { .. }) if self.reserve.release() => {
-                // Those that fitted are in the log.
+                // The batches that fit are already in the log.
                 let rest = batches_from(batches, self.log.log_end_offset());
                 self.log.append_as_leader(rest).map(|_| ()).map_err(io_error)
             }
@@ -606,7 +621,7 @@ impl Disk {
         }
     }
 
-    /// Removes what the state file says is purged.
+    /// Deletes the entries that the state file records as purged.
     fn finish_purge(&mut self) -> io::Result<()> {
         let Some(purged) = self.state.purged else {
             return Ok(());
@@ -622,7 +637,7 @@ impl Disk {
     }
 
     fn write_state(&mut self) -> io::Result<()> {
-        // Never more than the log holds: what a crash takes away must not have been called committed here.
+        // Never store a commit index beyond the end of the log. After a crash, it would look like lost entries.
         let written = self.state.committed;
         if self.holds_committed() {
             self.state.committed = self.committed;
@@ -631,13 +646,14 @@ impl Disk {
         self.state.write(&self.directory).inspect_err(|_| self.state.committed = written)
     }
 
-    /// Whatever lacks only room has changed nothing, and is tried again with the reserve, and later.
+    /// Performs a change, unless an earlier one failed. A change that only lacks space has no effect: it is retried
+    /// after releasing the reserve, and again later. Any other error is permanent.
     fn attempt(&mut self, mut change: impl FnMut(&mut Self) -> io::Result<()>) -> io::Result<()> {
         if let Some((kind, message)) = &self.failure {
             return Err(io::Error::new(*kind, message.clone()));
         }
         let reserve = Arc::clone(&self.reserve);
-        reserve.with_room(|| change(self)).inspect_err(|error| {
+        reserve.with_fallback(|| change(self)).inspect_err(|error| {
             if is_full(error) {
                 return;
             }
@@ -647,8 +663,8 @@ impl Disk {
     }
 }
 
-/// A crash while the directory was created can leave it without an identity. It was never used then; entries without
-/// an identity are somebody's mistake, and not ours to remove.
+/// Removes a directory that a crash during creation left without a state file. Such a directory was never used. One
+/// that holds entries or foreign files points to an operator's mistake, and is an error.
 fn remove_unused(directory: &Path) -> io::Result<()> {
     let files = match fs::read_dir(directory) {
         Ok(files) => files,
@@ -669,7 +685,7 @@ fn remove_unused(directory: &Path) -> io::Result<()> {
     fs::remove_dir_all(directory)
 }
 
-/// What an entry takes in memory, about.
+/// The approximate size of an entry in memory.
 fn size_of_entry(entry: &Entry) -> usize {
     let records = match &entry.payload {
         Payload::Normal(set) => set.records.len(),
@@ -705,20 +721,21 @@ fn offset(index: u64) -> Offset {
     Offset(i64::try_from(index).expect("an index stays below 2^63"))
 }
 
-/// A lack of room keeps its kind. Too many open files have none, so that [`is_full`] looks for the error itself.
+/// Maps a full disk to `StorageFull`. There is no error kind for too many open files, so [`is_full`] inspects the
+/// wrapped error.
 fn io_error(error: StorageError) -> io::Error {
-    let lacks_room = matches!(error, StorageError::Full { .. });
-    let kind = if lacks_room { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+    let is_disk_full = matches!(error, StorageError::Full { .. });
+    let kind = if is_disk_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
     io::Error::new(kind, error)
 }
 
-/// Those that begin at `offset` or later.
+/// The batches that start at `offset` or later.
 fn batches_from(bytes: &[u8], offset: Offset) -> &[u8] {
     let mut views = batch::batches(bytes).map_while(Result::ok);
     views.find(|view| view.header.base_offset >= offset).map_or(&[], |view| &bytes[view.position..])
 }
 
-/// `BTreeMap::range` panics on these.
+/// Whether the range is empty. `BTreeMap::range` panics on some empty ranges.
 fn is_empty(range: &impl RangeBounds<u64>) -> bool {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -736,7 +753,7 @@ fn invalid_data(message: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-fn writer_is_gone() -> io::Error {
+fn writer_closed() -> io::Error {
     io::Error::other("the metadata log has been closed")
 }
 
@@ -768,8 +785,8 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn keeps_the_contract_of_raft_storage() {
-        Suite::test_all(InTemporaryDirectory).await.expect("the contract is kept");
+    async fn passes_the_openraft_storage_suite() {
+        Suite::test_all(InTemporaryDirectory).await.expect("the storage suite passes");
     }
 
     fn entry(term: u64, index: u64) -> Entry {
@@ -800,7 +817,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everything_answered_is_there_after_reopening() {
+    async fn acknowledged_writes_survive_reopening() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         assert!(store.is_pristine());
@@ -829,7 +846,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_that_missed_much_is_sent_it_in_parts() {
+    async fn a_lagging_follower_gets_entries_in_bounded_requests() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         let lengths = [400_000, 400_000, 400_000, 3_000_000, 10, 10];
@@ -845,7 +862,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_entries_take_in_memory_is_known() {
+    async fn the_size_of_entries_in_memory_is_tracked() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         append(&mut store, (0..10).map(|index| sized(index, 10_000))).await.expect("appended");
@@ -863,42 +880,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_torn_write_costs_only_what_was_never_answered() {
+    async fn a_torn_write_loses_only_unacknowledged_entries() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         append(&mut store, (0..3).map(|index| entry(1, index))).await.expect("appended");
         drop(store);
-        let whole = fs::read(segment(directory.path())).expect("the segment");
+        let original = fs::read(segment(directory.path())).expect("the segment");
         let batch = encode_entry(&entry(1, 3));
-        // The last byte is a zero, which the space after it would complete.
+        // The batch's last byte is a zero, so the zeroes after it would complete a write that is one byte short.
         for length in [0, 1, 11, 12, 60, 61, batch.len() - 2] {
-            let mut torn = whole.clone();
+            let mut torn = original.clone();
             torn.extend_from_slice(&batch[..length]);
             // Space that the file system had allocated and not written.
             torn.extend_from_slice(&[0; 100]);
             fs::write(segment(directory.path()), torn).expect("written");
             let mut store = open(directory.path()).await;
             assert_eq!(indexes(&mut store).await, [(1, 0), (1, 1), (1, 2)], "torn at {length}");
-            append(&mut store, [entry(2, 3)]).await.expect("the log goes on");
+            append(&mut store, [entry(2, 3)]).await.expect("appends work after recovery");
             assert_eq!(indexes(&mut store).await.last(), Some(&(2, 3)));
         }
     }
 
     /// No CRC covers a batch's leader epoch.
     #[tokio::test]
-    async fn a_turned_bit_in_the_last_term_is_turned_back() {
+    async fn a_flipped_bit_in_the_last_term_is_repaired() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         append(&mut store, [entry(1, 0), entry(1, 1)]).await.expect("appended");
         store.save_vote(&Vote::new_committed(2, 1)).await.expect("saved");
         append(&mut store, [entry(2, 2)]).await.expect("appended");
         drop(store);
-        let whole = fs::read(segment(directory.path())).expect("the segment");
-        let last_term = whole.len() - encode_entry(&entry(2, 2)).len() + 12;
+        let original = fs::read(segment(directory.path())).expect("the segment");
+        let last_term = original.len() - encode_entry(&entry(2, 2)).len() + 12;
         for bit in 0..32 {
-            let mut damaged = whole.clone();
-            damaged[last_term + bit / 8] ^= 1 << (bit % 8);
-            fs::write(segment(directory.path()), damaged).expect("written");
+            let mut corrupt = original.clone();
+            corrupt[last_term + bit / 8] ^= 1 << (bit % 8);
+            fs::write(segment(directory.path()), corrupt).expect("written");
             let mut store = open(directory.path()).await;
             assert_eq!(indexes(&mut store).await, [(1, 0), (1, 1), (2, 2)], "bit {bit}");
         }
@@ -930,7 +947,7 @@ mod tests {
         assert_eq!(indexes(&mut store).await, [(1, 7), (1, 8), (1, 9)]);
         drop(store);
 
-        // Recorded in the state file, and then the power failed: a snapshot from far ahead.
+        // The state file records a purge for a snapshot far ahead of the log, and then the power fails.
         let log_directory = directory.path().join(LOG_DIRECTORY);
         let mut state = StateFile::open_or_create(&log_directory, 1).expect("readable");
         state.purged = Some(log_id(3, 50));
@@ -938,13 +955,13 @@ mod tests {
         let mut store = open(directory.path()).await;
         let log_state = store.get_log_state().await.expect("readable");
         assert_eq!((log_state.last_purged_log_id, log_state.last_log_id), (Some(log_id(3, 50)), Some(log_id(3, 50))));
-        append(&mut store, [entry(3, 51)]).await.expect("the log goes on behind the snapshot");
+        append(&mut store, [entry(3, 51)]).await.expect("appends continue after the snapshot");
         drop(store);
         assert_eq!(indexes(&mut open(directory.path()).await).await, [(3, 51)]);
     }
 
     #[tokio::test]
-    async fn lost_entries_are_not_passed_over() {
+    async fn a_log_that_lost_committed_entries_does_not_open() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         append(&mut store, (0..3).map(|index| entry(1, index))).await.expect("appended");
@@ -958,7 +975,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_without_its_identity_is_refused() {
+    async fn a_log_without_its_state_file_does_not_open() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         append(&mut store, [entry(1, 0)]).await.expect("appended");

@@ -1,14 +1,15 @@
-//! Who belongs to the quorum. The leader changes the membership when nodes ask to join, and promotes those that
-//! should vote once they have caught up.
+//! Raft membership changes. The leader adds the nodes that ask to join as learners, and promotes the intended voters
+//! once they have caught up.
 //!
-//! Who should vote is `controller.quorum.voters`, until AddRaftVoter or RemoveRaftVoter records the voters in the metadata
-//! log. From then on the leader also demotes the voters that the record omits, and no node's settings can bring one back.
+//! The intended voters are `controller.quorum.voters`, until AddRaftVoter or RemoveRaftVoter records them in the
+//! metadata log. From then on the leader also demotes the voters that the record omits, and no node's settings can
+//! bring one back.
 //!
-//! A node that comes back with another directory has lost what it had acknowledged. It is removed as what it was, added
-//! as a learner under its new directory, and made a voter again when it holds the log (trap 13).
+//! A node that returns with a new directory has lost its votes and acknowledged entries. The leader removes the old
+//! member, adds the new directory as a learner, and promotes it once it has the log.
 //!
-//! A learner is removed when it is gone and not registered as a broker: the leader would try to reach it for ever. If it
-//! comes back after all, it asks to join.
+//! The leader removes a learner that is unreachable and not registered as a broker, because it would otherwise try to
+//! reach it forever. If the learner returns, it asks to join again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,13 +30,13 @@ use crate::identity::{Identity, directory_from_wire};
 use crate::metrics::current;
 use crate::types::{Member, Raft, RaftMetrics};
 
-/// Join requests that wait.
+/// The maximum number of queued join requests.
 pub(crate) const MAX_QUEUED_JOINS: usize = 64;
 
-/// How often learners are looked at.
+/// How often the leader checks for learners to promote.
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often it is looked for learners that are not registered as brokers and have not answered for so long.
+/// How often the leader checks for unregistered learners, and how long one must be silent to be removed.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A learner this close to the end of the log has caught up.
@@ -47,7 +48,7 @@ const LIVENESS_WINDOW: Duration = Duration::from_secs(1);
 /// How long the process under a recorded directory may take to prove that it is alive.
 const ALIVE_DEADLINE: Duration = Duration::from_millis(500);
 
-/// A node asks to be a member.
+/// A node's request to join.
 pub(crate) struct Join {
     pub node_id: u64,
     pub member: Member,
@@ -55,22 +56,22 @@ pub(crate) struct Join {
     pub reply: oneshot::Sender<JoinResponse>,
 }
 
-/// What a join request asks of the membership as it is.
+/// The membership change that a join request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
     None,
     Add,
-    /// The same directory answers elsewhere.
+    /// The same directory has a new address.
     Move,
-    /// Another directory under the same id.
+    /// The same node id has a new directory.
     Replace,
 }
 
-/// What the leader should do about the voters by itself.
+/// A change of voters that the leader starts by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum VoterChange {
-    /// A change takes two entries, and its leader has stopped between them. What it left is a joint membership: as long as that
-    /// stands, it takes a majority of the old voters and one of the new ones to commit or to elect anything.
+    /// Leave a joint membership. A change takes two entries, and a leader stopped between them. Until the change is
+    /// complete, commits and elections need majorities of both the old and the new voters.
     Complete,
     /// A learner that should vote has caught up.
     Promote(u64),
@@ -95,25 +96,25 @@ pub(crate) async fn run(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut removals = interval(REMOVAL_INTERVAL);
     removals.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Of nodes that have asked to join.
+    // When each node last asked to join.
     let mut asked_at: BTreeMap<u64, Instant> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
             join = joins.recv() => {
                 let Some(Join { node_id, member, log, reply }) = join else { return };
-                // Whoever asks is not gone, though this node may not reach it.
+                // A node that asks is alive, even if this node cannot reach it.
                 asked_at.insert(node_id, Instant::now());
                 let image = images.borrow().clone();
                 let outcome = match check_join(&identity, &raft, &image, log) {
-                    Ok(()) => take_in(&raft, node_id, member).await.map_err(JoinRefusal::Pending),
+                    Ok(()) => admit_member(&raft, node_id, member).await.map_err(JoinRefusal::Pending),
                     refused => refused,
                 };
                 let response = match outcome {
                     Ok(()) => JoinResponse { accepted: true, ..JoinResponse::default() },
                     Err(refusal) => refusal.into(),
                 };
-                // An error means that nobody waits any more; the node asks again.
+                // An error means that the node is no longer waiting. It will ask again.
                 let _ = reply.send(response);
             }
             _ = ticks.tick() => {
@@ -171,8 +172,9 @@ fn check_join(identity: &Identity, raft: &Raft, image: &ClusterImage, log: LogSu
     )))
 }
 
-/// Without `controller.quorum.voters`, only the log can say who should vote. It must, or a voter that lost its disk would
-/// come back as a learner and the quorum would shrink unnoticed.
+/// The record that stores the current voters, if one is needed. Without `controller.quorum.voters`, only the log can
+/// name the intended voters. If it did not, a voter that lost its disk would return as a learner, and the quorum would
+/// shrink unnoticed.
 pub(crate) fn voters_to_record(identity: &Identity, image: &ClusterImage) -> Option<MetadataRecord> {
     if !identity.voters.is_empty() || !image.voters.is_empty() || CONTROLLER_VERSION.level(image) < 1 {
         return None;
@@ -182,7 +184,7 @@ pub(crate) fn voters_to_record(identity: &Identity, image: &ClusterImage) -> Opt
     (voters.len() > 1 || identity.is_bootstrap_server()).then_some(MetadataRecord::Voters { voters })
 }
 
-async fn take_in(raft: &Raft, node_id: u64, member: Member) -> Result<(), String> {
+async fn admit_member(raft: &Raft, node_id: u64, member: Member) -> Result<(), String> {
     let metrics = current(raft);
     let recorded = metrics.membership_config.get_node(&node_id).cloned();
     match required_change(recorded.as_ref(), &member) {
@@ -228,8 +230,8 @@ async fn remove(raft: &Raft, metrics: &RaftMetrics, node_id: u64) -> Result<(), 
     raft.change_membership(change, false).await.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Whether the process that the membership knows still runs. If it does, the one that asks is a second one under the
-/// same node id, and must not displace it.
+/// Whether the recorded member's process is still running. If so, the joining node is a second process with the same
+/// node id, and must not displace it.
 async fn is_alive(recorded: &Member) -> bool {
     match RaftClient::new(&recorded.endpoint).describe(ALIVE_DEADLINE).await {
         Ok(description) => directory_from_wire(&description.directory_id) == Some(recorded.directory_id),
@@ -249,14 +251,14 @@ async fn remove_unregistered(
             continue;
         }
         match remove(raft, &metrics, node_id).await {
-            Ok(()) => tracing::info!(node_id, "a learner is gone that is not registered as a broker"),
-            Err(error) => tracing::info!(node_id, %error, "a learner that is gone cannot be removed yet"),
+            Ok(()) => tracing::info!(node_id, "removed an unreachable learner that is not a registered broker"),
+            Err(error) => tracing::info!(node_id, %error, "cannot remove an unreachable learner yet"),
         }
     }
 }
 
-/// Silent learners that are not to vote, not registered as brokers, and have not asked to join lately. A new leader cannot tell
-/// before it has applied an entry of its own term.
+/// The silent learners that are not intended voters or registered brokers, and have not asked to join recently. Empty
+/// until a new leader has applied an entry of its own term, because its image may be stale.
 fn unregistered(
     voters: &BTreeSet<u64>,
     metrics: &RaftMetrics,
@@ -268,12 +270,12 @@ fn unregistered(
     }
     let membership = metrics.membership_config.membership();
     let is_unregistered = |id: &u64| !voters.contains(id) && image.broker(broker_id(*id)).is_none();
-    let is_silent = |id: &u64| !asked_at.contains_key(id) && !has_answered(metrics, *id, REMOVAL_INTERVAL);
+    let is_silent = |id: &u64| !asked_at.contains_key(id) && !has_responded(metrics, *id, REMOVAL_INTERVAL);
     let silent = membership.learner_ids().filter(is_silent);
     silent.filter(is_unregistered).filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect()
 }
 
-/// Whether this node leads and has applied an entry of its own term, and so everything that was committed before.
+/// Whether this node is the leader and has applied an entry of its own term, and therefore all earlier commits.
 pub(crate) fn leads_with_current_image(metrics: &RaftMetrics, image: &ClusterImage) -> bool {
     metrics.state == ServerState::Leader && u64::try_from(image.term) == Ok(metrics.current_term)
 }
@@ -296,7 +298,7 @@ pub(crate) fn observe(identity: &Identity, raft: &Raft) -> BTreeMap<BrokerId, Qu
 }
 
 fn is_live(metrics: &RaftMetrics, node_id: u64) -> bool {
-    node_id == metrics.id || has_answered(metrics, node_id, LIVENESS_WINDOW)
+    node_id == metrics.id || has_responded(metrics, node_id, LIVENESS_WINDOW)
 }
 
 fn has_caught_up(metrics: &RaftMetrics, node_id: u64) -> bool {
@@ -304,13 +306,13 @@ fn has_caught_up(metrics: &RaftMetrics, node_id: u64) -> bool {
     matched.zip(metrics.last_log_index).is_some_and(|(matched, last)| matched.index + MAX_PROMOTION_LAG >= last)
 }
 
-/// Whether a member has answered this leader not longer ago than that.
-pub(crate) fn has_answered(metrics: &RaftMetrics, node_id: u64, ago: Duration) -> bool {
-    let heard = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&node_id)?.as_ref());
-    heard.is_some_and(|heard| heard.elapsed() < ago)
+/// Whether a member has responded to this leader within `ago`.
+pub(crate) fn has_responded(metrics: &RaftMetrics, node_id: u64, ago: Duration) -> bool {
+    let last_ack = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&node_id)?.as_ref());
+    last_ack.is_some_and(|last_ack| last_ack.elapsed() < ago)
 }
 
-/// Makes the change of the voters that is due, if any.
+/// Performs the next change of voters, if one is due.
 async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
     let metrics = current(raft);
     let intended = match identity.recorded_voters() {
@@ -323,11 +325,12 @@ async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
         return;
     };
     let changed = match change {
-        // Voters that the change to be completed removes do not stay as learners.
+        // A voter that the interrupted change removes does not stay as a learner.
         VoterChange::Complete => raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await,
         VoterChange::Promote(id) => raft.change_membership(ChangeMembers::AddVoterIds([id].into()), false).await,
         VoterChange::Demote(id) if id == identity.node_id => {
-            // OpenRaft would let a learner go on leading. The next leader demotes this node.
+            // OpenRaft would let a demoted leader keep leading. Transfer the leadership, so that the next leader
+            // demotes this node.
             if let Some(successor) = successor(&metrics)
                 && raft.trigger().transfer_leader(successor).await.is_ok()
             {
@@ -367,7 +370,7 @@ async fn record_endpoints(identity: &Identity, raft: &Raft) {
     }
 }
 
-/// Only the leader's metrics tell how far others are.
+/// `None` on a follower, because only the leader's metrics have the other members' progress.
 fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) -> bool) -> Option<VoterChange> {
     metrics.replication.as_ref()?;
     let membership = metrics.membership_config.membership();
@@ -384,7 +387,7 @@ fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) 
         let others: Vec<u64> = membership.voter_ids().filter(|id| id != removed).collect();
         others.iter().filter(|id| is_live(**id)).count() * 2 > others.len()
     };
-    // The leader goes last, so that two removed voters do not hand the leadership back and forth.
+    // Demote the leader last, so that two removed voters do not pass the leadership back and forth.
     let removed = membership.voter_ids().filter(|id| !voters.contains(id)).filter(leaves_a_majority);
     removed.min_by_key(|id| *id == metrics.id).map(VoterChange::Demote)
 }
@@ -420,7 +423,7 @@ mod tests {
     fn leader(configs: &[&[u64]], matched: &[(u64, u64)]) -> RaftMetrics {
         let members: BTreeMap<u64, Member> = (1..=4).map(|id| (id, member(1, 1))).collect();
         let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
-        let membership = Membership::new(configs, members).expect("all are known");
+        let membership = Membership::new(configs, members).expect("the voters are members");
         let mut metrics = RaftMetrics::new_initial(1);
         metrics.last_log_index = Some(1000);
         metrics.membership_config = Arc::new(StoredMembership::new(Some(log_id(1, 1)), membership));
@@ -439,22 +442,22 @@ mod tests {
         assert_eq!(check(&[1, 2, 4], &[1, 2, 4], 0), None, "the removed node has caught up, and stays a learner");
         assert_eq!(check(&[1, 2, 3], &[1, 2, 3, 4], 4), None, "the new voter has died");
         assert_eq!(check(&[1, 2, 3], &[1, 2], 2), None, "a remaining voter has died");
-        assert_eq!(check(&[1, 2, 3], &[3], 0), Some(VoterChange::Demote(2)), "the leader goes last");
+        assert_eq!(check(&[1, 2, 3], &[3], 0), Some(VoterChange::Demote(2)), "the leader is demoted last");
         assert_eq!(due(&[&[1, 2, 3, 4]], &[]), None, "settings remove no voter");
     }
 
     #[test]
-    fn learners_that_should_vote_do_so_once_they_have_caught_up() {
+    fn intended_voters_are_promoted_once_they_have_caught_up() {
         assert_eq!(due(&[&[1, 2]], &[(2, 1000), (3, 100), (4, 1000)]), None);
         assert_eq!(due(&[&[1, 2]], &[(2, 1000), (3, 950), (4, 1000)]), Some(VoterChange::Promote(3)));
         assert_eq!(due(&[&[1, 2, 3]], &[(2, 1000), (3, 1000), (4, 1000)]), None);
     }
 
     #[test]
-    fn a_node_that_goes_on_asking_to_join_keeps_none_but_itself() {
+    fn a_join_request_protects_only_its_sender_from_removal() {
         let members = (1..=3).map(|id| (id, member(1, 1))).collect::<BTreeMap<u64, Member>>();
         let voters = BTreeSet::from([1]);
-        let membership = Membership::new(vec![BTreeSet::from([1])], members).expect("all are known");
+        let membership = Membership::new(vec![BTreeSet::from([1])], members).expect("the voters are members");
         let mut metrics = RaftMetrics::new_initial(1);
         metrics.state = ServerState::Leader;
         metrics.membership_config = Arc::new(StoredMembership::new(Some(log_id(1, 1)), membership));
@@ -464,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_voters_that_a_leader_left_half_done_is_completed() {
+    fn an_interrupted_voter_change_is_completed() {
         assert_eq!(due(&[&[1, 2], &[1, 2, 3]], &[(2, 1000), (3, 1000)]), Some(VoterChange::Complete));
         assert_eq!(due(&[&[1, 2, 3], &[1, 2]], &[(2, 1000), (3, 100)]), Some(VoterChange::Complete));
     }

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use crate::standing::Standing;
+use crate::role_state::RoleState;
 use crate::types::{Raft, RaftMetrics, StoredMembership};
 
-/// Everything, with each member's progress.
+/// All metrics, including each member's progress.
 pub(crate) fn current(raft: &Raft) -> RaftMetrics {
     raft.metrics().borrow_watched().clone()
 }
 
 /// The role, term, vote and leader.
-pub(crate) fn standing(raft: &Raft) -> Standing {
-    Standing::of(&raft.metrics().borrow_watched())
+pub(crate) fn role_state(raft: &Raft) -> RoleState {
+    RoleState::of(&raft.metrics().borrow_watched())
 }
 
 /// The latest membership in the log, committed or not.

@@ -1,8 +1,8 @@
-//! Raft's requests to other nodes.
+//! Sends Raft's requests to other nodes.
 //!
-//! Every failure of transport is `Unreachable`, which makes Raft back off. `stream_append` is left to OpenRaft's
-//! sequential default: it waits for its first request before it sends anything, so that a refused connection cannot
-//! turn into a loop without a pause.
+//! Every transport failure maps to `Unreachable`, which makes Raft back off. `stream_append` keeps OpenRaft's
+//! sequential default. That waits for its first request before it sends anything, so a refused connection cannot cause
+//! a busy loop.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,24 +23,23 @@ use vltava_peer::raft::{RaftClient, SnapshotHeader};
 use crate::active_controller::LeaderContact;
 use crate::encoding::encode_snapshot_meta;
 use crate::identity::Identity;
-use crate::pre_vote::{Backing, Candidacy};
+use crate::pre_vote::{Candidacy, PreVoteLock};
 use crate::types::{Member, Snapshot, TypeConfig, Vote};
 use crate::wire;
 
-/// An append is answered when the follower's disk has it, which may take longer than a heartbeat interval.
+/// A follower responds to an append after its flush, which may take longer than a heartbeat interval.
 const MIN_APPEND_DEADLINE: Duration = Duration::from_millis(1000);
 
-/// What a connection carries at least that is worth waiting for. Large messages get the time that they take beyond that of
-/// others.
+/// The lowest throughput that is worth waiting for. A message's timeout grows by its transfer time at this rate.
 const MIN_BYTES_PER_MS: u64 = 64;
 
 /// How long a candidacy waits for this node's own membership to be published.
-const CANDIDATE_PATIENCE: Duration = Duration::from_millis(50);
+const MEMBERSHIP_WAIT: Duration = Duration::from_millis(50);
 
-/// Makes the clients of one node.
+/// Creates this node's connections to its peers.
 pub(crate) struct Network {
     pub identity: Arc<Identity>,
-    pub backing: Arc<Mutex<Backing>>,
+    pub pre_vote_lock: Arc<Mutex<PreVoteLock>>,
     pub leader_contact: Arc<LeaderContact>,
 }
 
@@ -50,7 +49,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, member: &Member) -> PeerConnection {
         PeerConnection {
             identity: self.identity.clone(),
-            backing: self.backing.clone(),
+            pre_vote_lock: self.pre_vote_lock.clone(),
             leader_contact: self.leader_contact.clone(),
             target,
             member: member.clone(),
@@ -58,10 +57,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One node as Raft's sender sees it, with the directory that the membership recorded when the sender was made.
+/// Raft's connection to one node. It addresses the directory that the membership recorded when it was created.
 pub(crate) struct PeerConnection {
     identity: Arc<Identity>,
-    backing: Arc<Mutex<Backing>>,
+    pre_vote_lock: Arc<Mutex<PreVoteLock>>,
     leader_contact: Arc<LeaderContact>,
     target: u64,
     member: Member,
@@ -80,9 +79,9 @@ impl PeerConnection {
         self.identity.envelope(self.target, self.member.directory_id)
     }
 
-    /// The second rule of [`crate::identity`].
+    /// Enforces the second rule of [`crate::identity`]: only a recorded voter asks for votes.
     async fn check_candidate(&self) -> Result<(), RPCError<TypeConfig>> {
-        if self.identity.wait_to_stand_for_election(CANDIDATE_PATIENCE).await {
+        if self.identity.wait_until_electable(MEMBERSHIP_WAIT).await {
             return Ok(());
         }
         Err(RPCError::Unreachable(Unreachable::from_string("this directory is not recorded as a voter")))
@@ -112,7 +111,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         self.check_candidate().await?;
         let request = wire::vote_request_to_wire(self.envelope(), &request);
         let response = self.client().vote(request, option.hard_ttl()).await.map_err(unreachable)?;
-        self.leader_contact.learn(response.leader_id, Duration::from_millis(response.leader_silence_ms));
+        self.leader_contact.record_silence(response.leader_id, Duration::from_millis(response.leader_silence_ms));
         wire::voted_from_wire(response).map_err(unreachable)
     }
 
@@ -122,8 +121,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.check_candidate().await?;
-        if !self.backing.lock().back(Candidacy::of(&request), Instant::now()) {
-            return Err(unreachable("this node backs another candidate"));
+        if !self.pre_vote_lock.lock().try_grant(Candidacy::of(&request), Instant::now()) {
+            return Err(unreachable("this node has granted its pre-vote to another candidate"));
         }
         let request = wire::vote_request_to_wire(self.envelope(), &request);
         let response = self.client().pre_vote(request, option.hard_ttl()).await.map_err(unreachable)?;
@@ -144,7 +143,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             length: snapshot.snapshot.len() as u64,
         };
         let deadline = option.hard_ttl() + transfer_time(header.length);
-        // Over a connection of its own, so that heartbeats do not wait behind it.
+        // A snapshot uses its own connection, so that heartbeats do not wait behind it.
         let client = RaftClient::new(&self.endpoint());
         tokio::select! {
             biased;
@@ -167,7 +166,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         if response.accepted {
             Ok(Ok(()))
         } else {
-            Err(RPCError::Unreachable(Unreachable::from_string("the node declined to take over")))
+            Err(RPCError::Unreachable(Unreachable::from_string("the node declined the leadership transfer")))
         }
     }
 }

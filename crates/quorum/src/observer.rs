@@ -1,4 +1,4 @@
-//! Lets the simulator look at every open metadata log, including those of nodes that have not finished starting.
+//! Lets the simulator inspect every open metadata log, including those of nodes that have not finished starting.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
@@ -34,7 +34,7 @@ pub(crate) fn register(log: &Arc<Mutex<Shared>>) {
     });
 }
 
-/// Begins another run on this thread.
+/// Clears the registry before another run on this thread.
 pub fn forget_all() {
     LOGS.take();
 }

@@ -1,11 +1,13 @@
-//! Standing connections between the members of the quorum.
+//! Persistent connections between the members of the quorum.
 //!
-//! When a machine dies, and the leader with it, the others have a fraction of a second to elect the next one, which then has
-//! to reach them all. Whoever connects only then has to look names up, maybe at a server that died with that machine, and
-//! to be let in by a busy broker. So voters are connected to everybody, and everybody to them, before they have to be.
+//! When the leader's machine dies, the others have a fraction of a second to elect a new leader, which must then reach
+//! all members. Connecting only then would need a DNS lookup, possibly at a server that died with that machine, and a
+//! handshake with a busy broker. Every voter therefore stays connected to every member, and every member to every
+//! voter.
 //!
-//! Both the settings and the membership may hold an outdated address. A member that does not answer is looked for at every
-//! address that either names or that it has announced, and recognized by its node id and directory id.
+//! Both the settings and the membership may hold a stale address. If a member does not respond, this node tries every
+//! address that either of them names or that the member has announced. It recognizes the member by node id and
+//! directory id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,15 +24,15 @@ use crate::discovery::Answer;
 use crate::identity::{Identity, directory_from_wire};
 use crate::types::{Member, StoredMembership};
 
-/// How often connections are used at least, and so replaced if they broke.
+/// How often each connection is used at least, so that a broken one is replaced.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 const DEADLINE: Duration = Duration::from_millis(500);
 
-/// One client of each other node, shared by all who talk to it. Whom a request is meant for is said in the request.
+/// One shared client for each other node. The envelope of a request names its target.
 #[derive(Default)]
 pub(crate) struct Peers {
-    /// By id, with the endpoint that each was made for.
+    /// By node id, each with the endpoint that it connects to.
     clients: Mutex<BTreeMap<u64, (Endpoint, RaftClient)>>,
     /// Where members have answered after their usual address failed.
     found: Mutex<BTreeMap<u64, Member>>,
@@ -39,7 +41,8 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// The client of the node that answers at `endpoint`. Only for the quorum's own runtime, to which connections are bound.
+    /// The client for the node at `endpoint`. Call this only on the quorum's runtime, because connections are bound to
+    /// it.
     pub fn client(&self, node_id: u64, endpoint: &Endpoint) -> RaftClient {
         let mut clients = self.clients.lock();
         match clients.get(&node_id) {
@@ -52,24 +55,24 @@ impl Peers {
         }
     }
 
-    /// The client of a node that the quorum's runtime has talked to, for everybody.
+    /// An existing client for the node. Can be called on any runtime.
     pub fn known(&self, node_id: u64) -> Option<RaftClient> {
         self.clients.lock().get(&node_id).map(|(_, client)| client.clone())
     }
 
-    /// Remembers one more address at which to look for a member.
+    /// Remembers another address to try for a member.
     pub fn announce(&self, node_id: u64, endpoint: Endpoint) {
         self.announced.lock().insert(node_id, endpoint);
     }
 
-    /// Where this directory of the node was last found, if it had to be looked for.
+    /// The address at which this member was last found, if its usual address failed.
     pub fn found(&self, node_id: u64, directory_id: DirectoryId) -> Option<Endpoint> {
         let found = self.found.lock();
         found.get(&node_id).filter(|member| member.directory_id == directory_id).map(|member| member.endpoint.clone())
     }
 }
 
-/// Connects this node to those that it may have to talk to at any moment, again and again. Never ends.
+/// Keeps this node connected to the members that it may need at any moment. Never returns.
 pub(crate) async fn keep_connected(identity: Arc<Identity>) {
     loop {
         if let Some(membership) = identity.membership() {
@@ -88,7 +91,7 @@ pub(crate) async fn describe(clients: impl IntoIterator<Item = (Endpoint, RaftCl
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// An address with a connection of its own.
+/// Pairs an address with a new, unshared client.
 pub(crate) fn dial(endpoint: &Endpoint) -> (Endpoint, RaftClient) {
     (endpoint.clone(), RaftClient::new(endpoint))
 }

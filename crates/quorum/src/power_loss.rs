@@ -1,5 +1,5 @@
-//! Raft's storage in the hands of the simulator, which cuts its power (trap 13). What was answered is written down here,
-//! and compared with what is there afterwards.
+//! Exposes Raft's storage to the simulator's power-loss tests. They record what was acknowledged, cut the power, and
+//! check that it survived.
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub struct RaftStorage {
     machine: StateMachine,
 }
 
-/// What Raft may rely on. Log positions are term and index.
+/// The durable state that Raft relies on. A log position is a term and an index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftState {
     /// Term and candidate.
@@ -37,7 +37,7 @@ pub struct RaftState {
 }
 
 impl RaftStorage {
-    /// Opens what is below the directory, as a node's start does.
+    /// Opens the storage in this directory, as a node does at start-up.
     pub async fn open(directory: &Path) -> io::Result<Self> {
         let log = LogStore::open(directory, 1, 0).await?;
         let (images, _) = watch::channel(Arc::new(ClusterImage::default()));
@@ -45,7 +45,7 @@ impl RaftStorage {
         Ok(Self { log, machine })
     }
 
-    /// What is there, as Raft reads it.
+    /// Reads the state as Raft does.
     pub async fn state(&mut self) -> io::Result<RaftState> {
         let vote = self.log.read_vote().await?.map(|vote| (vote.leader_id.term, vote.leader_id.voted_for));
         let entries = self.log.try_get_log_entries(0..u64::MAX).await?;
@@ -55,12 +55,12 @@ impl RaftStorage {
         Ok(RaftState { vote, entries, snapshot })
     }
 
-    /// Answers a request for a vote.
+    /// Stores a vote.
     pub async fn vote(&mut self, term: u64, candidate: u64) -> io::Result<()> {
         self.log.save_vote(&Vote::new(term, candidate)).await
     }
 
-    /// Acknowledges entries of a leader.
+    /// Appends a leader's entries, and waits until they are durable.
     pub async fn append(&mut self, term: u64, indexes: std::ops::Range<u64>) -> io::Result<()> {
         type Oneshot = <<TypeConfig as RaftTypeConfig>::AsyncRuntime as openraft::AsyncRuntime>::Oneshot;
         let records = Bytes::from(vec![b'r'; 700]);
@@ -72,15 +72,15 @@ impl RaftStorage {
             .collect();
         let (done, durable) = <Oneshot as openraft::async_runtime::oneshot::Oneshot>::channel();
         self.log.append(entries, IOFlushed::signal(done)).await?;
-        durable.await.map_err(|_| io::Error::other("the writer is gone"))?
+        durable.await.map_err(|_| io::Error::other("the log writer has stopped"))?
     }
 
-    /// Takes back entries that another leader has replaced.
+    /// Truncates entries that conflict with a new leader's log.
     pub async fn truncate_after(&mut self, last: Option<(u64, u64)>) -> io::Result<()> {
         self.log.truncate_after(last.map(|(term, index)| log_id(term, index))).await
     }
 
-    /// Takes over a leader's snapshot, and removes the entries that it covers.
+    /// Installs a leader's snapshot, and purges the entries that it covers.
     pub async fn install_snapshot(&mut self, term: u64, index: u64) -> io::Result<()> {
         let meta =
             SnapshotMeta { last_log_id: Some(log_id(term, index)), last_membership: StoredMembership::default() };

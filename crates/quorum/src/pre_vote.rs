@@ -1,13 +1,15 @@
-//! Whom this voter encourages to stand for election, when several want to.
+//! Prevents split votes by granting a pre-vote to one candidate at a time.
 //!
-//! A pre-vote binds nobody (Raft thesis, section 9.6), and OpenRaft grants every one that it would vote for. So if the
-//! timers of two followers run out within the few milliseconds that a round of messages takes, both are encouraged, both
-//! vote for themselves, neither wins, and writes wait for another timeout. Therefore a voter backs one candidacy at a
-//! time, its own among them, and turns others down until that one has had time to be voted for. Two that have both
-//! begun are told apart by what both know: the longer log, then the lower id, goes first.
+//! A pre-vote is not binding (Raft thesis, section 9.6), and OpenRaft grants one to every candidate that it would vote
+//! for. If two followers time out within one round trip, both win the pre-vote and vote for themselves. Neither is
+//! elected, and writes wait for another election timeout.
 //!
-//! Turning down a pre-vote changes no term and no vote, so this can delay an election, by the patience below at most,
-//! and can never make one unsafe. Losing what is remembered here does no harm either.
+//! A voter therefore grants one candidacy at a time, which may be its own. It rejects other candidates of that term
+//! until the first has had time to ask for real votes. If two followers have each granted their own candidacy, both
+//! apply the same tie-break: the more up-to-date log wins, then the lower node id.
+//!
+//! Rejecting a pre-vote changes no term and no vote. It can delay an election by at most `hold_time`, and can never
+//! make one unsafe. For the same reason, this state need not survive a restart.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::types::{LogId, TypeConfig};
 
-/// A node that asks whether it would be voted for.
+/// A pre-vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidacy {
     pub candidate: u64,
@@ -31,36 +33,36 @@ impl Candidacy {
         Self { candidate: leader_id.voted_for, term: leader_id.term, last_log_id: request.last_log_id }
     }
 
-    fn goes_before(&self, other: &Self) -> bool {
+    fn outranks(&self, other: &Self) -> bool {
         (self.last_log_id, Reverse(self.candidate)) > (other.last_log_id, Reverse(other.candidate))
     }
 }
 
-/// The one candidacy that a voter backs.
+/// Remembers the one candidacy that this voter has granted.
 #[derive(Debug)]
-pub(crate) struct Backing {
+pub(crate) struct PreVoteLock {
     own_id: u64,
-    /// How long it takes at most from a granted pre-vote to the vote that follows.
-    patience: Duration,
-    backed: Option<(Candidacy, Instant)>,
+    /// How long a grant excludes other candidates: the longest time from a granted pre-vote to the vote that follows.
+    hold_time: Duration,
+    granted: Option<(Candidacy, Instant)>,
 }
 
-impl Backing {
-    pub fn new(own_id: u64, patience: Duration) -> Self {
-        Self { own_id, patience, backed: None }
+impl PreVoteLock {
+    pub fn new(own_id: u64, hold_time: Duration) -> Self {
+        Self { own_id, hold_time, granted: None }
     }
 
-    /// Whether this voter backs the candidacy, its own or another's. If so, it backs no other for a while.
-    pub fn back(&mut self, candidacy: Candidacy, now: Instant) -> bool {
-        if let Some((backed, until)) = &self.backed
+    /// Whether this voter grants the candidacy, its own or another node's. A grant excludes others for `hold_time`.
+    pub fn try_grant(&mut self, candidacy: Candidacy, now: Instant) -> bool {
+        if let Some((granted, until)) = &self.granted
             && now < *until
-            && backed.candidate != candidacy.candidate
-            && candidacy.term <= backed.term
-            && !(backed.candidate == self.own_id && candidacy.goes_before(backed))
+            && granted.candidate != candidacy.candidate
+            && candidacy.term <= granted.term
+            && !(granted.candidate == self.own_id && candidacy.outranks(granted))
         {
             return false;
         }
-        self.backed = Some((candidacy, now + self.patience));
+        self.granted = Some((candidacy, now + self.hold_time));
         true
     }
 }
@@ -74,24 +76,26 @@ mod tests {
     use super::*;
     use crate::types::log_id;
 
-    /// Asks voter 2 with 200 ms of patience. Each word is a question: `milliseconds:candidate@term/last log index`.
-    fn check(questions: &str, expected: Expect) {
+    /// Sends pre-votes to voter 2, which holds a grant for 200 ms. Each word is `milliseconds:candidate@term/last log
+    /// index`.
+    fn check(requests: &str, expected: Expect) {
         let started_at = Instant::now();
-        let mut backing = Backing::new(2, Duration::from_millis(200));
+        let mut pre_vote_lock = PreVoteLock::new(2, Duration::from_millis(200));
         let mut answers = String::new();
-        for question in questions.split_whitespace() {
+        for request in requests.split_whitespace() {
             let numbers: Vec<u64> =
-                question.split([':', '@', '/']).map(|number| number.parse().expect("a number")).collect();
-            let [at_ms, candidate, term, index] = numbers[..] else { panic!("{question} is no question") };
+                request.split([':', '@', '/']).map(|number| number.parse().expect("a number")).collect();
+            let [at_ms, candidate, term, index] = numbers[..] else { panic!("{request} is malformed") };
             let candidacy = Candidacy { candidate, term, last_log_id: Some(log_id(1, index)) };
-            let is_backed = backing.back(candidacy, started_at + Duration::from_millis(at_ms));
-            writeln!(answers, "{question} -> {}", if is_backed { "yes" } else { "no" }).expect("a string takes all");
+            let is_granted = pre_vote_lock.try_grant(candidacy, started_at + Duration::from_millis(at_ms));
+            writeln!(answers, "{request} -> {}", if is_granted { "yes" } else { "no" })
+                .expect("writing to a string succeeds");
         }
         expected.assert_eq(&answers);
     }
 
     #[test]
-    fn one_candidacy_is_backed_at_a_time() {
+    fn one_candidacy_is_granted_at_a_time() {
         check(
             "0:3@5/9 10:1@5/9 20:2@5/9 150:3@5/9 340:1@5/9 360:1@5/9",
             expect![[r#"
@@ -106,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_have_begun_the_lower_id_goes_first() {
+    fn a_voter_yields_its_own_candidacy_to_a_lower_id() {
         check(
             "0:2@5/9 5:3@5/9 6:1@5/9 7:2@5/9",
             expect![[r#"
@@ -119,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_log_goes_before_a_lower_id() {
+    fn a_longer_log_outranks_a_lower_id() {
         check(
             "0:2@5/9 5:1@5/8 6:3@5/10 7:1@5/9",
             expect![[r#"
@@ -144,11 +148,10 @@ mod tests {
         );
     }
 
-    /// Whatever the order in which two followers hear their timers and each other, one of them is encouraged by both,
-    /// and the other is not.
+    /// However the timers and requests of two followers interleave, exactly one of them gets both pre-votes.
     #[test]
     fn two_followers_never_split_the_vote() {
-        // When each one's timer runs out, and how long each one's question is under way.
+        // The times at which the timers expire, and the network delay of each request.
         let moments = [0u64, 2, 5, 8, 11];
         for (timer_1, timer_3) in moments.iter().flat_map(|a| moments.iter().map(move |b| (*a, *b))) {
             for (delay_1, delay_3) in [(1, 1), (1, 6), (6, 1), (6, 6)] {
@@ -158,30 +161,30 @@ mod tests {
         }
     }
 
-    /// Two followers, with node id, the milliseconds at which the timer runs out, and those that its question takes.
-    /// Returns those that both back.
+    /// Each follower is a node id, the time at which its timer expires, and its request's delay, in milliseconds.
+    /// Returns the followers that get both pre-votes.
     fn elect_of_two(nodes: [(u64, u64, u64); 2]) -> Vec<u64> {
         let started_at = Instant::now();
         let at = |ms| started_at + Duration::from_millis(ms);
-        let mut backings = nodes.map(|(id, ..)| Backing::new(id, Duration::from_millis(200)));
-        // Events in order of time: a timer is heard by its own node, a question by the other one.
+        let mut locks = nodes.map(|(id, ..)| PreVoteLock::new(id, Duration::from_millis(200)));
+        // Events in time order. A timer fires on its own node, and a request arrives at the other one.
         let mut events = Vec::new();
         for (from, (_, timer, delay)) in nodes.iter().enumerate() {
             events.push((*timer, from, from));
             events.push((timer + delay, 1 - from, from));
         }
         events.sort_unstable();
-        let mut stands = [false; 2];
+        let mut is_candidate = [false; 2];
         let mut winners = Vec::new();
         for (ms, node, from) in events {
             let candidacy = Candidacy { candidate: nodes[from].0, term: 5, last_log_id: Some(log_id(1, 9)) };
-            if node != from && !stands[from] {
+            if node != from && !is_candidate[from] {
                 continue;
             }
-            let is_backed = backings[node].back(candidacy, at(ms));
+            let is_granted = locks[node].try_grant(candidacy, at(ms));
             if node == from {
-                stands[from] = is_backed;
-            } else if is_backed {
+                is_candidate[from] = is_granted;
+            } else if is_granted {
                 winners.push(candidacy.candidate);
             }
         }

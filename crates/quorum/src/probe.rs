@@ -1,8 +1,8 @@
-//! Whether the process that a node was known by is gone.
+//! Probes whether a node's process has died.
 //!
-//! Two things prove it: the machine answers that nothing listens at its address, or the same node answers there in
-//! another run. Silence proves nothing. A dying process closes its sockets one after another, so that a connection may
-//! be reset while its listener still accepts; that is why one look is not enough.
+//! Two results prove that it has: its host refuses the connection, or the same node responds with another incarnation
+//! id. A timeout proves nothing. A dying process closes its sockets one at a time, so a connection may be reset while
+//! the listener still accepts. An inconclusive probe is therefore repeated.
 
 use std::time::Duration;
 
@@ -14,35 +14,35 @@ use vltava_types::IncarnationId;
 
 use crate::identity::incarnation_from_wire;
 
-/// How long a process that accepts connections may take to say which run it is.
+/// How long a process that accepts connections may take to report its incarnation id.
 const DESCRIBE_DEADLINE: Duration = Duration::from_millis(500);
 
-/// The pause after a look that proved nothing; it doubles with each further one.
+/// The backoff after an inconclusive probe. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
-/// What one look at a process has shown.
+/// The result of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Gone,
+enum Liveness {
+    Dead,
     Alive,
     Unknown,
 }
 
-/// Whether this run of the node has ended. `known` is `None` if nobody knows which run it was. Looks again for as long
-/// as `patience` says, unless the answer is clear.
-pub(crate) async fn is_gone(
+/// Whether the incarnation `known` of the node is dead. With `None`, only a refused connection proves it. Repeats
+/// inconclusive probes for up to `max_wait`.
+pub(crate) async fn is_dead(
     endpoint: &Endpoint,
     node_id: u64,
     known: Option<IncarnationId>,
-    patience: Duration,
+    max_wait: Duration,
 ) -> bool {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + max_wait;
     let mut pause = FIRST_PAUSE;
     loop {
-        match timeout_at(deadline, look(endpoint, node_id, known)).await {
-            Ok(Fate::Gone) => return true,
-            Ok(Fate::Alive) | Err(_) => return false,
-            Ok(Fate::Unknown) => {}
+        match timeout_at(deadline, probe_once(endpoint, node_id, known)).await {
+            Ok(Liveness::Dead) => return true,
+            Ok(Liveness::Alive) | Err(_) => return false,
+            Ok(Liveness::Unknown) => {}
         }
         if Instant::now() + pause >= deadline {
             return false;
@@ -52,22 +52,22 @@ pub(crate) async fn is_gone(
     }
 }
 
-async fn look(endpoint: &Endpoint, node_id: u64, known: Option<IncarnationId>) -> Fate {
+async fn probe_once(endpoint: &Endpoint, node_id: u64, known: Option<IncarnationId>) -> Liveness {
     match probe(endpoint).await {
-        Probe::Refused => Fate::Gone,
-        Probe::Unknown => Fate::Unknown,
+        Probe::Refused => Liveness::Dead,
+        Probe::Unknown => Liveness::Unknown,
         Probe::Listening => {
             let found = incarnation_of(node_id, &RaftClient::new(endpoint), DESCRIBE_DEADLINE).await;
             match (found, known) {
-                (Some(found), Some(known)) if found != known => Fate::Gone,
-                (Some(_), _) => Fate::Alive,
-                (None, _) => Fate::Unknown,
+                (Some(found), Some(known)) if found != known => Liveness::Dead,
+                (Some(_), _) => Liveness::Alive,
+                (None, _) => Liveness::Unknown,
             }
         }
     }
 }
 
-/// The run of the node that answers there. `None` if it does not answer, or is another node.
+/// The incarnation id of the node behind `client`. `None` if it does not respond, or is another node.
 pub(crate) async fn incarnation_of(node_id: u64, client: &RaftClient, deadline: Duration) -> Option<IncarnationId> {
     let description: DescribeResponse = client.describe(deadline).await.ok()?;
     if description.node_id != node_id {

@@ -1,8 +1,8 @@
-//! Room kept for the metadata log on a disk that it shares with records.
+//! Disk space set aside for the metadata log, which may share its disk with partition logs.
 //!
-//! A file of that size stands beside the log. When the file system has no room left, the file is removed and the write
-//! repeated: votes, entries and snapshots go on while records are refused. The file comes back when there is room for it
-//! and as much again. Until then, a write without room waits.
+//! The reserve is a preallocated file next to the log. When the file system is full, the file is deleted and the write
+//! is retried. Votes, entries and snapshots therefore continue while produce requests are rejected. The file is created
+//! again once twice its size is free. Until then, a write that finds no space waits.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ use vltava_storage::StorageError;
 
 const FILE_NAME: &str = "vltava-reserve";
 
-/// How often it is tried to take the room back.
-pub(crate) const TAKE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the reserve tries to allocate its file again.
+pub(crate) const ALLOCATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A write that found no room, not even the reserve, is repeated so much later.
-pub(crate) const ROOM_PAUSE: Duration = Duration::from_millis(100);
+/// The backoff before retrying a write that found no space even after the reserve was released.
+pub(crate) const FULL_DISK_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The reserved room of one metadata log.
+/// The reserved space of one metadata log.
 pub(crate) struct Reserve {
     path: PathBuf,
     bytes: u64,
@@ -34,59 +34,61 @@ struct State {
 }
 
 impl Reserve {
-    /// Holds nothing yet: what an earlier run has left is given back, so that opening the log finds room.
+    /// Starts unallocated. Deletes the file of an earlier run, so that opening the log finds free space.
     pub fn new(directory: &Path, bytes: u64) -> Self {
         let path = directory.join(FILE_NAME);
         let _ = fs::remove_file(&path);
         Self { path, bytes, state: Mutex::new(State { is_held: false, tried_at: None }) }
     }
 
-    /// Gives the room back to the file system. Returns whether there was any.
+    /// Deletes the file. Returns whether that freed any space.
     pub fn release(&self) -> bool {
         let mut state = self.state.lock();
         let released = std::mem::take(&mut state.is_held) && fs::remove_file(&self.path).is_ok();
         if released {
             state.tried_at = Some(Instant::now());
-            tracing::warn!(bytes = self.bytes, "the disk is full: the metadata log goes on with its reserve");
+            tracing::warn!(bytes = self.bytes, "the disk is full: released the space reserved for the metadata log");
         }
         released
     }
 
-    /// Whether room is to be taken when there is some.
+    /// Whether the reserve should be allocated when there is space.
     pub fn is_wanted(&self) -> bool {
         self.bytes > 0 && !self.state.lock().is_held
     }
 
-    /// Takes the room, if it is not held and there is enough. Tried only now and then.
-    pub fn take(&self) {
+    /// Allocates the file if it is missing and there is enough free space. Tries at most once per
+    /// [`ALLOCATE_INTERVAL`].
+    pub fn allocate(&self) {
         let mut state = self.state.lock();
-        if state.is_held || self.bytes == 0 || state.tried_at.is_some_and(|at| at.elapsed() < TAKE_INTERVAL) {
+        if state.is_held || self.bytes == 0 || state.tried_at.is_some_and(|at| at.elapsed() < ALLOCATE_INTERVAL) {
             return;
         }
         state.tried_at = Some(Instant::now());
         let Some(directory) = self.path.parent() else { return };
-        let has_room = fs::space(directory).is_ok_and(|space| space.available_bytes / 2 >= self.bytes);
-        if has_room {
+        let has_space = fs::space(directory).is_ok_and(|space| space.available_bytes / 2 >= self.bytes);
+        if has_space {
             match fs::allocate(&self.path, self.bytes) {
                 Ok(()) => state.is_held = true,
                 Err(error) => {
                     let _ = fs::remove_file(&self.path);
-                    tracing::warn!(%error, "no room can be reserved for the metadata log");
+                    tracing::warn!(%error, "cannot reserve disk space for the metadata log");
                 }
             }
         }
     }
 
-    /// Performs a write that changes nothing if there is no room for it; then once more, with the reserve.
-    pub fn with_room<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    /// Performs a write. If the disk is full, releases the reserve and retries once. A write that finds no space must
+    /// have no effect.
+    pub fn with_fallback<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         match write() {
             Err(error) if lacks_space(&error) && self.release() => write(),
             outcome => outcome,
         }
     }
 
-    /// The same, and waits while there is no reserve either.
-    pub async fn wait_for_room<T, F>(self: &Arc<Self>, write: F) -> io::Result<T>
+    /// Like [`Self::with_fallback`], but keeps retrying until there is space.
+    pub async fn retry_until_space<T, F>(self: &Arc<Self>, write: F) -> io::Result<T>
     where
         T: Send + 'static,
         F: Fn() -> io::Result<T> + Send + Sync + 'static,
@@ -94,18 +96,18 @@ impl Reserve {
         let write = Arc::new(write);
         loop {
             let (reserve, write) = (Arc::clone(self), Arc::clone(&write));
-            match task::blocking(move || reserve.with_room(|| write())).await {
-                Err(error) if is_full(&error) => tokio::time::sleep(ROOM_PAUSE).await,
+            match task::blocking(move || reserve.with_fallback(|| write())).await {
+                Err(error) if is_full(&error) => tokio::time::sleep(FULL_DISK_BACKOFF).await,
                 outcome => return outcome,
             }
         }
     }
 }
 
-/// Whether a write has found no room, or too many files were open for it: it has changed nothing, and may be repeated.
+/// Whether a write failed for lack of space or file descriptors. It had no effect, and may be retried.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     let of_log = error.get_ref().and_then(|source| source.downcast_ref::<StorageError>());
-    lacks_space(error) || fs::are_too_many_open(error) || of_log.is_some_and(StorageError::is_full)
+    lacks_space(error) || fs::is_too_many_open_files(error) || of_log.is_some_and(StorageError::is_full)
 }
 
 /// Whether the reserve would help.
@@ -118,15 +120,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_without_room_is_repeated_once_with_the_reserve() {
+    fn a_write_to_a_full_disk_is_retried_once_with_the_reserve() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let reserve = Reserve::new(directory.path(), 8192);
         let path = directory.path().join(FILE_NAME);
-        reserve.take();
+        reserve.allocate();
         assert_eq!(fs::metadata(&path).expect("the reserve").len(), 8192);
         let attempts = |reserve: &Reserve| {
             let mut attempts = 0;
-            let outcome = reserve.with_room(|| {
+            let outcome = reserve.with_fallback(|| {
                 attempts += 1;
                 Err::<(), _>(io::Error::from(io::ErrorKind::StorageFull))
             });
@@ -134,7 +136,7 @@ mod tests {
             attempts
         };
         assert_eq!(attempts(&reserve), 2);
-        assert!(fs::metadata(&path).is_err(), "the room was given back");
+        assert!(fs::metadata(&path).is_err(), "the reserve was released");
         assert_eq!(attempts(&reserve), 1, "there is no other reserve");
     }
 
@@ -142,21 +144,21 @@ mod tests {
     fn other_errors_leave_the_reserve_alone() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let reserve = Reserve::new(directory.path(), 8192);
-        reserve.take();
+        reserve.allocate();
         let too_many_files = io::Error::other(StorageError::TooManyFiles { path: directory.path().to_owned() });
         for (error, may_be_repeated) in [(io::Error::other("broken"), false), (too_many_files, true)] {
             assert_eq!(is_full(&error), may_be_repeated, "{error}");
             let mut error = Some(error);
-            assert!(reserve.with_room(|| error.take().map_or(Ok(()), Err)).is_err(), "it was repeated");
+            assert!(reserve.with_fallback(|| error.take().map_or(Ok(()), Err)).is_err(), "the write was retried");
         }
-        assert!(reserve.release(), "it is still held");
+        assert!(reserve.release(), "the reserve is still held");
     }
 
     #[test]
-    fn more_than_there_is_is_not_reserved() {
+    fn a_reserve_larger_than_the_free_space_is_not_allocated() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let reserve = Reserve::new(directory.path(), u64::MAX);
-        reserve.take();
+        reserve.allocate();
         assert!(!reserve.release());
     }
 }

@@ -1,6 +1,6 @@
-//! OpenRaft's runtime: tokio's, where a panic of one of Raft's tasks does not go unnoticed.
+//! OpenRaft's async runtime: Tokio's, except that Raft's tasks are critical tasks, whose panic ends the process.
 //!
-//! Under the simulator its randomness comes from the simulation's seed. OpenRaft draws its election timeouts from it.
+//! In the simulator, its randomness comes from the seed. OpenRaft draws its election timeouts from it.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use simulated::HostRandom as Random;
 #[cfg(not(vltava_sim))]
 type Random = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
 
-/// See the module.
+/// The runtime of [`crate::types::TypeConfig`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -36,7 +36,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(task::vital("raft", future))
+        TokioRuntime::spawn(task::critical("raft", future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

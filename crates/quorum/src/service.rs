@@ -1,4 +1,4 @@
-//! What this node answers to other nodes.
+//! Handles the Raft and controller requests of other nodes.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::history::{self, LogSummary};
 use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index};
 use crate::membership::Join;
 use crate::metrics;
-use crate::pre_vote::{Backing, Candidacy};
+use crate::pre_vote::{Candidacy, PreVoteLock};
 use crate::types::{Member, Raft, Snapshot, SnapshotMeta, TypeConfig};
 use crate::{status, wire};
 
@@ -39,7 +39,7 @@ pub(crate) struct Service {
     pub requests: mpsc::Sender<Request>,
     pub events: mpsc::Sender<Event>,
     pub leader_contact: Arc<LeaderContact>,
-    pub backing: Arc<Mutex<Backing>>,
+    pub pre_vote_lock: Arc<Mutex<PreVoteLock>>,
     pub features: Arc<FeatureService>,
 }
 
@@ -51,7 +51,7 @@ impl RaftHandler for Service {
         self.admission.admit_entries(envelope, &request).await?;
         let response = self.raft.append_entries(request).await.map_err(failed)?;
         if !matches!(response, RaftAppendEntriesResponse::HigherVote(_)) {
-            self.leader_contact.heard_from(envelope.sender_id);
+            self.leader_contact.record_contact(envelope.sender_id);
         }
         Ok(wire::appended_to_wire(&response))
     }
@@ -71,7 +71,7 @@ impl RaftHandler for Service {
         let request = wire::vote_request_from_wire(request)?;
         let candidacy = Candidacy::of(&request);
         let mut response = self.raft.pre_vote(request).await.map_err(failed)?;
-        response.vote_granted = response.vote_granted && self.backing.lock().back(candidacy, Instant::now());
+        response.vote_granted = response.vote_granted && self.pre_vote_lock.lock().try_grant(candidacy, Instant::now());
         Ok(wire::voted_to_wire(&response))
     }
 
@@ -123,7 +123,7 @@ impl RaftHandler for Service {
     }
 
     async fn join(&self, request: JoinRequest) -> Result<JoinResponse, CallError> {
-        let envelope = request.envelope.ok_or_else(|| wire::malformed("nobody asks to join"))?;
+        let envelope = request.envelope.ok_or_else(|| wire::malformed("a join request without an envelope"))?;
         self.identity.check_cluster(&envelope.cluster_id, &envelope.formation_id)?;
         let log = LogSummary {
             committed: wire::digest_from_wire(request.committed)?,
@@ -148,8 +148,8 @@ impl RaftHandler for Service {
 }
 
 impl Service {
-    /// A candidate checks by itself that its directory may vote. This is the second pair of eyes: it refuses a node
-    /// that this log records with another directory, unless the candidate's log may have recorded a later one.
+    /// Rejects a candidate that this log records with another directory, unless the candidate may have a later
+    /// membership. This backs up the candidate's own check that its directory is a voter.
     fn check_candidate(&self, envelope: Option<&Envelope>) -> Result<(), CallError> {
         let (Some(envelope), Some(membership)) = (envelope, self.identity.membership()) else {
             return Ok(());
@@ -176,7 +176,7 @@ impl ControllerHandler for Service {
         self.requests.try_send(Request { request, reply }).map_err(|_| overloaded())?;
         Ok(match answer.await.ok().flatten() {
             Some(response) => ControllerReply::Response(codec::encode_response(&response).into()),
-            None => ControllerReply::NotController { leader_id: metrics::standing(&self.raft).leader },
+            None => ControllerReply::NotController { leader_id: metrics::role_state(&self.raft).leader },
         })
     }
 
@@ -193,7 +193,7 @@ impl ControllerHandler for Service {
 fn snapshot_meta(header: &SnapshotHeader) -> Result<SnapshotMeta, CallError> {
     let meta = decode_snapshot_meta(header.meta.clone()).map_err(|error| CallError::Refused(error.to_string()))?;
     if meta.last_log_id.is_none() || meta.last_membership.log_id() > &meta.last_log_id {
-        return Err(wire::malformed("a snapshot that contradicts itself"));
+        return Err(wire::malformed("a snapshot with inconsistent metadata"));
     }
     Ok(meta)
 }

@@ -1,8 +1,8 @@
-//! This node's standing session with the active controller.
+//! This node's long-lived stream to the active controller, which carries its broker's heartbeats.
 //!
-//! Heartbeats travel over it. Its reset is also how a follower learns at once that the leader's process died: if nothing
-//! listens where the leader did, the follower does not wait for an election timeout. The first voter in order of ids
-//! stands for election immediately, the others a little later if there is still no leader.
+//! The stream also lets a follower detect at once that the leader's process has died. If the stream is reset and a
+//! probe confirms the death, the follower does not wait for an election timeout. The remaining voter with the lowest id
+//! starts an election immediately. The others follow at staggered times if there is still no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use vltava_types::IncarnationId;
 
 use crate::identity::Identity;
 use crate::metrics;
-use crate::probe::{incarnation_of, is_gone};
-use crate::standing::Standing;
+use crate::probe::{incarnation_of, is_dead};
+use crate::role_state::RoleState;
 use crate::types::{Raft, Vote};
 
-/// Heartbeats that wait to be sent.
+/// The maximum number of heartbeats that wait to be sent.
 pub(crate) const MAX_QUEUED_HEARTBEATS: usize = 16;
 
 const OPEN_DEADLINE: Duration = Duration::from_secs(1);
@@ -32,23 +32,23 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a session checks that it uses the leader's current address.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a lost leader is probed. After that, the election timeout is about to run out anyway.
-const PROBE_PATIENCE: Duration = Duration::from_millis(300);
+/// How long a lost leader is probed. After that, the election timeout is about to expire anyway.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// How much later each further voter stands for election: longer than an undisturbed election takes.
+/// The delay between the elections of successive voters. It is longer than an uncontested election takes.
 const STAGGER: Duration = Duration::from_millis(75);
 
-/// A request for the session, with its encoded answer's destination.
+/// An encoded request and its reply channel.
 pub(crate) struct SessionCall {
     pub request: Bytes,
     pub reply: oneshot::Sender<Result<ControllerReply, CallError>>,
 }
 
-/// Keeps a session with whoever leads, as long as that is another node. Never ends.
+/// Keeps a session open to the current leader, unless this node is the leader. Never returns.
 pub(crate) async fn run(
     identity: Arc<Identity>,
     raft: Raft,
-    mut standing: watch::Receiver<Standing>,
+    mut role_state: watch::Receiver<RoleState>,
     mut calls: mpsc::Receiver<SessionCall>,
 ) {
     loop {
@@ -56,46 +56,46 @@ pub(crate) async fn run(
         let Some((leader_id, vote, endpoint)) = leader else {
             tokio::select! {
                 biased;
-                changed = standing.changed() => {
+                changed = role_state.changed() => {
                     if changed.is_err() {
                         return;
                     }
                 }
                 call = calls.recv() => match call {
-                    Some(call) => refuse(call, "there is no leader to hold a session with"),
+                    Some(call) => refuse(call, "the quorum has no leader to open a session with"),
                     None => return,
                 },
             }
             continue;
         };
-        let held = tokio::select! {
+        let end = tokio::select! {
             biased;
-            () = leader_changes(&raft, standing.clone(), leader_id) => Held::LeaderChanged,
-            () = leader_moves(&identity, leader_id, &endpoint) => Held::LeaderChanged,
-            held = hold(&identity, &mut calls, leader_id, &endpoint) => held,
+            () = leader_changes(&raft, role_state.clone(), leader_id) => SessionEnd::LeaderChanged,
+            () = leader_moves(&identity, leader_id, &endpoint) => SessionEnd::LeaderChanged,
+            end = run_session(&identity, &mut calls, leader_id, &endpoint) => end,
         };
-        if let Held::Lost(incarnation_id) = held
+        if let SessionEnd::Lost(incarnation_id) = end
             && (incarnation_id.is_some() || is_recorded_address(&identity, leader_id, &endpoint))
-            && is_gone(&endpoint, leader_id, incarnation_id, PROBE_PATIENCE).await
+            && is_dead(&endpoint, leader_id, incarnation_id, PROBE_TIMEOUT).await
         {
-            stand_for_election(&identity, &raft, leader_id, vote).await;
+            start_election(&identity, &raft, leader_id, vote).await;
         }
         sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// How a session ended.
-enum Held {
-    /// Another node leads, or nobody, or the leader was found at another address.
+enum SessionEnd {
+    /// There is another leader or none, or the leader was found at another address.
     LeaderChanged,
-    /// It broke, or could not be opened. With the run of the leader's process that held it, if that is known.
+    /// The stream broke or could not be opened. Has the leader's incarnation id, if known.
     Lost(Option<IncarnationId>),
 }
 
-/// Waits until this node does not take that one for the leader any more.
-async fn leader_changes(raft: &Raft, mut standing: watch::Receiver<Standing>, leader_id: u64) {
-    while metrics::standing(raft).leader == Some(leader_id) {
-        if standing.changed().await.is_err() {
+/// Waits until this node no longer considers `leader_id` the leader.
+async fn leader_changes(raft: &Raft, mut role_state: watch::Receiver<RoleState>, leader_id: u64) {
+    while metrics::role_state(raft).leader == Some(leader_id) {
+        if role_state.changed().await.is_err() {
             return;
         }
     }
@@ -107,20 +107,21 @@ async fn leader_moves(identity: &Identity, leader_id: u64, endpoint: &Endpoint) 
     }
 }
 
-/// A refused connection proves nothing about a leader that has never answered at an address from outdated settings.
+/// Whether the membership records this address for the leader. At an address from stale settings, where the leader has
+/// never responded, a refused connection proves nothing.
 fn is_recorded_address(identity: &Identity, leader_id: u64, endpoint: &Endpoint) -> bool {
     identity
         .membership()
         .is_some_and(|membership| membership.get_node(&leader_id).is_some_and(|leader| leader.endpoint == *endpoint))
 }
 
-/// Holds a session until it is lost. Everything goes over the connection that stands: heartbeats wait for this.
-async fn hold(
+/// Runs a session until it is lost. It uses only the existing connection, because heartbeats wait for it to open.
+async fn run_session(
     identity: &Identity,
     calls: &mut mpsc::Receiver<SessionCall>,
     leader_id: u64,
     endpoint: &Endpoint,
-) -> Held {
+) -> SessionEnd {
     let client = identity.peers.client(leader_id, endpoint);
     let (requests, outgoing) = mpsc::channel(MAX_QUEUED_HEARTBEATS + 1);
     requests.try_send((0, identity.controller_call(Bytes::new()))).expect("the queue is new and empty");
@@ -131,7 +132,7 @@ async fn hold(
         Ok(session) => session,
         Err(error) => {
             tracing::debug!(leader_id, %error, "no session with the leader");
-            return Held::Lost(incarnation_id);
+            return SessionEnd::Lost(incarnation_id);
         }
     };
     let mut sequence = 0u64;
@@ -142,18 +143,18 @@ async fn hold(
             answer = session.next() => match answer {
                 Some(Ok((sequence, reply))) => {
                     if let Some(destination) = waiting.remove(&sequence) {
-                        // An error means that nobody waits any more.
+                        // An error means that the caller is no longer waiting.
                         let _ = destination.send(Ok(reply));
                     }
                 }
                 Some(Err(error)) => {
                     tracing::info!(leader_id, %error, "the session with the leader was reset");
-                    return Held::Lost(incarnation_id);
+                    return SessionEnd::Lost(incarnation_id);
                 }
-                None => return Held::Lost(incarnation_id),
+                None => return SessionEnd::Lost(incarnation_id),
             },
             call = calls.recv() => {
-                let Some(SessionCall { request, reply }) = call else { return Held::LeaderChanged };
+                let Some(SessionCall { request, reply }) = call else { return SessionEnd::LeaderChanged };
                 waiting.retain(|_, destination| !destination.is_closed());
                 if waiting.len() >= MAX_QUEUED_HEARTBEATS {
                     let _ = reply.send(Err(CallError::Unreachable("the leader does not answer".to_owned())));
@@ -168,9 +169,10 @@ async fn hold(
     }
 }
 
-/// The leader's process is dead: it cannot renew its lease, so nobody needs to wait until that has run out.
-async fn stand_for_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote: Vote) {
-    if !identity.may_stand_for_election() {
+/// Starts an election after the leader's process has died. It cannot renew its lease, so there is no need to wait for
+/// that.
+async fn start_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote: Vote) {
+    if !identity.may_start_election() {
         return;
     }
     let rank = identity.membership().map_or(0, |membership| {
@@ -178,20 +180,20 @@ async fn stand_for_election(identity: &Identity, raft: &Raft, dead_leader: u64, 
     });
     let rank = u32::try_from(rank).expect("voters are few");
     sleep(STAGGER * rank).await;
-    if metrics::standing(raft).vote != vote {
-        // Somebody else has been voted for meanwhile.
+    if metrics::role_state(raft).vote != vote {
+        // This node has since voted in another election.
         return;
     }
-    tracing::info!(dead_leader, "the leader's process is dead; standing for election");
+    tracing::info!(dead_leader, "the leader's process is dead; starting an election");
     let request = TransferLeaderRequest::new(vote, identity.node_id, None);
     if let Err(error) = raft.handle_transfer_leader(request).await {
         tracing::debug!(%error, "raft has stopped");
     }
 }
 
-/// Another node that leads, with its vote and address.
+/// The leader's id, vote and address, unless this node is the leader.
 fn other_leader(identity: &Identity, raft: &Raft) -> Option<(u64, Vote, Endpoint)> {
-    let Standing { leader, vote, .. } = metrics::standing(raft);
+    let RoleState { leader, vote, .. } = metrics::role_state(raft);
     let leader_id = leader?;
     if leader_id == identity.node_id {
         return None;
@@ -200,6 +202,6 @@ fn other_leader(identity: &Identity, raft: &Raft) -> Option<(u64, Vote, Endpoint
 }
 
 fn refuse(call: SessionCall, reason: &str) {
-    // An error means that nobody waits any more.
+    // An error means that the caller is no longer waiting.
     let _ = call.reply.send(Err(CallError::Unreachable(reason.to_owned())));
 }

@@ -17,11 +17,11 @@ const MAGIC: &[u8; 4] = b"VLTS";
 const VERSION: u8 = 1;
 const EXTENSION: &str = "checkpoint";
 
-/// The snapshots of one directory. Raft builds them beside everything else that it does: meanwhile it may install one of a
-/// leader, or read the newest.
+/// The snapshots of one directory. Raft builds a snapshot in the background, and may meanwhile install a leader's
+/// snapshot or read the newest one.
 pub(crate) struct Snapshots {
     directory: PathBuf,
-    /// Held by whoever writes, removes or reads files, and not while one waits for room.
+    /// Held while files are written, removed or read. Not held while a write waits for free space.
     files: Mutex<()>,
 }
 
@@ -31,8 +31,8 @@ impl Snapshots {
         Self { directory, files: Mutex::new(()) }
     }
 
-    /// Makes a snapshot durable, then removes older ones. Does nothing if there is a newer one already: the log that would
-    /// lead from this one to that may be gone.
+    /// Makes a snapshot durable, then removes older ones. Does nothing if a newer one exists, because the log between
+    /// the two may have been purged.
     pub fn write(&self, meta: &SnapshotMeta, records: &[u8]) -> io::Result<()> {
         let encoded_meta = encode_snapshot_meta(meta);
         let mut contents = BytesMut::with_capacity(records.len() + encoded_meta.len() + 16);
@@ -47,7 +47,7 @@ impl Snapshots {
         let _files = self.files.lock();
         let (older, newer): (Vec<_>, Vec<_>) =
             list(&self.directory)?.into_iter().filter(|other| *other != path).partition(|other| *other < path);
-        // A damaged one does not stand in for this.
+        // A corrupt newer snapshot does not count.
         if newer.iter().any(|newer| read(newer).is_ok()) {
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl Snapshots {
         older.iter().try_for_each(|older| fs::remove_if_present(older))
     }
 
-    /// The newest snapshot that is intact. A snapshot is the only copy of the log it replaces, so a damaged newest one is
+    /// The newest intact snapshot. A snapshot is the only copy of the log that it replaces, so a corrupt newest one is
     /// an error, unless an older one and the log after it still exist.
     pub fn read_newest(&self) -> io::Result<Option<Snapshot>> {
         let _files = self.files.lock();
@@ -64,7 +64,7 @@ impl Snapshots {
             match read(&path) {
                 Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(error) => {
-                    tracing::error!(path = %path.display(), %error, "a snapshot of the metadata is damaged");
+                    tracing::error!(path = %path.display(), %error, "a metadata snapshot is corrupt");
                     first_error.get_or_insert(error);
                 }
             }
@@ -78,20 +78,20 @@ fn read(path: &Path) -> io::Result<Snapshot> {
 }
 
 pub(crate) fn parse(mut contents: Bytes) -> io::Result<Snapshot> {
-    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "not a snapshot");
+    let corrupt = || io::Error::new(io::ErrorKind::InvalidData, "not a snapshot");
     if contents.len() < MAGIC.len() + 1 + 4 + 4 {
-        return Err(damaged());
+        return Err(corrupt());
     }
     let crc = contents.split_off(contents.len() - 4).get_u32();
     if crc32c::crc32c(&contents) != crc || contents.split_to(MAGIC.len())[..] != MAGIC[..] {
-        return Err(damaged());
+        return Err(corrupt());
     }
     if contents.get_u8() != VERSION {
-        return Err(damaged());
+        return Err(corrupt());
     }
     let meta_length = contents.get_u32() as usize;
     if contents.len() < meta_length {
-        return Err(damaged());
+        return Err(corrupt());
     }
     let meta = decode_snapshot_meta(contents.split_to(meta_length))?;
     Ok(Snapshot { meta, snapshot: contents })
@@ -123,9 +123,9 @@ mod tests {
     use super::*;
     use crate::types::{StoredMembership, log_id};
 
-    /// Until the log has been purged up to it, the older one is as good.
+    /// Until the log is purged up to the newer snapshot, the older one is sufficient.
     #[test]
-    fn a_damaged_snapshot_does_not_keep_an_older_one_from_being_written() {
+    fn a_corrupt_snapshot_does_not_prevent_writing_an_older_one() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let snapshots = Snapshots::new(directory.path().to_owned());
         let [older, newer] = [3, 7].map(|index| SnapshotMeta {
@@ -133,7 +133,7 @@ mod tests {
             last_membership: StoredMembership::default(),
         });
         snapshots.write(&newer, b"newer").expect("written");
-        fs::write(path(directory.path(), &newer), b"damaged").expect("written");
+        fs::write(path(directory.path(), &newer), b"corrupt").expect("written");
         snapshots.write(&older, b"older").expect("written");
         let newest = snapshots.read_newest().expect("readable").expect("a snapshot");
         assert_eq!((newest.meta, &newest.snapshot[..]), (older, &b"older"[..]));

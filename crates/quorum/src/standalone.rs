@@ -1,4 +1,4 @@
-//! A node that has run as a quorum of one, and is now configured with other voters.
+//! Start-up checks for a node that has run as a quorum of one, and is now configured with other voters.
 //!
 //! Raft follows the membership in its log, not the configuration. Empty nodes can join such a node, which is how one
 //! broker grows into a cluster. Two nodes that each ran alone have unrelated logs, and would stay two clusters.

@@ -1,7 +1,7 @@
-//! `quorum-state`: what Raft must remember besides its log, and who this directory belongs to.
+//! `quorum-state`: the directory's identity, and Raft's durable state other than the log.
 //!
-//! The file is replaced atomically and durably, by the log's writer alone, so that it never gets ahead of or behind
-//! the log in a way that Raft does not allow.
+//! The file is replaced atomically and durably. Only the log's writer replaces it, so its updates and the log's writes
+//! reach the disk in the order that Raft requires.
 
 use std::fmt::Write as _;
 use std::io;
@@ -19,29 +19,29 @@ pub(crate) const STATE_FILE: &str = "quorum-state";
 
 const VERSION: u32 = 1;
 
-/// Begins the line with the CRC. No value has a line break in it.
+/// The start of the CRC line. No value contains a line break.
 const CRC: &str = "\ncrc=";
 
 /// The contents of `quorum-state`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StateFile {
     pub node_id: u64,
-    /// Drawn when the file was first written. Whoever wipes the directory loses it, and with it the right to vote
-    /// under the old identity (trap 13).
+    /// Drawn at random when the file is created. Wiping the directory loses it, so that the node cannot vote under its
+    /// old identity.
     pub directory_id: DirectoryId,
     /// Empty until this node has become part of a cluster.
     pub cluster_id: String,
     /// Stored before the first vote or entry, or when an older cluster gains one.
     pub formation_id: Option<FormationId>,
     pub vote: Option<Vote>,
-    /// At least this much is committed. Written when convenient: Raft finds out by itself how much more is.
+    /// A lower bound of the commit index. It is written lazily, because Raft learns the current one by itself.
     pub committed: Option<LogId>,
     /// Everything up to this, inclusive, has been removed from the log.
     pub purged: Option<LogId>,
 }
 
 impl StateFile {
-    /// Reads the file of this directory; in a directory without one, takes a new identity and makes it durable first.
+    /// Reads the directory's state file. If there is none, creates one with a new directory id, durably.
     pub fn open_or_create(directory: &Path, node_id: u64) -> io::Result<Self> {
         let text = match fs::read_to_string(path(directory)) {
             Ok(text) => text,
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turned_bit_changes_nothing_or_is_an_error() {
+    fn a_flipped_bit_is_harmless_or_an_error() {
         let new = StateFile {
             node_id: 3,
             directory_id: DirectoryId::from_random([7; 16]),
@@ -185,12 +185,12 @@ mod tests {
             ..new.clone()
         };
         for state in [new, used] {
-            let whole = state.format().into_bytes();
-            for bit in 0..whole.len() * 8 {
-                let mut damaged = whole.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                let read = std::str::from_utf8(&damaged).ok().and_then(StateFile::parse);
-                assert!(read.is_none_or(|read| read == state), "{}", String::from_utf8_lossy(&damaged));
+            let original = state.format().into_bytes();
+            for bit in 0..original.len() * 8 {
+                let mut corrupt = original.clone();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                let read = std::str::from_utf8(&corrupt).ok().and_then(StateFile::parse);
+                assert!(read.is_none_or(|read| read == state), "{}", String::from_utf8_lossy(&corrupt));
             }
         }
     }
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_an_error_and_not_a_new_identity() {
+    fn a_corrupt_file_is_an_error_and_not_a_new_identity() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         fs::write_atomically(&path(directory.path()), b"version=1\nnode.id=x\n").expect("written");
         assert!(StateFile::open_or_create(directory.path(), 1).is_err());

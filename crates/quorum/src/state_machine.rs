@@ -1,6 +1,6 @@
 //! The cluster image as Raft's state machine.
 //!
-//! The image lives in memory. After a restart it is rebuilt from the newest snapshot and the log behind it.
+//! The image is kept in memory. After a restart it is rebuilt from the newest snapshot and the log after it.
 
 use std::io;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// The state of the newest snapshot. `log_store` is open in the same directory.
+    /// Restores the newest snapshot. `log_store` must be open in the same directory.
     pub async fn open(
         metadata_log_dir: &Path,
         images: watch::Sender<Arc<ClusterImage>>,
@@ -66,7 +66,8 @@ impl StateMachine {
     }
 
     fn publish(&self) {
-        // Raft may install a snapshot that this node has outrun: nobody must see time go back.
+        // Raft may install a snapshot that is older than the published image. Readers must never see the offset
+        // decrease.
         if self.images.borrow().offset <= self.image.offset {
             self.images.send_replace(Arc::new(self.image.clone()));
         }
@@ -110,7 +111,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 answers.push((responder, applied));
             }
         }
-        // First the image, then the answers: whoever gets one must find its effect.
+        // Publish the image before responding, so that a caller can read its own write.
         self.publish();
         for (responder, applied) in answers {
             responder.send(applied);
@@ -128,10 +129,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        // Decoded first: what cannot be read must not replace what can.
+        // Decode first, so that an unreadable snapshot never replaces a readable one.
         decode_supported(&snapshot)?;
         let (snapshots, meta_to_write, records) = (Arc::clone(&self.snapshots), meta.clone(), snapshot.clone());
-        self.log_store.reserve().wait_for_room(move || snapshots.write(&meta_to_write, &records)).await?;
+        self.log_store.reserve().retry_until_space(move || snapshots.write(&meta_to_write, &records)).await?;
         self.restore(meta, &snapshot)
     }
 
@@ -155,12 +156,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let (snapshots, meta, image) = (Arc::clone(&self.snapshots), self.meta.clone(), self.image.clone());
         let records = task::blocking(move || Bytes::from(codec::encode_records(&image.to_records()))).await;
         let snapshot = Snapshot { meta: meta.clone(), snapshot: records.clone() };
-        self.reserve.wait_for_room(move || snapshots.write(&meta, &records)).await?;
+        self.reserve.retry_until_space(move || snapshots.write(&meta, &records)).await?;
         Ok(snapshot)
     }
 }
 
-/// An image says how far it has come.
+/// Sets the image's offset and term.
 fn stamp(image: &mut ClusterImage, log_id: Option<&LogId>) {
     if let Some(log_id) = log_id {
         image.offset = MetadataOffset(i64::try_from(log_id.index).expect("an index stays below 2^63"));
@@ -201,9 +202,9 @@ mod tests {
         }
     }
 
-    /// The builder may have waited for room.
+    /// The builder may have waited for free space.
     #[tokio::test]
-    async fn a_snapshot_that_is_built_slowly_leaves_the_one_that_was_installed_meanwhile() {
+    async fn a_slow_snapshot_build_keeps_a_newer_installed_snapshot() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let log = LogStore::open(directory.path(), 1, 0).await.expect("a new log");
         let open = async || {

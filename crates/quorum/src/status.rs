@@ -1,4 +1,4 @@
-//! How far the members of the quorum have come, as the leader knows it.
+//! The replication progress of the quorum's members, for DescribeQuorum.
 
 use openraft::{Instant as _, ServerState};
 use vltava_host::clock;
@@ -11,7 +11,7 @@ use crate::identity::{directory_from_wire, directory_to_wire};
 use crate::types::{Member, RaftMetrics};
 use crate::wire;
 
-/// The quorum's leader and how far each member has come.
+/// The quorum's leader and each member's progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
     pub leader: Option<BrokerId>,
@@ -32,7 +32,7 @@ pub struct ReplicaStatus {
     pub last_caught_up: Option<TimestampMs>,
 }
 
-/// What a node knows by itself. Times are by its own clock.
+/// This node's local view. Times are from its own clock.
 pub(crate) fn current(own_id: u64, metrics: &RaftMetrics) -> QuorumStatus {
     let offset = |index: u64| MetadataOffset(i64::try_from(index).expect("an index stays below 2^63"));
     let is_leader = metrics.state == ServerState::Leader;
@@ -44,11 +44,11 @@ pub(crate) fn current(own_id: u64, metrics: &RaftMetrics) -> QuorumStatus {
         } else {
             metrics.replication.as_ref().and_then(|replication| replication.get(&node_id)?.as_ref().map(|id| id.index))
         };
-        let heard = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&node_id)?.as_ref());
-        let last_fetch = match heard {
+        let last_ack = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&node_id)?.as_ref());
+        let last_fetch = match last_ack {
             _ if own && is_leader => Some(now),
-            Some(heard) => {
-                let ago = i64::try_from(heard.elapsed().as_millis()).unwrap_or(i64::MAX);
+            Some(last_ack) => {
+                let ago = i64::try_from(last_ack.elapsed().as_millis()).unwrap_or(i64::MAX);
                 Some(TimestampMs(now.value().saturating_sub(ago)))
             }
             None => None,
@@ -62,7 +62,7 @@ pub(crate) fn current(own_id: u64, metrics: &RaftMetrics) -> QuorumStatus {
             last_caught_up: last_fetch.filter(|_| is_leader && is_caught_up),
         }
     };
-    // What is committed. During a change of voters, those who vote before and after it.
+    // Use the committed membership. In a joint one, a voter is a node that votes in both configurations.
     let membership = &metrics.committed_membership_config;
     let is_voter = |node_id: &u64| membership.get_joint_config().iter().all(|voters| voters.contains(node_id));
     let (voting, observing): (Vec<_>, Vec<_>) = membership.nodes().partition(|(node_id, _)| is_voter(node_id));
@@ -79,7 +79,7 @@ pub(crate) fn current(own_id: u64, metrics: &RaftMetrics) -> QuorumStatus {
 
 pub(crate) fn to_wire(status: &QuorumStatus) -> StatusResponse {
     let number = |offset: MetadataOffset| u64::try_from(offset.value()).unwrap_or(0);
-    let id = |broker_id: BrokerId| u64::try_from(broker_id.value()).expect("members have ids of nodes");
+    let id = |broker_id: BrokerId| u64::try_from(broker_id.value()).expect("node ids are not negative");
     let member = |votes: bool| {
         move |member: &ReplicaStatus| MemberStatus {
             node_id: id(member.node_id),
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leaders_knowledge_survives_the_wire_and_nonsense_does_not_get_through() {
+    fn status_round_trips_and_out_of_range_values_are_rejected() {
         let member = |id: i32, end: Option<i64>| ReplicaStatus {
             node_id: BrokerId(id),
             directory_id: DirectoryId(Uuid([7; 16])),
@@ -147,7 +147,7 @@ mod tests {
             observers: vec![member(9, Some(3))],
         };
         let wire = to_wire(&status);
-        assert_eq!(from_wire(wire.clone()).expect("what we write"), status);
+        assert_eq!(from_wire(wire.clone()).expect("an encoded status decodes"), status);
         assert!(from_wire(StatusResponse { leader_id: Some(u64::MAX), ..wire.clone() }).is_err());
         assert!(from_wire(StatusResponse { high_watermark: u64::MAX, ..wire }).is_err());
     }

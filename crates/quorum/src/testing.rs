@@ -1,4 +1,4 @@
-//! What several tests begin with.
+//! Setup shared by the unit tests.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use vltava_types::IncarnationId;
 use crate::identity::Identity;
 use crate::log_store::LogStore;
 use crate::network::Network;
-use crate::pre_vote::Backing;
+use crate::pre_vote::PreVoteLock;
 use crate::state_machine::StateMachine;
 use crate::types::{Member, Raft};
 
@@ -35,9 +35,9 @@ pub(crate) async fn start_raft(directory: &Path, config: openraft::Config) -> (A
     let voters = BTreeMap::from([(1, endpoint.clone())]);
     let identity = Identity::new(log_store.clone(), IncarnationId::ZERO, endpoint, voters, vec![], None);
     let identity = Arc::new(identity);
-    let backing = Arc::new(Mutex::new(Backing::new(1, Duration::ZERO)));
-    let network = Network { identity: identity.clone(), backing, leader_contact: Arc::default() };
-    let raft = Raft::new(1, Arc::new(config), network, log_store.clone(), state_machine).await.expect("it starts");
+    let pre_vote_lock = Arc::new(Mutex::new(PreVoteLock::new(1, Duration::ZERO)));
+    let network = Network { identity: identity.clone(), pre_vote_lock, leader_contact: Arc::default() };
+    let raft = Raft::new(1, Arc::new(config), network, log_store.clone(), state_machine).await.expect("raft starts");
     identity.set_raft(raft.clone());
     (identity, raft, log_store, images)
 }

@@ -1,4 +1,4 @@
-//! The types that our Raft is made of.
+//! The OpenRaft type configuration and its aliases.
 
 use std::fmt;
 
@@ -34,8 +34,8 @@ pub(crate) type Vote = openraft::impls::Vote<leader_id_std::LeaderId<u64, u64>>;
 
 /// A node of the quorum as its membership records it.
 ///
-/// The directory id is part of the identity: a node whose directory was wiped has another one, and counts for nothing
-/// until the membership has been changed to that one (trap 13).
+/// The directory id is part of the identity. A wiped node has a new one, and counts towards no majority until the
+/// membership records that id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub directory_id: DirectoryId,
@@ -52,8 +52,8 @@ impl Default for Member {
 /// The application data of one log entry: encoded metadata records, decided by the controller of one term.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RecordSet {
-    /// The term in which the records were decided. An entry that ends up in the log of another term is void: it was
-    /// decided on a state that another controller may have changed since (trap 14).
+    /// The term in which the records were decided. An entry that is appended in another term has no effect, because
+    /// another controller may have changed the state that it was decided on.
     pub term: u64,
     pub records: Bytes,
 }
@@ -71,7 +71,7 @@ impl fmt::Display for RecordSet {
     }
 }
 
-/// What became of an entry when it was applied.
+/// The result of applying an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
     /// The image now contains it.

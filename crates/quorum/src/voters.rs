@@ -1,4 +1,4 @@
-//! Who may vote in the quorum, as far as this node knows.
+//! The quorum's voters, as far as this node knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use crate::handle::broker_id;
 use crate::identity::Identity;
 use crate::types::RaftMetrics;
 
-/// The voters and where they answer.
+/// The voters and their endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
-    /// Sets of voters of which each may be the one whose majority is a quorum: those intended, those of the latest
-    /// membership in this node's log, and those of the committed one. A change of voters has two sets in each.
+    /// Every voter set whose majority may currently be a quorum: the intended voters, the latest membership in this
+    /// node's log, and the committed membership. A joint membership contributes two sets.
     pub sets: Vec<BTreeSet<BrokerId>>,
     pub endpoints: BTreeMap<BrokerId, Endpoint>,
 }

@@ -1,4 +1,4 @@
-//! Between OpenRaft's messages and those on the wire.
+//! Converts between OpenRaft's messages and their wire format.
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use vltava_peer::CallError;
@@ -12,7 +12,7 @@ pub(crate) fn vote_to_wire(vote: &Vote) -> wire::Vote {
     wire::Vote { term: vote.leader_id.term, node_id: vote.leader_id.voted_for, committed: vote.committed }
 }
 
-/// Nodes are brokers, whose ids Kafka's protocol bounds.
+/// Node ids are broker ids, which have 32 bits in Kafka's protocol.
 pub(crate) fn check_node_id(node_id: u64) -> Result<(), CallError> {
     i32::try_from(node_id).map(|_| ()).map_err(|_| malformed("a node id beyond 2^31"))
 }

@@ -1,5 +1,5 @@
-//! Quorums of several nodes in one process, over real sockets and files. Each node has runtimes of its own, and is
-//! stopped by dropping them in mid-flight: as seen from outside, its process dies.
+//! Quorums of several nodes in one process, over real sockets and files. Each node has its own runtimes. Dropping them
+//! stops it abruptly, which looks like a process crash to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -21,7 +21,7 @@ use vltava_protocol::batch;
 use vltava_quorum::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, IncarnationId, MetadataOffset, TopicId};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Nodes by id, running or not.
 struct Cluster {
@@ -45,7 +45,7 @@ impl Drop for Node {
 
 impl Cluster {
     async fn new(voters: &[i32], learners: &[i32]) -> Self {
-        // Only the first of them succeeds.
+        // Only the first call in the process installs the subscriber.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let mut ports = BTreeMap::new();
@@ -77,7 +77,7 @@ impl Cluster {
             election_timeout,
             snapshot_every: 50,
         };
-        // Whatever is noticed here is noticed by other means.
+        // Sessions are long, so that no test depends on their expiry.
         let controller =
             Controller::new(ControllerConfig { session_timeout_ms: 60_000, ..ControllerConfig::default() });
         let handle = Handle::start(config, controller).await.expect("the node starts");
@@ -94,7 +94,7 @@ impl Cluster {
         }
     }
 
-    /// As if killed.
+    /// Stops a node abruptly.
     async fn kill(&mut self, id: i32) {
         let node = self.nodes.remove(&id).expect("a running node");
         node.accepting.abort();
@@ -117,7 +117,7 @@ impl Cluster {
 
     /// The leader that a majority of the running nodes agrees on.
     async fn leader(&self) -> i32 {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let known: Vec<_> = self.nodes.values().map(|node| *node.handle.leader().borrow()).collect();
             let running = |leader: &BrokerId| self.nodes.contains_key(&leader.0);
@@ -132,9 +132,9 @@ impl Cluster {
         }
     }
 
-    /// All running nodes have the same image.
+    /// Waits until all running nodes have the same image.
     async fn converge(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let images: Vec<_> = self.nodes.values().map(|node| node.handle.images().borrow().clone()).collect();
             if images.windows(2).all(|pair| pair[0] == pair[1]) {
@@ -160,7 +160,7 @@ where
     F: Future<Output = Result<T, E>>,
     E: std::fmt::Debug,
 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
             Ok(value) => return value,
@@ -171,7 +171,7 @@ where
 }
 
 async fn call(handle: &Handle, request: ControllerRequest) -> ControllerResponse {
-    handle.call(request, Instant::now() + PATIENCE).await.expect("the controller answers")
+    handle.call(request, Instant::now() + TIMEOUT).await.expect("the controller answers")
 }
 
 async fn register(handle: &Handle, id: i32, port: u16) -> BrokerEpoch {
@@ -203,7 +203,7 @@ async fn try_to_register(
     }
 }
 
-/// That of a broker that is up to date.
+/// The heartbeat of a broker that is up to date.
 fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> ControllerRequest {
     ControllerRequest::Heartbeat(Heartbeat {
         broker_id: BrokerId(id),
@@ -282,7 +282,7 @@ async fn every_node_reaches_the_controller_and_sees_what_it_decided() {
     assert_eq!(status.voters.iter().map(|voter| voter.node_id.0).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(status.observers.iter().map(|observer| observer.node_id.0).collect::<Vec<_>>(), [9]);
     assert!(status.voters.iter().all(|voter| voter.log_end_offset.is_some()), "{status:?}");
-    // Configured, committed and latest are the same, for those too who do not vote.
+    // The configured, committed and latest voters are equal, on learners too.
     let voters = cluster.handle(9).voters();
     assert_eq!(voters.sets, [[1, 2, 3].map(BrokerId).into()]);
     let ports = voters.endpoints.into_iter().map(|(id, endpoint)| (id.0, endpoint.port));
@@ -302,9 +302,9 @@ async fn the_death_of_the_leader_is_noticed_without_an_election_timeout() {
     let term = cluster.handle(follower).status().term;
     cluster.kill(cluster.leader().await).await;
     let survivor = cluster.nodes.values().next().expect("one node runs");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while survivor.handle.status().term == term {
-        assert!(Instant::now() < deadline, "the survivor has not stood for election");
+        assert!(Instant::now() < deadline, "the survivor has not started an election");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -331,9 +331,10 @@ async fn the_death_of_the_leader_loses_nothing() {
     }
 }
 
-/// Waiting for a new connection would cost its deadline of one second in every failover. A busy machine delays only some.
+/// Waiting for a new connection would add its one-second timeout to every failover. A busy machine delays only some
+/// failovers, so the test tries several.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_is_elected_and_reached_over_connections_that_stand() {
+async fn failover_uses_existing_connections() {
     let mut pauses = Vec::new();
     while pauses.last().is_none_or(|pause| *pause >= Duration::from_millis(700)) {
         assert!(pauses.len() < 5, "no heartbeat was answered for {pauses:?}");
@@ -348,19 +349,19 @@ async fn fail_over_without_new_connections() -> Duration {
     let leader = cluster.leader().await;
     let epoch = register(cluster.handle(9), 9, 1).await;
     cluster.converge().await;
-    // Long enough for all to have found each other.
+    // Long enough for all nodes to connect to each other.
     sleep(Duration::from_secs(3)).await;
-    // Whoever connects from now on is kept waiting, as by a name service that does not answer.
-    let mut mute = Vec::new();
+    // New connections now hang, as they would with an unresponsive DNS server.
+    let mut unresponsive = Vec::new();
     for (id, node) in &mut cluster.nodes {
         node.accepting.abort();
-        mute.push(eventually("the port is free", || net::bind("127.0.0.1", cluster.ports[id])).await);
+        unresponsive.push(eventually("the port is free", || net::bind("127.0.0.1", cluster.ports[id])).await);
     }
     cluster.kill(leader).await;
     assert_ne!(cluster.leader().await, leader);
     let elected = Instant::now();
     for node in cluster.nodes.values() {
-        // This one takes a session, which is opened anew.
+        // A heartbeat needs a new session stream.
         call(&node.handle, heartbeat(9, epoch)).await;
     }
     let pause = elected.elapsed();
@@ -396,7 +397,7 @@ async fn a_restart_of_all_nodes_keeps_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_13_a_wiped_node_does_not_vote_under_its_old_id() {
+async fn a_wiped_node_does_not_vote_under_its_old_id() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start_all().await;
     let epoch = register(cluster.handle(1), 1, 1).await;
@@ -407,7 +408,7 @@ async fn trap_13_a_wiped_node_does_not_vote_under_its_old_id() {
         cluster.kill(id).await;
     }
 
-    // One node that remembers and one that was wiped are two of three, and no majority.
+    // One node with its log and one wiped node are two of three, but not a majority.
     cluster.wipe(3);
     cluster.start(2).await;
     cluster.start(3).await;
@@ -416,17 +417,20 @@ async fn trap_13_a_wiped_node_does_not_vote_under_its_old_id() {
     while Instant::now() < quiet_until {
         for id in [2, 3] {
             let leader = *cluster.handle(id).leader().borrow();
-            assert!(leader.is_none() || leader == Some(BrokerId(1)), "elected with a vote of nobody's: {leader:?}");
+            assert!(
+                leader.is_none() || leader == Some(BrokerId(1)),
+                "elected with the vote of a wiped node: {leader:?}"
+            );
         }
         sleep(Duration::from_millis(20)).await;
     }
 
-    // Two that remember elect one of them; it takes the wiped one in under its new directory, and has it vote later.
+    // The two nodes with logs elect a leader. It adds the wiped node under its new directory, and later promotes it.
     cluster.start(1).await;
     let next = allocate(cluster.handle(1), 1, epoch).await;
     assert!(next > last);
     let new_directory = cluster.handle(3).directory_id();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let status = cluster.handle(1).status();
         if status.voters.iter().any(|voter| voter.node_id == BrokerId(3) && voter.directory_id == new_directory) {
@@ -444,7 +448,7 @@ async fn trap_13_a_wiped_node_does_not_vote_under_its_old_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_13_a_wiped_founder_does_not_found_another_cluster() {
+async fn a_wiped_founder_does_not_form_another_cluster() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start_all().await;
     let epoch = register(cluster.handle(2), 2, 1).await;
@@ -459,7 +463,7 @@ async fn trap_13_a_wiped_founder_does_not_found_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_everything_is_refilled_from_a_snapshot() {
+async fn a_wiped_node_catches_up_from_a_snapshot() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start_all().await;
     let epoch = register(cluster.handle(2), 2, 1).await;
@@ -484,9 +488,9 @@ async fn a_node_that_lost_everything_is_refilled_from_a_snapshot() {
     cluster.converge().await;
 }
 
-/// As after a disk that had not written what it said, or a bit that turned over in one of the last entries.
+/// As after a disk that ignored a flush, or a flipped bit in one of the last entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_lost_the_end_of_its_log_is_refilled() {
+async fn a_follower_that_lost_the_tail_of_its_log_catches_up() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start_all().await;
     let epoch = register(cluster.handle(1), 1, 1).await;
@@ -509,13 +513,13 @@ async fn a_follower_that_lost_the_end_of_its_log_is_refilled() {
     }
     cluster.start(follower).await;
     cluster.converge().await;
-    // Which the leader has survived.
+    // The leader has survived the follower's log reversion.
     allocate(cluster.handle(leader), 1, epoch).await;
     cluster.converge().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_founded_before_every_voter_was_asked() {
+async fn no_quorum_forms_before_every_voter_has_responded() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start(1).await;
     cluster.start(2).await;
@@ -529,10 +533,10 @@ async fn nothing_is_founded_before_every_voter_was_asked() {
     cluster.converge().await;
 }
 
-/// Blocks of producer ids are given out by reading the image's counter and raising it. A controller that decides before
-/// it has applied what its predecessors committed gives one out twice.
+/// Allocating a block of producer ids reads the image's counter and raises it. A controller that decides before it has
+/// applied its predecessors' commits allocates a block twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_14_a_new_controller_decides_nothing_on_stale_state() {
+async fn a_new_controller_decides_nothing_on_stale_state() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[4, 5]).await;
     cluster.start_all().await;
     cluster.leader().await;
@@ -559,31 +563,32 @@ async fn trap_14_a_new_controller_decides_nothing_on_stale_state() {
         cluster.start(leader).await;
     }
     stop.send_replace(true);
-    let mut given_out = BTreeSet::new();
+    let mut allocated = BTreeSet::new();
     let mut count = 0;
     for task in asking {
         for block in task.await.expect("no panic") {
             count += 1;
-            assert!(given_out.insert(block), "block {block} was given out twice");
+            assert!(allocated.insert(block), "block {block} was allocated twice");
         }
     }
-    println!("{count} blocks were given out over five changes of the controller");
+    println!("{count} blocks were allocated over five controller changes");
     assert!(count > 20);
     cluster.converge().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_starts_again_at_once_need_not_wait_for_the_session_of_its_earlier_run() {
+async fn a_quickly_restarted_broker_does_not_wait_for_its_old_session_to_expire() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[]).await;
     cluster.start_all().await;
     let leader = cluster.leader().await;
     let broker = *cluster.nodes.keys().find(|id| **id != leader).expect("two others");
     let port = cluster.ports[&broker];
     let first = cluster.nodes[&broker].incarnation_id;
-    let epoch = try_to_register(cluster.handle(leader), broker, port, first).await.expect("nobody was there");
+    let epoch =
+        try_to_register(cluster.handle(leader), broker, port, first).await.expect("the id is not registered yet");
     call(cluster.handle(leader), heartbeat(broker, epoch)).await;
 
-    // Somebody else under its id does not displace a process that lives.
+    // A second process with the same id does not displace a live one.
     let other = IncarnationId::from_random([99; 16]);
     for _ in 0..5 {
         let refused = try_to_register(cluster.handle(leader), broker, port, other).await;
@@ -591,18 +596,19 @@ async fn a_broker_that_starts_again_at_once_need_not_wait_for_the_session_of_its
         sleep(Duration::from_millis(50)).await;
     }
 
-    // It is back so soon that nobody finds its port closed.
+    // The broker restarts before any probe finds its port closed.
     drop(cluster.nodes.remove(&broker));
     cluster.start(broker).await;
     let second = cluster.nodes[&broker].incarnation_id;
-    let registered =
-        eventually("the earlier run counts as gone", || try_to_register(cluster.handle(leader), broker, port, second));
+    let registered = eventually("the previous incarnation is found dead", || {
+        try_to_register(cluster.handle(leader), broker, port, second)
+    });
     assert!(epoch < registered.await);
 }
 
-/// A request whose answer was late is sent again (long run 4287).
+/// A request is retried if its response is late (found by seed 4287 of the simulator's long run).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_31_a_request_that_comes_twice_creates_no_topic_of_the_same_identity() {
+async fn a_retried_create_request_gets_a_new_topic_id() {
     let mut cluster = Cluster::new(&[1], &[]).await;
     cluster.start_all().await;
     let (handle, port) = (cluster.handle(1), cluster.ports[&1]);
@@ -638,7 +644,7 @@ async fn large_requests_that_come_together_become_several_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unregistered_broker_is_let_go_of_and_taken_in_again_when_it_comes_back() {
+async fn an_unregistered_broker_is_removed_from_the_quorum_and_can_rejoin() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[4, 5]).await;
     cluster.start_all().await;
     register(cluster.handle(4), 4, 1).await;
@@ -649,27 +655,27 @@ async fn an_unregistered_broker_is_let_go_of_and_taken_in_again_when_it_comes_ba
     for id in [4, 5] {
         cluster.kill(id).await;
     }
-    eventually("only the one that is registered is waited for", || async {
+    eventually("only the registered learner remains", || async {
         let status = cluster.handle(1).status();
         let observers: Vec<_> = status.observers.iter().map(|observer| observer.node_id.0).collect();
         if observers == [5] { Ok(()) } else { Err(observers) }
     })
     .await;
 
-    // Something that it has not heard of.
+    // Commit an entry that node 4 lacks.
     allocate(cluster.handle(1), 5, epoch).await;
     cluster.start(4).await;
     cluster.converge().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_tells_how_far_the_members_have_come() {
+async fn every_node_reports_the_progress_of_all_members() {
     let mut cluster = Cluster::new(&[1, 2, 3], &[4]).await;
     cluster.start_all().await;
     let leader = cluster.leader().await;
     for handle in cluster.nodes.values().map(|node| &node.handle) {
-        let status = eventually("everybody has been heard of", || async {
-            let status = handle.leader_status(Instant::now() + PATIENCE).await.expect("there is a leader");
+        let status = eventually("every member has responded to the leader", || async {
+            let status = handle.leader_status(Instant::now() + TIMEOUT).await.expect("there is a leader");
             let members = status.voters.iter().chain(&status.observers);
             let is_complete = members.clone().count() == 4
                 && members.clone().all(|member| member.log_end_offset.is_some() && member.last_fetch.is_some());

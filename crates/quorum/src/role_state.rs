@@ -1,8 +1,7 @@
-//! Where Raft stands, for whoever waits for a change of it.
+//! Publishes changes of this node's Raft role, term, leader and membership.
 //!
-//! Raft publishes its metrics at every tick of its clock and at every acknowledgement, dozens of times a second while
-//! nothing happens. One task looks at all of them and passes on what others wait for, so that they are woken when an
-//! election or a change of the membership is what happened, and not before.
+//! Raft publishes its metrics at every tick and acknowledgement, dozens of times a second even when idle. One task
+//! filters them, so that the other tasks wake only for an election or a membership change.
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -13,19 +12,19 @@ use crate::handle::broker_id;
 use crate::metrics;
 use crate::types::{LogId, Raft, RaftMetrics, Vote};
 
-/// What changes by elections, by changes of the membership and by Raft's end only. Whoever is woken by a change finds all
-/// of it in Raft's own metrics, which are published before.
+/// The part of Raft's metrics that changes only with an election, a membership change or Raft's shutdown. Raft
+/// publishes its own metrics first, so a task that wakes on a change finds it there too.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct RoleState {
     pub state: ServerState,
     pub term: u64,
     pub vote: Vote,
     pub leader: Option<u64>,
-    /// The entry that the membership is from, committed or not.
+    /// The log id of the latest membership, committed or not.
     membership: Option<LogId>,
 }
 
-impl Standing {
+impl RoleState {
     pub fn of(metrics: &RaftMetrics) -> Self {
         Self {
             state: metrics.state,
@@ -37,14 +36,14 @@ impl Standing {
     }
 }
 
-/// Publishes the standing and the leader, until Raft ends.
-pub(crate) async fn follow(raft: Raft, standing: watch::Sender<Standing>, leader: watch::Sender<Option<BrokerId>>) {
+/// Publishes the role state and the leader until Raft stops.
+pub(crate) async fn publish(raft: Raft, role_state: watch::Sender<RoleState>, leader: watch::Sender<Option<BrokerId>>) {
     let mut changes = raft.metrics();
     loop {
-        let current = metrics::standing(&raft);
+        let current = metrics::role_state(&raft);
         let current_leader = current.leader.map(broker_id);
         leader.send_if_modified(|known| std::mem::replace(known, current_leader) != current_leader);
-        standing.send_if_modified(|known| {
+        role_state.send_if_modified(|known| {
             let is_new = *known != current;
             *known = current;
             is_new
