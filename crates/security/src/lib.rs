@@ -1,5 +1,6 @@
-//! TLS and SASL for brokers and clients, configured by Kafka's settings.
+//! TLS and SASL for brokers and clients, configured by Kafka's settings, and the HTTP client that is built on this TLS.
 
+pub mod http_client;
 mod principal;
 mod protocol;
 pub mod sasl;

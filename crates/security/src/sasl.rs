@@ -23,10 +23,12 @@
 //!
 //! The mechanisms do no I/O. Only OAUTHBEARER ever waits: a client for its token, a server for the issuer's keys.
 
+mod classes;
 mod client;
 mod gs2;
 mod jaas;
 mod oauthbearer;
+mod outcome;
 mod plain;
 pub mod scram;
 mod server;
@@ -36,10 +38,11 @@ mod tests;
 
 use std::fmt;
 
-pub use client::{ClientConfig, ClientError, ClientExchange};
+pub use client::{ClientConfig, ClientExchange};
 pub use jaas::{JaasError, JaasFile, LoginModule};
+pub use outcome::{AuthenticationError, ClientError, Login, Step};
 pub use scram::{ScramCredential, ScramMechanism, ScramUsers};
-pub use server::{AuthenticationError, Login, ServerConfig, ServerExchange, Step};
+pub use server::{ServerConfig, ServerExchange};
 pub use settings::{ConfigError, Lookup};
 
 /// The SASL mechanisms that Vltava implements.

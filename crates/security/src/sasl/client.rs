@@ -3,8 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::sasl::classes::check_login_classes;
 use crate::sasl::jaas::{JaasContext, JaasFile, PLAIN_MODULE, SCRAM_MODULE};
 use crate::sasl::oauthbearer::{self, TokenSource};
+use crate::sasl::outcome::ClientError;
 use crate::sasl::scram::client::{Identity, Proved, Started};
 use crate::sasl::settings::{ConfigError, Lookup, Settings};
 use crate::sasl::{Mechanism, ScramCredential, plain, scram};
@@ -18,19 +20,6 @@ pub struct ClientConfig {
 
 /// The client's side of one login.
 pub struct ClientExchange(State);
-
-/// Why a client cannot complete a login. The message never contains a secret.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClientError {
-    /// A later attempt may succeed.
-    #[error("cannot get an OAUTHBEARER token: {0}")]
-    TokenUnavailable(String),
-    /// The token endpoint rejected the client's credentials.
-    #[error("cannot get an OAUTHBEARER token: {0}")]
-    TokenRefused(String),
-    #[error("{0}")]
-    InvalidChallenge(&'static str),
-}
 
 #[derive(Clone)]
 enum Credentials {
@@ -175,25 +164,4 @@ impl ClientExchange {
             }
         }
     }
-}
-
-/// Refuses the classes that would change how a login gets its credentials.
-pub(super) fn check_login_classes(settings: &Settings<'_>) -> Result<(), ConfigError> {
-    settings.class(
-        "sasl.login.class",
-        &["authenticator.DefaultLogin", "oauthbearer.internals.OAuthBearerRefreshingLogin"],
-    )?;
-    settings.class(
-        "sasl.client.callback.handler.class",
-        &["authenticator.SaslClientCallbackHandler", "oauthbearer.internals.OAuthBearerSaslClientCallbackHandler"],
-    )?;
-    settings.class(
-        "sasl.login.callback.handler.class",
-        &[
-            "oauthbearer.OAuthBearerLoginCallbackHandler",
-            "oauthbearer.secured.OAuthBearerLoginCallbackHandler",
-            "oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
-        ],
-    )?;
-    Ok(())
 }

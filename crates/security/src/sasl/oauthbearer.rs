@@ -17,7 +17,7 @@ pub(super) use token_source::TokenSource;
 pub(super) use validator::Validator;
 
 use crate::sasl::gs2;
-use crate::sasl::server::{AuthenticationError, Login, Step};
+use crate::sasl::outcome::{AuthenticationError, Login, Step};
 
 /// All that a client learns about a rejected token.
 pub(super) const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;

@@ -6,7 +6,7 @@ use ring::digest::{self, Digest, SHA256};
 use subtle::ConstantTimeEq as _;
 
 use crate::sasl::jaas::{JaasContext, PLAIN_MODULE};
-use crate::sasl::server::{AuthenticationError, Login, Step};
+use crate::sasl::outcome::{AuthenticationError, Login, Step};
 
 /// The users that a JAAS configuration declares. Passwords are compared by digest, so that time reveals no length.
 pub(super) struct Users(BTreeMap<String, Digest>);

@@ -7,15 +7,15 @@ use std::time::Duration;
 use tracing::warn;
 use vltava_types::TimestampMs;
 
-use crate::Principal;
+use crate::sasl::classes::{check_handler_class, check_login_classes};
 use crate::sasl::jaas::{JaasContext, JaasFile};
 use crate::sasl::oauthbearer::{self, Validator};
+use crate::sasl::outcome::{AuthenticationError, Login, Step};
 use crate::sasl::scram::server::Challenged;
 use crate::sasl::scram::{self, ScramMechanism, ScramUsers};
 use crate::sasl::settings::{self, ConfigError, Lookup, Settings};
 use crate::sasl::{Mechanism, plain};
 
-pub(super) const HANDLER_CLASS: &str = "sasl.server.callback.handler.class";
 const MAX_INT: u64 = i32::MAX as u64;
 
 /// The SASL settings of one listener. Cheap to clone. `Debug` shows no secret.
@@ -29,32 +29,6 @@ pub struct ServerConfig {
 
 /// The server's side of one login.
 pub struct ServerExchange(State);
-
-/// What a server does after a client's message.
-#[derive(Debug)]
-pub enum Step {
-    /// Send this and wait for the next message.
-    Continue(Vec<u8>),
-    /// Send `response`, which may be empty. The client is authenticated.
-    Done { response: Vec<u8>, login: Login },
-}
-
-/// A successful login.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Login {
-    pub principal: Principal,
-    /// When the token expires. Passwords do not.
-    pub expires_at: Option<TimestampMs>,
-}
-
-/// A failed login. `Display` gives the reason for the server's log; it may say whether the user exists.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
-pub struct AuthenticationError {
-    reason: String,
-    user: Option<String>,
-    message: Option<String>,
-}
 
 struct Enabled {
     mechanism: Mechanism,
@@ -189,7 +163,7 @@ impl Enabled {
         listener: &str,
         file: &JaasFile,
     ) -> Result<Self, ConfigError> {
-        if let Err(error) = crate::sasl::client::check_login_classes(settings) {
+        if let Err(error) = check_login_classes(settings) {
             warn!("{error}. It matters only if this node logs in to other nodes on listener {listener}");
         }
         let jaas = JaasContext::of_listener(settings, listener, file)?;
@@ -219,16 +193,6 @@ impl Enabled {
         let max_session = Some(settings.millis("connections.max.reauth.ms", 0)?).filter(|limit| !limit.is_zero());
         Ok(Self { mechanism, verifier, max_session })
     }
-}
-
-/// Refuses a class that may check logins in another way. Without the mechanism's prefix, the setting may be meant for
-/// another mechanism, so any of Kafka's own classes passes.
-pub(super) fn check_handler_class(settings: &Settings<'_>, built_in: &[&'static str]) -> Result<(), ConfigError> {
-    let is_kafkas = settings.text(HANDLER_CLASS).is_some_and(|class| class.starts_with(settings::SECURITY_PACKAGE));
-    if is_kafkas && settings.get_specific(HANDLER_CLASS).is_none() {
-        return Ok(());
-    }
-    settings.class(HANDLER_CLASS, built_in).map(drop)
 }
 
 impl ServerExchange {
@@ -264,50 +228,5 @@ impl ServerExchange {
     #[must_use]
     pub fn pending_failure(&self) -> Option<&AuthenticationError> {
         if let State::TokenRejected(error) = &self.0 { Some(error) } else { None }
-    }
-}
-
-impl Login {
-    pub(super) fn unlimited(user: &str) -> Self {
-        Self { principal: Principal::user(user), expires_at: None }
-    }
-}
-
-impl AuthenticationError {
-    /// The name that the client claimed, cut to 100 characters.
-    #[must_use]
-    pub fn user(&self) -> Option<&str> {
-        self.user.as_deref()
-    }
-
-    /// The text for the client, in Kafka's words. It is the same for an unknown user and a wrong password.
-    #[must_use]
-    pub fn client_message(&self, mechanism: Mechanism, reauthenticating: bool) -> String {
-        let phase = if reauthenticating { "re-authentication" } else { "authentication" };
-        self.message.clone().unwrap_or_else(|| {
-            format!("Authentication failed during {phase} due to invalid credentials with SASL mechanism {mechanism}")
-        })
-    }
-
-    pub(super) fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), user: None, message: None }
-    }
-
-    pub(super) fn malformed() -> Self {
-        Self::new("malformed SASL message")
-    }
-
-    pub(super) fn other_authorization_id(user: &str) -> Self {
-        Self::new("the authorization id is not the user's name")
-            .with_user(user)
-            .with_message("Authentication failed: Client requested an authorization id that is different from username")
-    }
-
-    pub(super) fn with_user(self, user: &str) -> Self {
-        Self { user: Some(user.chars().take(100).collect()), ..self }
-    }
-
-    pub(super) fn with_message(self, message: impl Into<String>) -> Self {
-        Self { message: Some(message.into()), ..self }
     }
 }

@@ -125,7 +125,7 @@ impl Contents {
             let identity = store::identity(&self.key_store, settings).map_err(|cause| source.error(cause))?;
             for certificate in &identity.cert {
                 let info = CertificateInfo::read(StoreKind::KeyStore, certificate);
-                stores.certificates.push(info.ok_or_else(|| source.error("a certificate of the chain is damaged"))?);
+                stores.certificates.push(info.ok_or_else(|| source.error("a certificate of the chain is corrupt"))?);
             }
             stores.identity = Some(identity);
         }

@@ -9,7 +9,8 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::{ConfigError, Lookup};
 
-/// The `ssl.*` settings of a Kafka client. Store types go by content, and the algorithms name parts of the JVM.
+/// The `ssl.*` settings of a Kafka client. The store types are unused because the content decides the format, and the
+/// algorithms because they name parts of the JVM.
 pub const SETTING_NAMES: &[&str] = &[
     "ssl.cipher.suites",
     "ssl.enabled.protocols",
@@ -121,7 +122,8 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Refuses what may stand for protection that is absent here: custom checks, certified cryptography or a hardware key.
+/// Rejects settings that request protection which Vltava lacks: custom checks, certified cryptography or a hardware
+/// key.
 fn refuse_java_extensions(lookup: Lookup<'_>) -> Result<(), ConfigError> {
     let refuse =
         |name: &str, given: &str, advice| Err(ConfigError(format!("{name}={given} is not supported; {advice}")));

@@ -2,7 +2,8 @@
 
 mod ber;
 mod jceks;
-pub(super) mod pkcs12;
+mod pem;
+mod pkcs12;
 
 use std::sync::Arc;
 
@@ -12,9 +13,10 @@ use ring::digest;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::pem::Pem;
 use super::settings::Settings;
 use super::{certificate, verifier};
+use pem::Pem;
+pub(crate) use pem::private_key_in;
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
@@ -40,7 +42,7 @@ pub(super) fn identity(bytes: &[u8], settings: &Settings) -> Result<Arc<Certifie
         |_| "the private key is not supported; use RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519",
     )?;
     // This side's own certificate is not verified, so its version and extensions do not matter.
-    let certified = verifier::public_key(&chain[0]).map_err(|_| "its certificate is damaged")?;
+    let certified = verifier::public_key(&chain[0]).map_err(|_| "its certificate is corrupt")?;
     if key.public_key() != Some(certified) {
         return Err("the private key does not belong to the certificate".into());
     }
@@ -74,7 +76,7 @@ pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<Chain, String
         return Err("it holds no certificate".into());
     }
     match certificates.iter().position(|der| certificate::parse(der).is_none()) {
-        Some(index) => Err(format!("entry {}: the certificate is damaged", index + 1)),
+        Some(index) => Err(format!("entry {}: the certificate is corrupt", index + 1)),
         None => Ok(certificates),
     }
 }
@@ -114,7 +116,7 @@ struct Password<'a> {
 impl Password<'_> {
     fn refused(self) -> String {
         match self.value {
-            Some(_) => format!("{} is wrong, or the file is damaged", self.setting),
+            Some(_) => format!("{} is wrong, or the file is corrupt", self.setting),
             None => format!("it has a password, and {} is not set", self.setting),
         }
     }
@@ -140,9 +142,9 @@ fn pkcs12_identity(archive: &Pkcs12Archive) -> (Option<PrivateKeyDer<'static>>, 
 
 /// As in Java, a store is read without its integrity check if no password is given.
 fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, String> {
-    const DAMAGED: &str = "the JKS store is damaged";
-    let (mut content, stored_digest) = bytes.split_last_chunk::<{ digest::SHA1_OUTPUT_LEN }>().ok_or(DAMAGED)?;
-    // The library would check the digest only after it has allocated by the lengths in a damaged file.
+    const CORRUPT: &str = "the JKS store is corrupt";
+    let (mut content, stored_digest) = bytes.split_last_chunk::<{ digest::SHA1_OUTPUT_LEN }>().ok_or(CORRUPT)?;
+    // The library would check the digest only after it has allocated by the lengths in a corrupt file.
     if let Some(value) = password.value {
         let input = [&utf16(value), jks::common::WHITENER_MESSAGE, content].concat();
         if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref() != stored_digest {
@@ -154,7 +156,7 @@ fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, S
         let (_magic, version, count) = (decoder.read_u32()?, decoder.read_u32()?, decoder.read_u32()?);
         (0..count).map(|_| Ok(decoder.read_entry(version)?.1)).collect()
     };
-    read_entries().map_err(|error| format!("{DAMAGED} ({error})"))
+    read_entries().map_err(|error| format!("{CORRUPT} ({error})"))
 }
 
 fn jks_identity(

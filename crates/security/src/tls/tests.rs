@@ -75,7 +75,7 @@ fn assert_contains(text: impl ToString, part: &str) {
 }
 
 #[tokio::test]
-async fn client_auth_decides_who_gets_in_and_as_whom() {
+async fn client_auth_decides_admission_and_the_principal() {
     let fixture = Fixture::new();
     let alice = fixture.connector(&identity(&fixture.authority.issue("alice", &[]).unwrap()));
     let stranger = fixture.connector(&identity(&Fixture::new().authority.issue("alice", &[]).unwrap()));
@@ -93,7 +93,7 @@ async fn client_auth_decides_who_gets_in_and_as_whom() {
 }
 
 #[tokio::test]
-async fn without_a_trust_store_a_requested_certificate_identifies_nobody() {
+async fn without_a_trust_store_a_requested_certificate_gives_no_identity() {
     let fixture = Fixture::new();
     let acceptor = fixture.acceptor(&[("ssl.truststore.certificates", ""), ("ssl.client.auth", "requested")]);
     let alice = fixture.connector(&identity(&fixture.authority.issue("alice", &[]).unwrap()));

@@ -37,7 +37,7 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Skips damaged certificates.
+    /// Skips corrupt certificates.
     pub fn new(certificates: &[CertificateDer<'_>]) -> Self {
         let (mut authorities, mut names, mut trusted) = (RootCertStore::empty(), Vec::new(), HashSet::new());
         for der in certificates {

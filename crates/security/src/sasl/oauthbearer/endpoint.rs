@@ -1,16 +1,13 @@
 //! A document at an `http`, `https` or `file` URL, read with limits on size and time.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use vltava_host::{net, task};
+use vltava_host::task;
 
+use crate::http_client::{HttpClient, HttpError};
 use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
 use crate::sasl::settings::{self, ConfigError, MAX_DOCUMENT_BYTES, Setting, Settings};
 use crate::tls::Connector;
@@ -25,9 +22,7 @@ pub(super) enum Endpoint {
 #[derive(Clone)]
 pub(super) struct HttpEndpoint {
     uri: Uri,
-    tls: Option<Connector>,
-    /// For the whole request.
-    timeout: Duration,
+    client: HttpClient,
 }
 
 impl Endpoint {
@@ -47,7 +42,11 @@ impl Endpoint {
         };
         let timeout = settings.millis("sasl.login.connect.timeout.ms", 5000)?
             + settings.millis("sasl.login.read.timeout.ms", 5000)?;
-        Ok(Self::Http(HttpEndpoint { uri, tls, timeout }))
+        let mut client = HttpClient::new(timeout, MAX_DOCUMENT_BYTES);
+        if let Some(tls) = tls {
+            client = client.with_tls(tls);
+        }
+        Ok(Self::Http(HttpEndpoint { uri, client }))
     }
 
     pub async fn read(&self) -> Result<Bytes, String> {
@@ -105,34 +104,14 @@ impl HttpEndpoint {
     }
 
     async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Response<Bytes>, String> {
-        let sent = async {
-            let target = self.uri.path_and_query().map_or("/", |target| target.as_str());
-            let request = request.uri(target).header(HOST, self.authority()).header(ACCEPT, "application/json");
-            let request = request.header("user-agent", "vltava").body(Full::new(body))?;
-            let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-            let port = self.uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-            let stream = net::connect(host, port).await?;
-            let Some(tls) = &self.tls else { return exchange(stream, request).await };
-            exchange(tls.connect(host, stream).await?, request).await
-        };
-        match tokio::time::timeout(self.timeout, Box::pin(sent)).await {
-            Ok(answered) => answered.map_err(|error| format!("{}: {error}", self.name())),
-            Err(_) => Err(format!("{} did not answer within {} ms", self.name(), self.timeout.as_millis())),
-        }
+        let name = self.name();
+        let request = request.uri(&self.uri).header(ACCEPT, "application/json").header(USER_AGENT, "vltava");
+        let request = request.body(body).map_err(|error| format!("{name}: {error}"))?;
+        self.client.send(request).await.map_err(|error| match error {
+            HttpError::TimedOut => format!("{name} did not answer within {} ms", self.client.timeout().as_millis()),
+            HttpError::Failed(cause) => format!("{name}: {cause}"),
+        })
     }
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Full<Bytes>>,
-) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // The connection ends when this future drops `sender`. Its errors also reach the response.
-    let response = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok(Response::from_parts(head, Limited::new(body, MAX_DOCUMENT_BYTES).collect().await?.to_bytes()))
-    };
-    tokio::join!(response, connection).0
 }
 
 /// As in Kafka, only the `ssl.` options of the JAAS entry apply. Without them, the system's authorities are trusted.

@@ -78,7 +78,7 @@ impl KeyCache {
         } else if keys.fetched_at.is_none_or(|at| at.elapsed() >= self.refresh_interval)
             && let Ok(mut last_attempt) = self.last_attempt.try_lock()
         {
-            // Other logins go on with the old keys meanwhile.
+            // Other logins continue with the old keys meanwhile.
             self.fetch_if_due(&mut last_attempt).await;
         }
         self.current.load_full()

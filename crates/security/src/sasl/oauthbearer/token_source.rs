@@ -11,12 +11,12 @@ use tracing::warn;
 use vltava_host::clock;
 use vltava_types::TimestampMs;
 
-use crate::sasl::client::ClientError;
 use crate::sasl::gs2;
 use crate::sasl::jaas::{JaasContext, LoginModule, OAUTHBEARER_MODULE};
 use crate::sasl::oauthbearer::endpoint::{Endpoint, HttpEndpoint};
 use crate::sasl::oauthbearer::grant::Grant;
 use crate::sasl::oauthbearer::{Claims, time_claim, unverified_part};
+use crate::sasl::outcome::ClientError;
 use crate::sasl::settings::{ConfigError, Setting, Settings};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";

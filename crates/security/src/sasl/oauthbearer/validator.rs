@@ -8,10 +8,11 @@ use vltava_host::clock;
 use vltava_types::TimestampMs;
 
 use crate::Principal;
+use crate::sasl::classes::{HANDLER_CLASS, check_handler_class};
 use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
 use crate::sasl::oauthbearer::key_set::KeyCache;
 use crate::sasl::oauthbearer::{Claims, MAX_TOKEN_BYTES, ring_provider, time_claim, unverified_part};
-use crate::sasl::server::{HANDLER_CLASS, Login, check_handler_class};
+use crate::sasl::outcome::Login;
 use crate::sasl::settings::{self, ConfigError, Setting, Settings};
 
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";

@@ -7,8 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 
-use crate::sasl::client::ClientError;
 use crate::sasl::gs2;
+use crate::sasl::outcome::ClientError;
 use crate::sasl::scram::{self, ITERATIONS, ScramCredential, ScramMechanism, attribute};
 
 /// A user's name and password.

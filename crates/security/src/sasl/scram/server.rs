@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use subtle::ConstantTimeEq as _;
 
 use crate::sasl::gs2;
+use crate::sasl::outcome::{AuthenticationError, Login, Step};
 use crate::sasl::scram::{self, DEFAULT_ITERATIONS, ScramCredential, ScramMechanism, ScramUsers, attribute};
-use crate::sasl::server::{AuthenticationError, Login, Step};
 
 /// The server keeps parts of the first message until the second. Real ones have about a hundred bytes.
 const MAX_FIRST_MESSAGE_BYTES: usize = 8 * 1024;

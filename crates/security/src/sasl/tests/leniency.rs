@@ -1,4 +1,4 @@
-//! Settings that Kafka starts with, and whose neglect weakens nothing.
+//! Settings that Kafka accepts at start-up, and that can be ignored without weakening security.
 
 use super::*;
 

@@ -10,7 +10,7 @@ use pkcs8::der::asn1::AnyRef;
 
 const MAX_ITERATIONS: u32 = 5_000_000;
 
-/// The PKCS#8 key in an `EncryptedPrivateKeyInfo`. `None` if the password is wrong or the entry is damaged.
+/// The PKCS#8 key in an `EncryptedPrivateKeyInfo`. `None` if the password is wrong or the entry is corrupt.
 pub(super) fn decrypt(protected: &[u8], password: &str) -> Option<Vec<u8>> {
     let [algorithm, encrypted] = Vec::<AnyRef<'_>>::from_der(protected).ok()?[..] else { return None };
     let [_, parameters] = algorithm.decode_as::<Vec<AnyRef<'_>>>().ok()?[..] else { return None };

@@ -50,7 +50,7 @@ pub(super) fn decode(
 }
 
 /// A store (RFC 7292, section 4) whose only bag is this `EncryptedPrivateKeyInfo`.
-pub(in crate::tls) fn of_encrypted_key(key: &[u8]) -> Vec<u8> {
+pub(super) fn of_encrypted_key(key: &[u8]) -> Vec<u8> {
     without_mac(&data(&encode(SEQUENCE, &typed(SHROUDED_KEY_BAG, key))))
 }
 

@@ -189,7 +189,7 @@ fn no_byte_of_a_certificate_can_be_altered() {
 }
 
 #[tokio::test]
-async fn a_leaf_is_no_issuer() {
+async fn a_leaf_cannot_issue_certificates() {
     let root = Party::version_3(authority("root"), None);
     let mut not_an_authority = named("client");
     not_an_authority.is_ca = IsCa::ExplicitNoCa;

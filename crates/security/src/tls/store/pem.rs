@@ -7,7 +7,7 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::der::Decode as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::store::pkcs12;
+use super::pkcs12;
 
 const BEGIN: &str = "-----BEGIN ";
 const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc -in key.pem -out new-key.pem`";
