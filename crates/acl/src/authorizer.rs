@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::IpAddr;
 
-use crate::{AclBinding, AclSet, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use crate::{AclBinding, AclSet, CLUSTER_NAME, Operation, PatternType, Permission, Requester, Resource, ResourceType};
 
 /// The settings of the authorizer, and the decisions that follow from them and a set of ACLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,21 +12,6 @@ pub struct Authorizer {
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`: whether a resource that no ACL applies to is open to everyone.
     pub allow_everyone_if_no_acl_found: bool,
-}
-
-/// Who asks, and from where.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Requester<'a> {
-    /// `Type:name`, such as `User:alice`.
-    pub principal: &'a str,
-    pub address: IpAddr,
-}
-
-/// One resource. Its name is never a pattern.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Resource<'a> {
-    pub resource_type: ResourceType,
-    pub name: &'a str,
 }
 
 /// The rule that decided, in order of precedence.

@@ -13,7 +13,7 @@ pub(crate) enum Hosts {
         network: IpAddr,
         host_bits: u32,
     },
-    /// Text that is no address, such as a host name. Kafka stores it, and it matches no client.
+    /// Text that is not an address, such as a host name. Kafka stores it, and it matches no client.
     Nobody,
 }
 

@@ -4,14 +4,16 @@ mod authorizer;
 mod binding;
 mod filter;
 mod hosts;
+mod request;
 mod set;
 #[cfg(test)]
 mod tests;
 mod validation;
 
-pub use authorizer::{Authorizer, Decision, Requester, Resource};
+pub use authorizer::{Authorizer, Decision};
 pub use binding::{AclBinding, Operation, PatternType, Permission, ResourceType};
 pub use filter::{AclFilter, InvalidFilter, PatternFilter};
+pub use request::{Requester, Resource};
 pub use set::AclSet;
 pub use validation::InvalidAcl;
 
