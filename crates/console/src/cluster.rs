@@ -18,6 +18,7 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, ListOffsetsRequest, MetadataRequest, RequestResponsePair,
 };
+use vltava_types::TopicId;
 
 use crate::Error;
 
@@ -37,13 +38,13 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 /// A value for each partition, by topic and index.
 pub type ByPartition<T> = BTreeMap<String, BTreeMap<i32, T>>;
 
-/// See the module.
+/// One user's pooled connections and cached record timestamps.
 pub struct Cluster {
     bootstrap: String,
     security: Security,
     state: Mutex<State>,
-    /// See `api::lag`.
-    pub record_times: Mutex<HashMap<crate::api::Position, i64>>,
+    /// The timestamps of the records that `api::lag` has fetched.
+    pub record_times: Mutex<HashMap<Position, i64>>,
 }
 
 /// The live brokers and some topics, from one Metadata response.
@@ -283,4 +284,12 @@ fn unreachable(address: &str, error: ClientError) -> Error {
         ClientError::Authentication(_) => error.into(),
         other => Error::unavailable(format!("the broker at {address} does not answer ({other})")),
     }
+}
+
+/// An offset in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Position {
+    pub topic: TopicId,
+    pub partition: i32,
+    pub offset: i64,
 }

@@ -1,4 +1,4 @@
-//! What a console is told at start-up, and which of a broker's listeners it uses.
+//! The console's start-up settings, and the choice of the broker listener that it uses.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -86,7 +86,7 @@ impl Access {
         } else if has_authorizer {
             candidates.clear();
         } else {
-            // Brokers can reach each other there, which a container's published ports do not promise.
+            // Brokers can reach each other on this listener, which is not guaranteed for a container's published ports.
             candidates.sort_by_key(|listener| !listener.is_inter_broker);
         }
         let mut problems = Vec::new();

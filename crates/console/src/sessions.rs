@@ -1,4 +1,4 @@
-//! Who is logged in. A session holds a user's connections and lives in memory only.
+//! Login sessions. A session holds a user's connections and lives in memory only.
 //!
 //! Its token travels in a header that the pages set, not in a cookie: browsers send cookies to every port of a host.
 
@@ -37,7 +37,7 @@ const ANONYMOUS: &str = "";
 #[derive(Default)]
 pub struct Sessions(Mutex<HashMap<String, Session>>);
 
-/// The author of a request. As an extractor, it refuses a request without a valid session.
+/// The user who made a request. As an extractor, it rejects a request without a valid session.
 #[derive(Clone)]
 pub struct User {
     /// `None` on a console without login.

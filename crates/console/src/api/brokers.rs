@@ -1,4 +1,4 @@
-//! What only one broker knows: its log directories.
+//! A broker's log directories, which only that broker can describe.
 
 use axum::Json;
 use axum::extract::Query;

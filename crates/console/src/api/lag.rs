@@ -17,7 +17,7 @@ use vltava_protocol::{batch, make};
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::Error;
-use crate::cluster::{ByPartition, Cluster, Layout, lookup};
+use crate::cluster::{ByPartition, Cluster, Layout, Position, lookup};
 
 const FETCH_VERSION: i16 = 12;
 
@@ -35,15 +35,7 @@ const MAX_TRAILING_MARKERS: i64 = 16;
 /// Timestamps that a session keeps.
 const MAX_RECORD_TIMES: usize = 20_000;
 
-/// An offset in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    topic: TopicId,
-    partition: i32,
-    offset: i64,
-}
-
-/// What is unknown is `None`: a leader may be down, and the user may lack the right to read.
+/// Unknown values are `None`: a leader may be down, and the user may lack the permission to read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
     pub end: Option<i64>,
@@ -215,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_the_age_of_the_first_unread_record_and_markers_are_none() {
+    fn lag_is_the_age_of_the_first_unread_record_and_ignores_markers() {
         let mut records = BatchBuilder::new();
         records.append(TimestampMs(1_000), None, Some(b"a"), &[]);
         records.append(TimestampMs(4_000), None, Some(b"b"), &[]);

@@ -25,7 +25,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use crate::{Error, Shared};
-pub use lag::Position;
 
 /// Rows on a page of topics or groups.
 const PAGE_SIZE: usize = 50;

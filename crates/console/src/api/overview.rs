@@ -71,7 +71,7 @@ pub async fn cluster(User { cluster, .. }: User, Query(known): Query<Known>) -> 
             "id": broker.broker_id,
             "address": address(&broker.host, broker.port),
             "rack": broker.rack.as_deref(),
-            // Metadata lists a fenced broker a little longer, and omits one that is cut off from the quorum.
+            // Metadata lists a fenced broker a little longer, and omits one that is isolated from the quorum.
             "live": !broker.is_fenced && layout.brokers.contains_key(&broker.broker_id),
         })
     });

@@ -52,7 +52,7 @@ pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> 
     let topic_id = topic_id(&layout, &wanted.name)?;
     let (starts, ends) =
         tokio::join!(cluster.offsets(&layout, EARLIEST, false), cluster.offsets(&layout, LATEST, false));
-    // After the ends, so that "no record is that late" holds for all records below them.
+    // Look up the time after the end offsets, so that "no record is that late" holds for all records below them.
     let by_time = match wanted.before {
         Limit::Time(Long(time)) => &cluster.offsets(&layout, time.max(0), false).await,
         Limit::End | Limit::Offset(_) => &ends,

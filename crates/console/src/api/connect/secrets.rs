@@ -9,7 +9,7 @@ use crate::Error;
 
 pub type Config = BTreeMap<String, Option<String>>;
 
-/// Kafka's replacement for a secret. Vltava's worker uses it too, and takes it back for the secret.
+/// Kafka's placeholder for a secret. Vltava's worker uses it too, and reads it in an update as the current secret.
 const HIDDEN: &str = "[hidden]";
 
 static SECRET_NAME: LazyLock<Regex> = LazyLock::new(|| {

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{Method, Request, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use vltava_host::{net, task};
+use vltava_security::http_client::HttpClient;
 
 use crate::Error;
 
@@ -19,7 +17,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
 
-/// Stands for the worker's 401, which would end the user's session with the console.
+/// Replaces the worker's 401, which would end the user's session with the console.
 pub const NEEDS_LOGIN: StatusCode = StatusCode::PRECONDITION_REQUIRED;
 
 pub struct Worker {
@@ -57,27 +55,18 @@ impl Worker {
         body: String,
         timeout: Duration,
     ) -> Result<(StatusCode, Bytes), String> {
-        let response = tokio::time::timeout(timeout, self.exchange(method, path, body)).await;
-        response.map_err(|_| "no answer in time")?.map_err(|error| error.to_string())
-    }
-
-    async fn exchange(&self, method: Method, path: &str, body: String) -> Result<(StatusCode, Bytes), axum::BoxError> {
-        let authority = self.url.authority().ok_or("the URL has no host")?;
-        let stream = net::connect(authority.host().trim_matches(['[', ']']), self.url.port_u16().unwrap_or(80)).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // It ends when the sender and the response are dropped.
-        task::spawn(connection);
+        let url = self.url.to_string();
         let mut request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", self.url.path().trim_end_matches('/')))
-            .header(HOST, authority.as_str())
+            .uri(format!("{}{path}", url.trim_end_matches('/')))
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json");
         if let Some(credentials) = &self.credentials {
             request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
         }
-        let (head, body) = sender.send_request(request.body(Full::<Bytes>::from(body))?).await?.into_parts();
-        Ok((head.status, Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
+        let request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
+        let response = HttpClient::new(timeout, MAX_RESPONSE_BYTES).send(request).await;
+        response.map(|response| (response.status(), response.into_body())).map_err(|error| error.to_string())
     }
 }
 

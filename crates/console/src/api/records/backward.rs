@@ -224,7 +224,8 @@ impl Scan for Backward {
         self.room() == 0 || (self.held.is_empty() && self.unfinished().next().is_none())
     }
 
-    /// If the time did not suffice to look at every partition, neither would the next response's. Order then gives way.
+    /// If the time did not suffice to read every partition, it would not in the next response either. The records are
+    /// then released without strict ordering.
     fn on_timeout(&mut self) {
         if self.boundaries().iter().all(|(index, boundary)| boundary.offset == self.partitions[index].range.end) {
             self.release_from(i64::MIN);

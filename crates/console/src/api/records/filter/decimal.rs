@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_no_number() {
+    fn other_text_is_not_a_number() {
         for text in ["", "-", "1.", ".5", "1e", "1.2.3", "0x10", "2026-01-31", "NaN", "1 "] {
             assert_eq!(Decimal::parse(text), None, "{text}");
         }
