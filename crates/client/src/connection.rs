@@ -1,6 +1,6 @@
 //! One connection to one broker.
 
-use std::time::Duration;
+mod login;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::time::Instant;
@@ -13,30 +13,7 @@ use vltava_security::sasl;
 use vltava_security::tls::CertificateInfo;
 
 use crate::transport::Transport;
-use crate::{ClientError, Security, login};
-
-/// How to talk.
-#[derive(Clone, Debug)]
-pub struct Options {
-    pub client_id: String,
-    /// To connect. Short, because there are other brokers to ask.
-    pub connect_timeout: Duration,
-    /// From each request to its answer.
-    pub timeout: Duration,
-    /// Longer answers are refused, and longer requests are not sent.
-    pub max_frame_bytes: usize,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            client_id: "vltava".to_owned(),
-            connect_timeout: Duration::from_secs(10),
-            timeout: Duration::from_secs(30),
-            max_frame_bytes: 128 * 1024 * 1024,
-        }
-    }
-}
+use crate::{ClientError, Options, Security};
 
 /// Ties an answer to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

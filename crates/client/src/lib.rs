@@ -13,8 +13,8 @@ mod connection;
 pub mod consumer;
 mod error;
 mod link;
-mod login;
 mod network;
+mod options;
 pub mod producer;
 mod security;
 mod settings;
@@ -26,12 +26,13 @@ mod warning;
 
 pub use admin::{Admin, AdminError, ApiError};
 pub use client::{Client, Fetched, ProducedBatch};
-pub use connection::{Connection, CorrelationId, Options};
+pub use connection::{Connection, CorrelationId};
 pub use consumer::{
     ConsumeError, Consumer, ConsumerConfig, ConsumerEvent, ConsumerRecord, GroupMetadata, GroupProtocol,
     OffsetAndMetadata, PositionReset, RebalanceListener, ResetCause, Start, TopicPartition,
 };
 pub use error::ClientError;
+pub use options::Options;
 pub use producer::{
     ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, TransactionConfig, TransactionError,
     TransactionFailure, TransactionVersion, TransactionalProducer,

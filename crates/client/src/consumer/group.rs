@@ -26,9 +26,8 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
 use super::assignor::{Assignor, Subscriber};
-use super::offsets::CommittedOffset;
-use super::positions::TopicPartition;
-use super::{ConsumeError, ConsumerConfig, GroupProtocol, OffsetAndMetadata};
+use super::committed::CommittedOffset;
+use super::{ConsumeError, ConsumerConfig, GroupProtocol, OffsetAndMetadata, TopicPartition};
 use crate::error::{check, is_retriable};
 use crate::network::{CoordinatorType, Network, Purpose};
 use crate::{ClientError, wire_millis};

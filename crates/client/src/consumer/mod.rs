@@ -4,6 +4,7 @@
 //! Like Kafka's consumer, this one works while it is polled; only heartbeats go on by themselves.
 
 pub mod assignor;
+mod committed;
 mod config;
 mod decode;
 mod epochs;
@@ -18,6 +19,7 @@ mod session;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod topic_partition;
 #[cfg(test)]
 mod truncation_tests;
 
@@ -35,18 +37,20 @@ use vltava_types::{ErrorCode, Offset};
 
 use crate::network::Network;
 use crate::{ClientError, ClusterView, Security, SettingError, Settings};
+use committed::CommittedOffset;
 use group::{Group, Joined, Membership, Signal};
 use news::{Event, News};
-use offsets::CommittedOffset;
 use positions::{Asked, Positions};
 use session::Session;
 
+pub use committed::OffsetAndMetadata;
 pub use config::{ConsumerConfig, GroupProtocol, IsolationLevel, OffsetReset};
 pub use decode::ConsumerRecord;
-pub use offsets::{GroupMetadata, OffsetAndMetadata};
-pub use positions::{Start, TopicPartition};
+pub use offsets::GroupMetadata;
+pub use positions::Start;
 pub use rebalance::{ConsumerEvent, RebalanceListener};
 pub use resets::{PositionReset, ResetCause};
+pub use topic_partition::TopicPartition;
 
 /// A consumer that cannot go on as it is.
 #[derive(Debug, thiserror::Error)]

@@ -13,9 +13,9 @@ use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use vltava_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, MetadataResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
+use super::committed::CommittedOffset;
 use super::decode::{Aborted, Decoder};
 use super::group::Joined;
-use super::offsets::CommittedOffset;
 use super::positions::{Asked, LogEnds, Trouble};
 use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
 use crate::ClientError;

@@ -3,33 +3,12 @@
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
-use vltava_types::{ErrorCode, LeaderEpoch, Offset};
+use vltava_types::ErrorCode;
 
+use super::committed::{CommittedOffset, OffsetAndMetadata};
 use super::group::{Group, Membership};
 use super::{ConsumeError, Consumer, Start, TopicPartition};
 use crate::ClientError;
-
-/// The next offset to read, and text that the application stores with it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OffsetAndMetadata {
-    pub offset: Offset,
-    /// Limited by the broker's `offset.metadata.max.bytes`.
-    pub metadata: String,
-}
-
-impl From<Offset> for OffsetAndMetadata {
-    fn from(offset: Offset) -> Self {
-        Self { offset, metadata: String::new() }
-    }
-}
-
-/// An offset as the group coordinator stores it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct CommittedOffset {
-    pub(super) value: OffsetAndMetadata,
-    /// Of the record before the offset. The next owner of the partition detects a truncation with it.
-    pub(super) leader_epoch: LeaderEpoch,
-}
 
 /// Identifies a consumer in [`TransactionalProducer::send_offsets`](crate::TransactionalProducer::send_offsets).
 #[derive(Clone, Debug, PartialEq, Eq)]

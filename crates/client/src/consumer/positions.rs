@@ -9,29 +9,9 @@ use tokio::time::Instant;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::epochs::Epochs;
-use super::{OffsetReset, PositionReset, ResetCause};
+use super::{OffsetReset, PositionReset, ResetCause, TopicPartition};
 use crate::ClusterView;
 use crate::error::is_retriable;
-
-/// A partition by name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    pub topic: String,
-    pub partition: i32,
-}
-
-impl TopicPartition {
-    #[must_use]
-    pub fn new(topic: impl Into<String>, partition: i32) -> Self {
-        Self { topic: topic.into(), partition }
-    }
-}
-
-impl std::fmt::Display for TopicPartition {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{}-{}", self.topic, self.partition)
-    }
-}
 
 /// Where to begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

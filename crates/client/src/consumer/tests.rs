@@ -15,8 +15,10 @@ use vltava_types::{ErrorCode, Offset, TimestampMs};
 
 use super::group::{Joined, Membership, Signal};
 use super::news::News;
-use super::positions::{Asked, Start, TopicPartition};
-use super::{ConsumeError, Consumer, ConsumerConfig, ConsumerEvent, GroupProtocol, MemberState, OffsetReset};
+use super::positions::{Asked, Start};
+use super::{
+    ConsumeError, Consumer, ConsumerConfig, ConsumerEvent, GroupProtocol, MemberState, OffsetReset, TopicPartition,
+};
 
 /// Of a group, in a cluster that nobody reaches, where broker 1 leads three partitions.
 fn consumer() -> Consumer {

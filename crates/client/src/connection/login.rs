@@ -15,7 +15,7 @@ const HANDSHAKE_VERSION: i16 = 1;
 const AUTHENTICATE_VERSION: i16 = 2;
 
 /// Logs in, and returns the session's lifetime if it has one. No other request may be waiting for its answer.
-pub(crate) async fn log_in(
+pub(super) async fn log_in(
     connection: &mut Connection,
     config: &sasl::ClientConfig,
 ) -> Result<Option<Duration>, ClientError> {
