@@ -36,7 +36,7 @@ def test_topics(topic):
     assert [(row["partition"], len(row["replicas"]), row["out_of_sync"]) for row in described] == [(0, 2, []), (1, 2, [])]
     vltava("topics", "grow", topic, "--partitions", "4")
     assert len(rows("topics", "describe", topic)) == 4
-    assert "there already" in vltava("topics", "create", topic, "--if-not-exists").stderr
+    assert "already exists" in vltava("topics", "create", topic, "--if-not-exists").stderr
     assert f"cannot create {topic}: " in vltava("topics", "create", topic, code=1).stderr
     assert "cannot describe" in vltava("topics", "describe", "people-nothing", code=1).stderr
     table = vltava("topics", "describe", topic).stdout.splitlines()

@@ -1,4 +1,4 @@
-//! ACL operations as people type them.
+//! Parses the names of ACL operations on the command line.
 
 use vltava_acl::{Operation, ResourceType};
 

@@ -39,7 +39,7 @@ impl<'a> Console<'a> {
         writeln!(self.out, "{text}")
     }
 
-    /// Text as it is on standard output.
+    /// Writes text to standard output, without a newline.
     pub fn text(&mut self, text: impl fmt::Display) -> io::Result<()> {
         write!(self.out, "{text}")
     }

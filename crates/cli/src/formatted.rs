@@ -35,8 +35,8 @@ impl Formatted {
             return Ok(None);
         };
         let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let damaged = || format!("{} is damaged; remove it and run `kafka-storage format` again", path.display());
-        Self::parse(&bytes).with_context(damaged).map(Some)
+        let corrupt = || format!("{} is corrupt; remove it and run `kafka-storage format` again", path.display());
+        Self::parse(&bytes).with_context(corrupt).map(Some)
     }
 
     /// Fills in the settings that the operator has not set, and adds the users that the setting does not list.

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Write as _};
 
 use tokio::sync::mpsc;
 
-/// Lines that were read and not asked for yet. The reader waits beyond that.
+/// The number of lines that the reader thread may read ahead.
 const LINES_AHEAD: usize = 1_000;
 
 /// The default of `socket.request.max.bytes`.
@@ -12,7 +12,7 @@ const MAX_LINE_BYTES: usize = 100 << 20;
 
 /// Reads standard input line by line, without line ends. Shows `prompt` before each line.
 ///
-/// A thread of its own reads, which the end of the process does not wait for: the input may never come.
+/// A detached thread does the reading, so that the process can exit while a read is blocked.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "a thread of the runtime would be waited for")]
 pub fn lines(prompt: Option<&'static str>) -> mpsc::Receiver<io::Result<Vec<u8>>> {

@@ -15,7 +15,7 @@ pub const CONNECT_SCRIPTS: [&str; 3] = ["connect-standalone", "connect-distribut
 
 #[derive(Debug, Args)]
 pub struct InstallLinks {
-    /// Where the links are made.
+    /// The directory for the links.
     directory: PathBuf,
     /// What they point to; this program if not given.
     #[arg(long, value_name = "FILE")]
@@ -30,10 +30,10 @@ pub fn run(arguments: &InstallLinks, console: &mut Console<'_>) -> anyhow::Resul
         Some(program) => std::path::absolute(program)?,
         None => std::env::current_exe()
             .and_then(|file| file.canonicalize())
-            .context("cannot find this program's own file")?,
+            .context("cannot find this program's executable")?,
     };
     let directory = &arguments.directory;
-    fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     for name in names() {
         link(&directory.join(&name), &program, arguments.force)?;
     }
@@ -47,7 +47,7 @@ fn names() -> impl Iterator<Item = String> {
     tools.chain(CONNECT_SCRIPTS).flat_map(|name| [name.to_owned(), format!("{name}.sh")])
 }
 
-/// Makes one link. One that is there already and right is left alone; anything else is replaced only on demand.
+/// Creates one link. A correct link is left alone; any other file is replaced only with `force`.
 fn link(link: &Path, program: &Path, force: bool) -> anyhow::Result<()> {
     if let Ok(target) = std::fs::read_link(link)
         && target == program
@@ -56,11 +56,11 @@ fn link(link: &Path, program: &Path, force: bool) -> anyhow::Result<()> {
     }
     if link.symlink_metadata().is_ok() {
         if !force {
-            bail!("{} is there already; --force replaces it", link.display());
+            bail!("{} already exists; --force replaces it", link.display());
         }
         fs::remove_file(link).with_context(|| format!("cannot replace {}", link.display()))?;
     }
-    std::os::unix::fs::symlink(program, link).with_context(|| format!("cannot make {}", link.display()))
+    std::os::unix::fs::symlink(program, link).with_context(|| format!("cannot create {}", link.display()))
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
     use crate::console::Console;
 
     #[test]
-    fn links_are_made_once_and_never_over_something_else() {
+    fn links_are_created_once_and_do_not_replace_other_files() {
         let directory = tempfile::tempdir().expect("a directory");
         let install = |force| {
             let (mut out, mut err) = (vec![], vec![]);

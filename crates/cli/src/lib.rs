@@ -1,27 +1,39 @@
-//! The command line: everything of the `vltava` program that talks to brokers instead of being one.
+//! The command line: the parts of the `vltava` program that are clients of a cluster.
 //!
-//! There are two faces. [`kafka`] holds the tools under Kafka's names (`kafka-topics`, ...), with Kafka's options, output
-//! and exit codes, for scripts and habits. [`people`] holds `vltava topics` and its like, with tables, colours and
-//! `--output json`. Each tool and each command has one file, which reads top to bottom: options, requests, text. What
-//! is printed is made by functions from rows to text, tested as data; the suite in `tests/cli` compares them with
-//! Apache Kafka's own tools on the same cluster.
+//! There are two front ends. [`kafka`] holds the tools under Kafka's names (`kafka-topics`, ...), with Kafka's options,
+//! output and exit codes. [`commands`] holds Vltava's own commands, such as `vltava topics`, with tables, colours and
+//! `--output json`. The commands may use the tools' code, but not the reverse; the other modules serve both.
 //!
-//! Requests go through `vltava_client`. Everything printed goes through a [`console::Console`], so that tests can read it.
+//! Each tool and each command has one file, which reads top to bottom: options, requests, text. Pure functions turn rows
+//! into text. The suite in `tests/cli` compares the tools with Apache Kafka's on the same cluster.
+//!
+//! [`bootstrap`] finds the cluster, and requests go through `vltava_client`. All output goes through a
+//! [`console::Console`], so that tests can read it.
 
 mod acl_names;
-pub mod connect;
+pub mod bootstrap;
+pub mod commands;
+mod compat;
 pub mod console;
+mod error;
+mod failures;
 pub mod formatted;
 mod input;
 pub mod install_links;
 pub mod kafka;
+mod lookup;
 mod password;
-pub mod people;
 mod performance;
+mod place;
 mod progress;
 pub mod properties;
 pub mod providers;
+pub mod settings_file;
 pub mod text_file;
+mod time;
 mod watchdog;
 mod writer;
 pub mod zookeeper;
+
+#[allow(deprecated, reason = "exports the aliases at their released paths")]
+pub use compat::{connect, people};

@@ -8,7 +8,7 @@ pub struct ProducerFigures {
     start_ms: u64,
     window_start_ms: u64,
     interval_ms: u64,
-    /// Every so many records one latency is kept.
+    /// One latency is sampled per this many records.
     sampling: u64,
     latencies: Vec<u32>,
     total: Sum,
@@ -36,13 +36,13 @@ impl Sum {
     }
 }
 
-/// As many latencies as are kept of one run.
-const MOST_LATENCIES: u64 = 500_000;
+/// The maximum number of latency samples of one run.
+const MAX_LATENCY_SAMPLES: u64 = 500_000;
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 impl ProducerFigures {
-    /// `name` stands after the count: nothing, or " steady state".
+    /// `name` follows the record count in the output: empty, or " steady state".
     #[must_use]
     pub fn new(name: &'static str, records: u64, interval_ms: u64, now_ms: u64) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl ProducerFigures {
             start_ms: now_ms,
             window_start_ms: now_ms,
             interval_ms,
-            sampling: (records / MOST_LATENCIES).max(1),
+            sampling: (records / MAX_LATENCY_SAMPLES).max(1),
             latencies: Vec::new(),
             total: Sum::default(),
             window: Sum::default(),
@@ -153,7 +153,7 @@ pub fn throttle_ms(sent: u64, per_second: f64, elapsed_ms: u64) -> u64 {
     (due_ms - elapsed_ms as f64).max(0.0) as u64
 }
 
-/// A moment as `yyyy-MM-dd HH:mm:ss:SSS`, in UTC, from milliseconds since 1970.
+/// Formats milliseconds since 1970 as `yyyy-MM-dd HH:mm:ss:SSS`, in UTC.
 #[must_use]
 pub fn date_time(ms: i64) -> String {
     jiff::Timestamp::from_millisecond(ms).map_or_else(|_| ms.to_string(), |time| time.strftime("%F %T:%3f").to_string())
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_written_as_dates() {
+    fn timestamps_are_written_as_dates() {
         assert_eq!(date_time(0), "1970-01-01 00:00:00:000");
         assert_eq!(date_time(951_782_400_000), "2000-02-29 00:00:00:000");
         assert_eq!(date_time(1_700_000_000_123), "2023-11-14 22:13:20:123");

@@ -1,5 +1,5 @@
-//! How far long work has come: a bar on a terminal, a line now and then elsewhere. On standard error, so that it never
-//! gets among results.
+//! Shows the progress of long work: a bar on a terminal, and otherwise an occasional line. It goes to standard error,
+//! so that it does not mix with results.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::console::Console;
 /// How often a line is written where there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
-/// Work of so many steps.
+/// The progress of work with a known number of steps.
 pub struct Progress {
     what: &'static str,
     total: u64,
@@ -23,24 +23,24 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// `what` stands behind the numbers: "partitions moved".
+    /// `what` follows the numbers: "partitions moved".
     #[must_use]
     pub const fn new(what: &'static str, total: u64) -> Self {
         Self { what, total, done: 0, last_line: None, bar: None }
     }
 
-    /// So many steps are left, which may be more than there were.
+    /// Shows that `left` steps remain. This may raise the total.
     pub fn show_left(&mut self, left: u64, console: &mut Console<'_>) -> io::Result<()> {
         self.total = self.total.max(self.done + left);
         self.show(self.total - left, console)
     }
 
-    /// So many of the steps that were left will not be done.
+    /// Removes steps that will not be done from the total.
     pub fn skip(&mut self, steps: u64) {
         self.total = self.total.saturating_sub(steps).max(self.done);
     }
 
-    /// So many steps are done.
+    /// Shows that `done` steps are complete.
     pub fn show(&mut self, done: u64, console: &mut Console<'_>) -> io::Result<()> {
         let has_moved = done != self.done || self.last_line.is_none();
         self.done = done.min(self.total);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_than_on_a_terminal_lines_are_few_and_plain() {
+    fn without_a_terminal_lines_are_few_and_plain() {
         assert_eq!(shown(false, &[4, 3, 2, 0]), "0 of 4 partitions moved\n4 of 4 partitions moved\n");
         assert_eq!(shown(false, &[2, 3, 0]), "0 of 2 partitions moved\n3 of 3 partitions moved\n", "more came up");
     }

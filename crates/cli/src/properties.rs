@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_escape_tells_its_line() {
+    fn an_invalid_escape_is_reported_with_its_line() {
         check("a=1\nb=\\u12", expect!["line 2: \\u needs four hex digits"]);
         check("b=\\ud83dx", expect!["line 1: \\u gives half of a surrogate pair"]);
     }

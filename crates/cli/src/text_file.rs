@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use vltava_host::fs;
 
-use crate::kafka::Failure;
+use crate::error::Failure;
 
 pub const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_acl::{AclBinding, AclFilter, PatternFilter};
 use vltava_client::{Admin, AdminError, ApiError};
 
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::options::{OptionSpec, Options, flag, value};
-use super::{Failure, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 use crate::input;
 use selection::{Entry, Pattern, Selection};
 
@@ -83,12 +85,12 @@ async fn execute(options: &Options, console: &mut Console<'_>) -> Result<(), Acl
     if options.has("remove") {
         // Before connecting, so that the time taken to answer does not count towards the timeout.
         let filters = confirmed_filters(&selection, options.has("force"), console).await?;
-        for deleted in super::reach(&connection, console).await?.delete_acls(&filters).await? {
+        for deleted in reach(&connection, console).await?.delete_acls(&filters).await? {
             deleted?;
         }
         return Ok(());
     }
-    let mut admin = super::reach(&connection, console).await?;
+    let mut admin = reach(&connection, console).await?;
     if options.has("add") {
         add(&selection, &mut admin, console).await
     } else {
@@ -187,7 +189,7 @@ impl From<std::io::Error> for AclError {
 
 impl From<AdminError> for AclError {
     fn from(error: AdminError) -> Self {
-        Self::Execution(last_words(&error))
+        Self::Execution(java_text(&error))
     }
 }
 

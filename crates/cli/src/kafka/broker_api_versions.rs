@@ -1,4 +1,4 @@
-//! kafka-broker-api-versions: the APIs that each broker speaks.
+//! kafka-broker-api-versions: the API versions that each broker supports.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,17 +6,19 @@ use std::fmt::Write as _;
 use vltava_client::Admin;
 use vltava_protocol::messages::api_versions_response::ApiVersion;
 
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::options::{OptionSpec, Options, value};
-use super::{Failure, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
     value("command-config", "command config property file", "A properties file with settings of the client."),
     value(
         "bootstrap-server",
         "server(s) to use for bootstrapping",
-        "REQUIRED: The brokers to begin with, host:port, by commas.",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
     ),
 ];
 
@@ -110,32 +112,32 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     options.require(&["bootstrap-server"])?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;
-    let mut admin = super::reach(&connection, console).await?;
+    let mut admin = reach(&connection, console).await?;
     print(&mut admin, console).await?;
     Ok(0)
 }
 
 /// One paragraph for each broker.
 pub async fn print(admin: &mut Admin, console: &mut Console<'_>) -> Result<(), Failure> {
-    let cluster = admin.describe_cluster(false).await.map_err(|error| Failure::Message(last_words(&error)))?;
+    let cluster = admin.describe_cluster(false).await.map_err(|error| Failure::Message(java_text(&error)))?;
     for broker in cluster.brokers {
         let rack = broker.rack.as_ref().map_or("null", |rack| rack.as_str());
         let (id, host, port) = (broker.broker_id, &broker.host, broker.port);
         console.text(format_args!("{host}:{port} (id: {id} rack: {rack} isFenced: {}) -> ", broker.is_fenced))?;
         match admin.api_versions(id).await {
             Ok(answer) => console.line(paragraph(&answer.api_keys))?,
-            Err(error) => console.line(format_args!("ERROR: {}", last_words(&error)))?,
+            Err(error) => console.line(format_args!("ERROR: {}", java_text(&error)))?,
         }
     }
     Ok(())
 }
 
-fn paragraph(spoken: &[ApiVersion]) -> String {
+fn paragraph(supported: &[ApiVersion]) -> String {
     let mut lines = BTreeMap::new();
     for (key, name, ..) in APIS {
         lines.insert(*key, format!("{name}({key}): UNSUPPORTED"));
     }
-    for api in spoken {
+    for api in supported {
         let (key, min, max) = (api.api_key, api.min_version, api.max_version);
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
         let line = match APIS.iter().find(|(known, ..)| *known == key) {

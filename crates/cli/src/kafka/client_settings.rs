@@ -2,10 +2,10 @@
 
 use vltava_client::Settings;
 
-use super::Failure;
 use super::options::Options;
-use crate::connect;
 use crate::console::Console;
+use crate::error::Failure;
+use crate::settings_file;
 
 /// `name=value` pairs; a name alone has the empty value.
 pub fn pairs<'a>(values: impl Iterator<Item = &'a str>) -> Result<Vec<(String, String)>, Failure> {
@@ -18,12 +18,12 @@ pub fn pairs<'a>(values: impl Iterator<Item = &'a str>) -> Result<Vec<(String, S
         .collect()
 }
 
-/// Reads the first of the `files` options that is given, and lets the pairs of all `properties` options win over it.
+/// Reads the first of the `files` options that is given. The pairs of all `properties` options override it.
 pub fn read(options: &Options, files: &[&str], properties: &[&str]) -> Result<Settings, Failure> {
     let mut settings = Settings::default();
     for file in files {
         if let Some(file) = options.value(file)? {
-            for (name, value) in connect::read_settings(file)? {
+            for (name, value) in settings_file::read_settings(file)? {
                 settings.set(&name, value);
             }
         }
@@ -36,8 +36,8 @@ pub fn read(options: &Options, files: &[&str], properties: &[&str]) -> Result<Se
     Ok(settings)
 }
 
-/// The older of two spellings; both together are refused, and the older one alone earns a warning: on standard output, as
-/// Kafka gives it.
+/// Checks a deprecated option. Together with its replacement it is an error. Alone it gets a warning on standard
+/// output, as in Kafka.
 pub fn deprecated(options: &Options, console: &mut Console<'_>, old: &str, new: &str) -> Result<(), Failure> {
     if !options.has(old) {
         return Ok(());
@@ -49,9 +49,9 @@ pub fn deprecated(options: &Options, console: &mut Console<'_>, old: &str, new: 
     Ok(())
 }
 
-/// Says what was set in vain, as Kafka's clients do.
+/// Warns of settings that were not used, as Kafka's clients do.
 pub fn warn_of_unused(settings: &Settings, console: &mut Console<'_>) -> Result<(), Failure> {
-    // Of no meaning here, but neither a mistake: classes of Java, and what the protocol does not carry.
+    // These have no effect here but are not mistakes: Java classes, and settings that the protocol does not carry.
     const QUIET: &[&str] = &[
         "key.serializer",
         "value.serializer",

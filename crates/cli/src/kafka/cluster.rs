@@ -1,16 +1,20 @@
-//! kafka-cluster: the cluster's id, its brokers' addresses, and brokers that are gone for good.
+//! kafka-cluster: shows the cluster id and the brokers' endpoints, and unregisters brokers.
 
 use std::fmt::Write as _;
 
 use vltava_client::Admin;
 use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
+use super::broker_api_versions;
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option, switch};
-use super::{Failure, broker_api_versions, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
-const SERVER: Argument = option("--bootstrap-server", "-b", "The brokers to begin with, host:port, by commas.");
+const SERVER: Argument =
+    option("--bootstrap-server", "-b", "The bootstrap brokers, as host:port, separated by commas.");
 const CONTROLLER: Argument = option("--bootstrap-controller", "-C", "Not supported: ask the brokers.");
 const CONFIG: Argument = option("--config", "", "The old name of --command-config.");
 const COMMAND_CONFIG: Argument = option("--command-config", "-c", "A properties file with settings of the client.");
@@ -44,7 +48,7 @@ const GRAMMAR: Grammar = Grammar {
                 CONTROLLER,
                 CONFIG,
                 COMMAND_CONFIG,
-                switch("--include-fenced-brokers", "Brokers that are registered and do not live too."),
+                switch("--include-fenced-brokers", "Include fenced brokers."),
             ],
         },
         Command {
@@ -65,7 +69,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     };
     let id = parsed.number::<i32>("--id", &GRAMMAR)?;
     let mut admin = connect(&GRAMMAR, &parsed, console).await?;
-    let failed = |error| Failure::Message(last_words(&error));
+    let failed = |error| Failure::Message(java_text(&error));
     match (parsed.command, id) {
         ("cluster-id", _) => {
             let cluster = admin.describe_cluster(false).await.map_err(failed)?;
@@ -106,7 +110,7 @@ pub(super) async fn connect(grammar: &Grammar, parsed: &Parsed, console: &mut Co
     }
     let config = parsed.value("--config").or(parsed.value("--command-config"));
     let connection = Target::new(parsed.value("--bootstrap-server").unwrap_or_default(), config)?;
-    super::reach(&connection, console).await
+    reach(&connection, console).await
 }
 
 fn endpoints(brokers: &[DescribeClusterBroker]) -> String {
@@ -134,7 +138,7 @@ mod tests {
     use super::{DescribeClusterBroker, endpoints};
 
     #[test]
-    fn endpoints_line_up() {
+    fn endpoints_are_aligned() {
         let brokers = [
             make!(DescribeClusterBroker { broker_id: 1, host: "localhost".into(), port: 9092 }),
             make!(DescribeClusterBroker {

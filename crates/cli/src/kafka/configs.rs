@@ -10,24 +10,26 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::options::{OptionSpec, Options, flag, value};
-use super::{Failure, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 use changes::changes;
 use entity::{Entity, check};
 
 const OPTIONS: &[OptionSpec] = &[
-    value("bootstrap-server", "server to connect to", "The brokers to begin with, host:port, by commas."),
+    value("bootstrap-server", "server to connect to", "The bootstrap brokers, as host:port, separated by commas."),
     value("bootstrap-controller", "controller to connect to", "Not supported: ask the brokers."),
     value("command-config", "command config property file", "A properties file with settings of the client."),
     flag("alter", "Alter configs."),
     flag("describe", "List configs."),
-    flag("all", "With --describe: those that are not set dynamically too."),
+    flag("all", "With --describe: include configs that are not set dynamically."),
     value("entity-type", "type", "topics, brokers, broker-loggers, client-metrics, groups, users, clients or ips."),
     value("entity-name", "name", "A topic, a broker's id, a group, a subscription, a user or a client id."),
     flag("entity-default", "The default of all brokers, users or clients."),
-    value("add-config", "k1=v1,k2=[v1,v2]", "Configs to set. Brackets hold values with commas together."),
+    value("add-config", "k1=v1,k2=[v1,v2]", "Configs to set. Put a value that contains commas in brackets."),
     value("add-config-file", "file", "A properties file with configs to set."),
     value("delete-config", "k1,k2", "Configs to set back to their defaults."),
     value("topic", "topic", "The topic."),
@@ -37,7 +39,7 @@ const OPTIONS: &[OptionSpec] = &[
     flag("user-defaults", "The default of all users."),
     value("broker", "broker id", "The broker."),
     flag("broker-defaults", "The default of all brokers."),
-    value("broker-logger", "broker id", "The broker whose loggers are meant."),
+    value("broker-logger", "broker id", "The broker whose loggers to describe or alter."),
     flag("ip-defaults", "Vltava's brokers have no quotas for IP addresses."),
     value("ip", "ip", "Vltava's brokers have no quotas for IP addresses."),
     value("group", "group", "The group."),
@@ -55,7 +57,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let changes = changes(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;
-    let mut admin = super::reach(&connection, console).await?;
+    let mut admin = reach(&connection, console).await?;
     if entity.has_quotas() {
         if options.has("alter") {
             clients::alter(&entity, &changes, &mut admin).await?;
@@ -75,7 +77,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         Err(ConfigError::Request(error)) => Err(Failure::Message(format!(
             "Error while executing config command with args '{}'\n{}",
             arguments.join(" "),
-            last_words(&error)
+            java_text(&error)
         ))),
     }
 }
@@ -139,7 +141,7 @@ async fn describe(
     };
     for name in names {
         let results = admin.describe_configs(asked(kind, &name), &[(kind, name.clone())]).await;
-        let results = unless_it_is_gone(results, admin, kind, &name).await?;
+        let results = unless_broker_is_down(results, admin, kind, &name).await?;
         let title = match name.as_str() {
             "" => format!("Default configs for {} in the cluster are:", entity.kind),
             name => {
@@ -160,8 +162,8 @@ async fn describe(
 
 type Described = Vec<DescribeConfigsResult>;
 
-/// A broker that does not run cannot be asked for its own configs, but any other knows what was set for it.
-async fn unless_it_is_gone(
+/// A broker that is down cannot report its own configs, but any other broker knows its dynamic ones.
+async fn unless_broker_is_down(
     results: Result<Described, AdminError>,
     admin: &mut Admin,
     kind: ConfigResourceType,
@@ -175,7 +177,7 @@ async fn unless_it_is_gone(
     }
 }
 
-/// All entities of a kind that there are.
+/// The names of all entities of a kind.
 async fn known_names(kind: ConfigResourceType, admin: &mut Admin) -> Result<Vec<String>, AdminError> {
     match kind {
         ConfigResourceType::Topic => {
@@ -242,7 +244,7 @@ mod tests {
     use super::{DescribeConfigsResourceResult, lines};
 
     #[test]
-    fn configs_are_shown_with_where_they_come_from() {
+    fn configs_are_shown_with_their_sources() {
         let synonym =
             |source, value: &str| make!(DescribeConfigsSynonym { name: "n".into(), value: Some(value.into()), source });
         let entries = [

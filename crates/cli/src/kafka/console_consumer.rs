@@ -12,17 +12,17 @@ use vltava_client::{
 use vltava_host::random;
 use vltava_types::Offset;
 
-use super::Failure;
 use super::client_settings::{deprecated, pairs, read, warn_of_unused};
 use super::formatters::Formatter;
 use super::options::{OptionSpec, Options, flag, value};
-use crate::connect;
 use crate::console::Console;
+use crate::error::Failure;
+use crate::{bootstrap, settings_file};
 
 const OPTIONS: &[OptionSpec] = &[
     value("topic", "topic", "The topic to consume."),
     value("include", "Java regex (String)", "The topics to consume, as a regular expression."),
-    value("partition", "partition", "The partition to consume; without --offset from its end on."),
+    value("partition", "partition", "The partition to consume; from its end unless --offset is given."),
     value("offset", "consume offset", "A non-negative number, 'earliest' or 'latest'. (default: latest)"),
     value("consumer-property", "consumer_prop", "(DEPRECATED) As --command-property."),
     value("command-property", "consumer_prop", "name=value, a setting of the consumer."),
@@ -43,10 +43,14 @@ const OPTIONS: &[OptionSpec] = &[
     ),
     value("formatter-config", "config file", "A properties file for showing records."),
     flag("from-beginning", "Where the group has no offset yet, begin with the earliest record."),
-    value("max-messages", "num_messages", "Stop after so many records."),
-    value("timeout-ms", "timeout_ms", "Stop when no record comes for so long."),
-    flag("skip-message-on-error", "Go on after a record that cannot be shown."),
-    value("bootstrap-server", "server to connect to", "REQUIRED: The brokers to begin with, host:port, by commas."),
+    value("max-messages", "num_messages", "Stop after this many records."),
+    value("timeout-ms", "timeout_ms", "Stop when no record arrives for this long."),
+    flag("skip-message-on-error", "Skip a record that cannot be formatted."),
+    value(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
+    ),
     value("key-deserializer", "deserializer for keys", "(DEPRECATED) As --formatter-property key.deserializer."),
     value("value-deserializer", "deserializer for values", "(DEPRECATED) As --formatter-property value.deserializer."),
     flag("enable-systest-events", "Accepted; events of the system tests are not written."),
@@ -77,8 +81,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let (config, protocol, security) = config(&options, &source, console)?;
     let limit: Option<u64> = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|limit| u64::try_from(limit).ok());
-    let wait = timeout.map_or(connect::DEFAULT_TIMEOUT, Duration::from_millis);
-    connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
+    let wait = timeout.map_or(bootstrap::DEFAULT_TIMEOUT, Duration::from_millis);
+    bootstrap::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
     let mut consumer = Consumer::with_security(config, protocol, security);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match source {
@@ -101,7 +105,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     outcome
 }
 
-/// Records on their way to the output.
+/// The formatter and the count of the records that were printed.
 struct Shown {
     formatter: Formatter,
     limit: Option<u64>,
@@ -115,7 +119,7 @@ impl Shown {
     }
 }
 
-/// Until the limit, the timeout, an error, a signal, or the end of whoever reads the output.
+/// Prints records until the limit, the timeout, an error, a signal, or a closed output.
 async fn show_records(
     consumer: &mut Consumer,
     timeout: Option<Duration>,
@@ -126,12 +130,13 @@ async fn show_records(
     let mut terminate = signal(SignalKind::terminate())?;
     let mut last_record = Instant::now();
     while !shown.is_over() {
-        let patience = timeout.map_or(Duration::from_secs(1), |timeout| timeout.saturating_sub(last_record.elapsed()));
+        let poll_timeout =
+            timeout.map_or(Duration::from_secs(1), |timeout| timeout.saturating_sub(last_record.elapsed()));
         let records = tokio::select! {
             biased;
             _ = interrupt.recv() => return Ok(0),
             _ = terminate.recv() => return Ok(0),
-            records = consumer.poll(patience) => match records {
+            records = consumer.poll(poll_timeout) => match records {
                 Ok(records) => records,
                 Err(ConsumeError::Client(vltava_client::ClientError::Authentication(cause))) => {
                     return Err(Failure::Message(cause));
@@ -242,7 +247,7 @@ fn start(offset: &str) -> Result<Start, Failure> {
 
 fn formatter(options: &Options) -> Result<Formatter, Failure> {
     let mut properties: Vec<(String, String)> = match options.value("formatter-config")? {
-        Some(file) => connect::read_settings(file)?.into_iter().collect(),
+        Some(file) => settings_file::read_settings(file)?.into_iter().collect(),
         None => vec![],
     };
     properties.extend(pairs(options.values("property").chain(options.values("formatter-property")))?);
@@ -284,7 +289,7 @@ fn config(
         Some(group) => settings.set("group.id", group),
         None if is_assigned => {}
         None => {
-            // A group of its own, that leaves no trace.
+            // Use a new group that commits no offsets.
             settings.set("group.id", format!("console-consumer-{}", random::u64() % 100_000));
             settings.set_default("enable.auto.commit", "false");
         }
@@ -326,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn options_say_what_is_read_and_from_where() {
+    fn options_select_the_source_and_the_start_position() {
         let to = |rest: &str| format!("--bootstrap-server a:1 {rest}");
         check(&to("--topic t"), &expect![[r#"Topic("t") Some("console-consumer-") Latest commits=false"#]]);
         check(&to("--topic t --group g --from-beginning"), &expect![[r#"Topic("t") Some("g") Earliest commits=true"#]]);

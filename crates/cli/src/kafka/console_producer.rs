@@ -6,17 +6,21 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, Security, Settings};
 
-use super::Failure;
 use super::client_settings::{pairs, read, warn_of_unused};
 use super::line_reader::LineReader;
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
 use crate::console::Console;
+use crate::error::Failure;
 use crate::text_file::UTF8_BOM;
-use crate::{connect, input};
+use crate::{bootstrap, input, settings_file};
 
 const OPTIONS: &[OptionSpec] = &[
     value("topic", "topic", "REQUIRED: The topic to send to."),
-    value("bootstrap-server", "server to connect to", "REQUIRED: The brokers to begin with, host:port, by commas."),
+    value(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
+    ),
     flag("sync", "Wait for the acknowledgement of each record before the next is sent."),
     maybe_value("compression-codec", "compression-codec", "none, gzip, snappy, lz4 or zstd; gzip if given without."),
     value("batch-size", "size", "batch.size. (default: 16384)"),
@@ -45,7 +49,7 @@ const OPTIONS: &[OptionSpec] = &[
     value("command-config", "config file", "A properties file with settings of the producer."),
 ];
 
-/// Options that stand for a setting of the producer, and what Kafka's tool sets where nothing is said.
+/// Options that correspond to a producer setting, with the default of Kafka's tool.
 const SETTINGS: &[(&str, &str, &str)] = &[
     ("timeout", "linger.ms", "1000"),
     ("request-required-acks", "acks", "-1"),
@@ -58,9 +62,9 @@ const SETTINGS: &[(&str, &str, &str)] = &[
     ("max-block-ms", "max.block.ms", "60000"),
 ];
 
-/// The older of two spellings, the newer one, and the release that ends the older one, in the order of Kafka's warnings,
-/// whose words differ from those of the other tools.
-const OLDER_SPELLINGS: &[(&str, &str, &str)] = &[
+/// Each deprecated option, its replacement, and the release that removes it, in the order of Kafka's warnings. Their
+/// wording differs from that of the other tools.
+const DEPRECATED_OPTIONS: &[(&str, &str, &str)] = &[
     ("producer-property", "command-property", "a future version"),
     ("producer.config", "command-config", "a future version"),
     ("property", "reader-property", "a future version"),
@@ -77,9 +81,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     options.conflict("property", &["reader-property"])?;
     options.conflict("producer-property", &["command-property"])?;
     options.conflict("producer.config", &["command-config"])?;
-    for (old, new, goes_with) in OLDER_SPELLINGS.iter().filter(|(old, _, _)| options.has(old)) {
+    for (old, new, removed_in) in DEPRECATED_OPTIONS.iter().filter(|(old, _, _)| options.has(old)) {
         console.line(format_args!(
-            "Warning: --{old} is deprecated and will be removed in {goes_with}. Use --{new} instead."
+            "Warning: --{old} is deprecated and will be removed in {removed_in}. Use --{new} instead."
         ))?;
     }
     let reader = reader(&options)?;
@@ -92,10 +96,10 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let security = Security::from_settings(&mut settings).map_err(message)?;
     let config = ProducerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
-    connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
+    bootstrap::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
     let producer = Producer::with_security(config, security);
     let outcome = send_lines(&producer, &reader, options.has("sync"), console).await;
-    // What was read before an error is sent all the same.
+    // Deliver the records that were read before an error.
     producer.close(Duration::from_secs(3_600)).await;
     outcome
 }
@@ -107,7 +111,7 @@ fn reader(options: &Options) -> Result<LineReader, Failure> {
         return Err(Failure::Message(format!("Could not find class {class}: only LineMessageReader is built in")));
     }
     let mut properties: Vec<(String, String)> = match options.value("reader-config")? {
-        Some(file) => connect::read_settings(file)?.into_iter().collect(),
+        Some(file) => settings_file::read_settings(file)?.into_iter().collect(),
         None => vec![],
     };
     properties.extend(pairs(options.values("property").chain(options.values("reader-property")))?);
@@ -135,7 +139,7 @@ fn settings(options: &Options) -> Result<Settings, Failure> {
         settings.set("batch.size", size);
     }
     if options.has("sync") && options.value("timeout")?.is_none() {
-        // Nobody adds to a batch that is waited for.
+        // With `--sync` no further record can join a batch, so lingering is useless.
         settings.set("linger.ms", "0");
     }
     Ok(settings)
@@ -206,14 +210,14 @@ async fn send(
     producer
         .produce(record, move |outcome| {
             if let Err(error) = outcome {
-                // Bounded by the producer's buffer: an error stands for a record that was in it.
+                // Bounded by the producer's buffer, because each error belongs to a record that was in it.
                 let _ = errors.send((line, error));
             }
         })
         .await
 }
 
-/// A sign that the input was saved in an encoding which consumers do not expect.
+/// Detects input that was saved in an encoding which consumers do not expect.
 fn encoding_problem(line: &[u8]) -> Option<&'static str> {
     if line.starts_with(UTF8_BOM) {
         return Some("starts with a byte order mark");
@@ -239,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn options_win_over_properties_and_both_over_the_tool_s_defaults() {
+    fn options_override_properties_and_both_override_the_tools_defaults() {
         let base = "--bootstrap-server a:1 --topic t";
         let plain = config(base).expect("valid");
         assert_eq!((plain.linger.as_millis(), plain.retries, plain.acks), (1_000, 3, -1));

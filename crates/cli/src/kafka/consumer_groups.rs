@@ -1,14 +1,14 @@
 //! kafka-consumer-groups: lists, describes and deletes groups, and resets and deletes their offsets.
 //!
-//! As in Kafka, what goes wrong with a group is told on standard output and the exit code is 0 all the same; only a
-//! command line that makes no sense gives 1.
+//! As in Kafka, an error of a group is printed on standard output and the exit code is still 0. Only an invalid command
+//! line gives exit code 1.
 
 mod description;
 mod offsets;
 mod reset;
 mod text;
 
-/// What the commands for people show too.
+/// The parts that `vltava groups` and `vltava streams` use too.
 pub(crate) mod group_offsets {
     pub(crate) use super::description::Group;
     pub(crate) use super::offsets::{Row, collect};
@@ -20,13 +20,19 @@ use vltava_client::{Admin, AdminError};
 use vltava_coordinator::group::is_valid_pattern;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
-use super::{Failure, last_words};
-use crate::connect::{Target, fail_if_refused};
+use crate::bootstrap::{Target, fail_if_refused};
 use crate::console::Console;
+use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
-    value("bootstrap-server", "server to connect to", "REQUIRED: The brokers to begin with, host:port, by commas."),
+    value(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
+    ),
     value("command-config", "command config property file", "A properties file with settings of the client."),
     value("timeout", "timeout (ms)", "How long to wait for the cluster (default: 30000)."),
     value("group", "group id", "The group. May be repeated."),
@@ -48,17 +54,17 @@ const OPTIONS: &[OptionSpec] = &[
     value("to-offset", "offset", "Reset to this offset."),
     value("from-file", "path to CSV file", "Reset to the offsets of this file: [group,]topic,partition,offset."),
     value("to-datetime", "datetime", "Reset to the first record since YYYY-MM-DDThh:mm:ss[.sss]."),
-    value("by-duration", "duration", "Reset to the first record since so long ago: PnDTnHnMnS."),
+    value("by-duration", "duration", "Reset to the first record since this long ago: PnDTnHnMnS."),
     flag("to-earliest", "Reset to the first record."),
     flag("to-latest", "Reset to the end."),
-    flag("to-current", "Reset to where the group is."),
-    value("shift-by", "number-of-offsets", "Reset by so many records, forth or back."),
+    flag("to-current", "Reset to the group's current offsets."),
+    value("shift-by", "number-of-offsets", "Shift the offsets by this many records, forward or back."),
     flag("members", "With --describe: the members."),
     flag("offsets", "With --describe: the offsets, as without this option."),
     maybe_value("state", "state", "With --describe: the state. With --list: the states, or groups in these states."),
     maybe_value("type", "type", "With --list: the types, or groups of these types."),
     flag("verbose", "With --describe: more columns."),
-    value("validate-regex", "regex", "Say whether this is a regular expression."),
+    value("validate-regex", "regex", "Check whether this is a valid regular expression."),
 ];
 
 const ACTIONS: &[&str] = &["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
@@ -71,14 +77,14 @@ const TYPES: &[&str] = &["Classic", "Consumer"];
 /// Why the command was not carried out.
 #[derive(Debug)]
 pub(super) enum GroupError {
-    /// Told on standard output as a failed command.
+    /// Printed on standard output as a failed command.
     Failed(String),
     Other(Failure),
 }
 
 impl From<AdminError> for GroupError {
     fn from(error: AdminError) -> Self {
-        Self::Failed(last_words(&error))
+        Self::Failed(java_text(&error))
     }
 }
 
@@ -131,8 +137,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
 async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) -> Result<(), GroupError> {
     let states = chosen(options, "state", STATES, "states")?;
     let types = chosen(options, "type", TYPES, "types")?;
-    let mut admin =
-        super::reach(connection, console).await.map_err(|failure| GroupError::Failed(failure.to_string()))?;
+    let mut admin = reach(connection, console).await.map_err(|failure| GroupError::Failed(failure.to_string()))?;
     if options.has("list") {
         return list(options, &states, &types, &mut admin, console).await;
     }
@@ -166,7 +171,7 @@ fn chosen(options: &Options, name: &str, valid: &[&str], plural: &str) -> Result
         Some(chosen) => Ok(chosen.into_iter().map(|valid| (*valid).to_owned()).collect()),
         None => {
             let message = format!("Invalid {plural} list '{text}'. Valid {plural} are: {}", valid.join(", "));
-            // Kafka's word for one of these is in the singular.
+            // Kafka's message says "state list", in the singular.
             Err(options.usage(&message.replacen("states list", "state list", 1)).into())
         }
     }
@@ -221,7 +226,6 @@ async fn describe(
         described.insert(group.clone(), description::Group::describe(admin, group).await?);
     }
     for (name, group) in &described {
-        // Rows for people only where there is something to show.
         let rows = if options.has("members") {
             text::members(name, group, is_verbose)
         } else if options.has("state") {
@@ -258,7 +262,7 @@ async fn delete(groups: &[String], admin: &mut Admin, console: &mut Console<'_>)
     for group in groups {
         match admin.delete_group(group).await {
             Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => failed.push((group, last_words(&error))),
+            Err(error) => failed.push((group, java_text(&error))),
         }
     }
     let deleted_names = deleted.join(", ");
@@ -281,7 +285,7 @@ fn error(message: &str, console: &mut Console<'_>) -> std::io::Result<()> {
     console.line(format_args!("\nError: {message}"))
 }
 
-/// What goes with what.
+/// Checks the combination of options.
 fn check(options: &Options, console: &mut Console<'_>) -> Result<(), Failure> {
     if !options.has("validate-regex") {
         options.require(&["bootstrap-server"])?;

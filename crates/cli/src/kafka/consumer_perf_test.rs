@@ -1,4 +1,4 @@
-//! kafka-consumer-perf-test: reads records at full speed and says how fast.
+//! kafka-consumer-perf-test: reads records at full speed and reports the throughput.
 
 use std::time::Duration;
 
@@ -6,15 +6,19 @@ use tokio::time::Instant;
 use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, Security, SettingError};
 use vltava_host::{clock, random};
 
-use super::Failure;
 use super::client_settings::{deprecated, read, warn_of_unused};
 use super::options::{OptionSpec, Options, flag, value};
-use crate::connect;
+use crate::bootstrap;
 use crate::console::Console;
+use crate::error::Failure;
 use crate::performance::{CONSUMER_COLUMNS, ConsumerFigures, date_time};
 
 const OPTIONS: &[OptionSpec] = &[
-    value("bootstrap-server", "server to connect to", "REQUIRED: The brokers to begin with, host:port, by commas."),
+    value(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
+    ),
     value("topic", "topic", "The topic to consume from."),
     value("include", "Java regex (String)", "The topics to consume, as a regular expression."),
     value("group", "gid", "The group to consume as. (default: perf-consumer- and a number)"),
@@ -76,8 +80,8 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
         return Err(options.usage("Reporting interval must be greater than 0."));
     }
     let (config, protocol, security) = config(&options, console)?;
-    let wait = if options.has("timeout") { timeout } else { connect::DEFAULT_TIMEOUT };
-    connect::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
+    let wait = if options.has("timeout") { timeout } else { bootstrap::DEFAULT_TIMEOUT };
+    bootstrap::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
     let mut consumer = Consumer::with_security(config, protocol, security);
     match (options.value("topic")?, options.value("include")?) {
         (Some(topic), None) => consumer.subscribe([topic]).map_err(failed)?,
@@ -128,7 +132,7 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
     Ok((consumer, figures.records >= wanted))
 }
 
-/// What was told last.
+/// The figures at the last report.
 struct Report {
     last: ConsumerFigures,
     last_rebalance_ms: u64,

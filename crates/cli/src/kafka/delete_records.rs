@@ -5,16 +5,19 @@ use std::fmt::Write as _;
 
 use vltava_client::admin::{ByPartition, Partition};
 
+use super::connection::reach;
+use super::exceptions::{self, java_text};
 use super::options::{OptionSpec, Options, value};
-use super::{Failure, exceptions, json, last_words, names};
-use crate::connect::Target;
+use super::{json, names};
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
     value(
         "bootstrap-server",
         "server(s) to use for bootstrapping",
-        "REQUIRED: The brokers to begin with, host:port, by commas.",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
     ),
     value(
         "offset-json-file",
@@ -36,9 +39,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let connection = Target::new(bootstrap, options.value("command-config")?)?;
     let text = json::read_file(options.value("offset-json-file")?.unwrap_or_default())?;
     let wanted = parse(&text).map_err(Failure::Message)?;
-    let mut admin = super::reach(&connection, console).await?;
+    let mut admin = reach(&connection, console).await?;
     console.line("Executing records delete operation")?;
-    let outcomes = admin.delete_records(&wanted).await.map_err(|error| Failure::Message(last_words(&error)))?;
+    let outcomes = admin.delete_records(&wanted).await.map_err(|error| Failure::Message(java_text(&error)))?;
     console.line("Records delete operation completed:")?;
     console.text(lines(&outcomes))?;
     Ok(0)

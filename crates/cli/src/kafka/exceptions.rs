@@ -1,10 +1,9 @@
-//! Kafka's exceptions by error code: their names and what they say where the broker says nothing itself. Kafka's tools
-//! print both.
+//! Kafka's exception class and default message for each error code. Kafka's tools print both.
 
-use vltava_client::ApiError;
+use vltava_client::{AdminError, ApiError};
 use vltava_types::ErrorCode;
 
-/// Declares exceptions once; codes that no tool of ours meets are left out.
+/// Declares each exception once. Codes that these tools cannot receive are left out.
 macro_rules! exceptions {
     ($($code:ident => $name:literal, $message:literal;)*) => {
         /// The class without its package, and the message.
@@ -17,7 +16,7 @@ macro_rules! exceptions {
     };
 }
 
-/// What the exception says: the broker's own words if there are any.
+/// The broker's error message, or else the exception's default one.
 pub fn message(error: &ApiError) -> String {
     match &error.message {
         Some(message) if !message.is_empty() => message.clone(),
@@ -113,4 +112,12 @@ exceptions! {
     UnknownControllerId => "UnknownControllerIdException", "This controller ID is not known.";
     InvalidRegistration => "InvalidRegistrationException", "The controller has considered the broker registration to be invalid.";
     InvalidRegularExpression => "InvalidRegularExpression", "The regular expression is not valid.";
+}
+
+/// An error as Java prints it.
+pub fn java_text(error: &AdminError) -> String {
+    match error {
+        AdminError::Api(error) => full(error),
+        AdminError::Client(error) => error.to_string(),
+    }
 }

@@ -6,9 +6,10 @@ use vltava_client::AdminError;
 use vltava_client::admin::{FeatureLevels, UpgradeType};
 
 use super::cluster::connect;
+use super::exceptions::{self, java_text};
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option, switch};
-use super::{Failure, exceptions, last_words};
 use crate::console::Console;
+use crate::error::Failure;
 
 const FEATURE: Argument = option("--feature", "", "A feature and its level, as feature=level. May be repeated.");
 const METADATA: Argument = option("--metadata", "", "Not supported: use --feature.");
@@ -68,7 +69,7 @@ async fn describe(parsed: &Parsed, console: &mut Console<'_>) -> Result<(), Fail
         return Err(Failure::Message(format!("Invalid node id {id}: must be non-negative.")));
     }
     let mut admin = connect(&GRAMMAR, parsed, console).await?;
-    let features = admin.describe_features(node_id).await.map_err(|error| Failure::Message(last_words(&error)))?;
+    let features = admin.describe_features(node_id).await.map_err(|error| Failure::Message(java_text(&error)))?;
     let epoch = features.epoch.map_or("-".to_owned(), |epoch| epoch.to_string());
     for (name, FeatureLevels { min, max, finalized }) in features.by_name {
         let [min, max, finalized] = [min, max, finalized].map(|level| level_name(&name, level));

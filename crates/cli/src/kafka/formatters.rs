@@ -16,16 +16,16 @@ pub enum Formatter {
     Logging,
     /// Nothing.
     NoOp,
-    /// Commits, out of `__consumer_offsets`.
+    /// Offset commits in `__consumer_offsets`.
     Offsets,
-    /// Generations of groups, out of `__consumer_offsets`.
+    /// Group metadata in `__consumer_offsets`.
     GroupMetadata,
 }
 
 impl Formatter {
     /// By the class in Kafka, with its package or without.
     pub fn named(class: &str, properties: &[(String, String)]) -> Result<Self, String> {
-        // Inner classes of older releases are told by what follows the dollar.
+        // The formatters of older releases are inner classes, named after the `$`.
         let simple = class.rsplit(['.', '$']).next().unwrap_or(class);
         Ok(match simple {
             "DefaultMessageFormatter" => Self::Default(DefaultFormatter::new(properties)?),
@@ -319,7 +319,7 @@ fn group_metadata(value: &GroupMetadataValue, version: i16) -> String {
     format!("{text},\"members\":[{}]}}", members.join(","))
 }
 
-/// An object whose fields stand in the order of the schema.
+/// A JSON object with its fields in the order of the schema.
 fn object(fields: &[(&str, Value)]) -> String {
     let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
     format!("{{{}}}", fields.join(","))
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_stand_in_kafka_s_order() {
+    fn fields_are_in_kafkas_order() {
         let record = record(Some(b"k"), Some(b"v"));
         check("", &record, &expect![[r#""v\n""#]]);
         check("print.key=true key.separator=-", &record, &expect![[r#""k-v\n""#]]);
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_has_a_literal_and_numbers_are_read() {
+    fn null_has_a_literal_and_numbers_are_deserialized() {
         check("print.key=true null.literal=NIL", &record(None, None), &expect![[r#""NIL\tNIL\n""#]]);
         let integer = "value.deserializer=org.apache.kafka.common.serialization.IntegerDeserializer";
         check(integer, &record(None, Some(&[0, 0, 1, 0])), &expect![[r#""256\n""#]]);

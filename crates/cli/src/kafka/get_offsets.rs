@@ -6,15 +6,17 @@ use vltava_client::admin::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP, Partition,
 };
 
+use super::connection::reach;
+use super::exceptions::{self, java_text};
 use super::names::{Filter, is_internal};
 use super::options::{OptionSpec, Options, flag, value};
-use super::time::parse_datetime;
-use super::{Failure, exceptions, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
+use crate::time::parse_datetime;
 
 const OPTIONS: &[OptionSpec] = &[
-    value("bootstrap-server", "HOST1:PORT1,...,HOST3:PORT3", "REQUIRED: The brokers to begin with."),
+    value("bootstrap-server", "HOST1:PORT1,...,HOST3:PORT3", "REQUIRED: The bootstrap brokers."),
     value("broker-list", "HOST1:PORT1,...,HOST3:PORT3", "The old name of --bootstrap-server."),
     value(
         "topic-partitions",
@@ -63,8 +65,8 @@ async fn get(options: &Options, console: &mut Console<'_>) -> Result<(), Failure
         None => vec![Rule::of(options.value("topic")?, options.value("partitions")?)?],
     };
     let connection = Target::new(bootstrap, options.value("command-config")?)?;
-    let mut admin = super::reach(&connection, console).await?;
-    let failed = |error| Failure::Message(last_words(&error));
+    let mut admin = reach(&connection, console).await?;
+    let failed = |error| Failure::Message(java_text(&error));
     let mut wanted: BTreeMap<Partition, i64> = BTreeMap::new();
     for topic in admin.topics(None).await.map_err(failed)? {
         let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -91,7 +93,7 @@ async fn get(options: &Options, console: &mut Console<'_>) -> Result<(), Failure
             ))?,
         }
     }
-    // By name as text: partition 10 stands before partition 2.
+    // Kafka sorts by name, so partition 10 comes before partition 2.
     lines.sort();
     for (_, line) in lines {
         console.line(line)?;
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn places_have_names_and_numbers() {
+    fn special_timestamps_have_names_and_numbers() {
         assert_eq!(timestamp("latest").ok(), Some(-1));
         assert_eq!(timestamp("-2").ok(), Some(-2));
         assert_eq!(timestamp("1700000000000").ok(), Some(1_700_000_000_000));

@@ -2,10 +2,11 @@
 
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
-use super::Failure;
+use super::connection::reach;
 use super::options::{OptionSpec, Options, flag, value};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
     value("bootstrap-server", "server to connect to", "REQUIRED: A comma-separated list of host:port."),
@@ -30,7 +31,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let protocol = options.value("protocol")?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;
-    let mut groups = match super::reach(&connection, console).await?.list_groups(&[], &[]).await {
+    let mut groups = match reach(&connection, console).await?.list_groups(&[], &[]).await {
         Ok(groups) => groups,
         Err(error) => {
             console.line(format_args!("Error while executing groups command : {error}"))?;

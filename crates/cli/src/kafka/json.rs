@@ -3,10 +3,10 @@
 use serde_json::Value;
 use vltava_client::admin::Partition;
 
-use super::Failure;
+use crate::error::Failure;
 use crate::text_file;
 
-/// Reads a file of at most so many bytes; Kafka's largest real ones are some megabytes.
+/// The largest file that is read. Real ones reach a few megabytes.
 const MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The text of a file, with LF line endings.
@@ -55,7 +55,7 @@ pub fn index(object: &Value, name: &str) -> Result<i32, String> {
     number.ok_or_else(|| format!("Expected `Integer` value, received {found}"))
 }
 
-/// A field that must be there.
+/// A required field.
 pub fn field<'a>(object: &'a Value, name: &str) -> Result<&'a Value, String> {
     object.get(name).ok_or_else(|| format!("No such field exists: `{name}`"))
 }

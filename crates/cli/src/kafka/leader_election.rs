@@ -6,13 +6,16 @@ use vltava_client::admin::{ByPartition, ElectionType, Partition};
 use vltava_client::{AdminError, ApiError};
 use vltava_types::ErrorCode;
 
+use super::connection::reach;
+use super::exceptions::{self, java_text};
 use super::options::{OptionSpec, Options, flag, value};
-use super::{Failure, exceptions, json, last_words, names};
-use crate::connect::{Target, fail_if_refused};
+use super::{json, names};
+use crate::bootstrap::{Target, fail_if_refused};
 use crate::console::Console;
+use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
-    value("bootstrap-server", "host:port", "REQUIRED: The brokers to begin with, host:port, by commas."),
+    value("bootstrap-server", "host:port", "REQUIRED: The bootstrap brokers, as host:port, separated by commas."),
     value("admin.config", "config file", "The old name of --command-config."),
     value("command-config", "Config file", "A properties file with settings of the client."),
     value(
@@ -22,7 +25,7 @@ const OPTIONS: &[OptionSpec] = &[
     ),
     value("topic", "topic name", "The topic of --partition."),
     value("partition", "partition id", "The partition, with --topic."),
-    flag("all-topic-partitions", "All partitions for which an election makes sense."),
+    flag("all-topic-partitions", "All partitions that need an election."),
     value(
         "election-type",
         "election type",
@@ -56,7 +59,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let mut connection = Target::new(bootstrap, config)?;
     fail_if_refused(bootstrap, connection.limit, console).await?;
     connection.limit = connection.limit.min(std::time::Duration::from_secs(30));
-    let mut admin = super::reach(&connection, console).await?;
+    let mut admin = reach(&connection, console).await?;
     let outcomes = match admin.elect_leaders(election, partitions.as_deref()).await {
         Ok(outcomes) => outcomes,
         Err(AdminError::Api(ApiError { code: ErrorCode::RequestTimedOut, .. })) => {
@@ -64,7 +67,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             console.line(message)?;
             return Err(Failure::Message(message.to_owned()));
         }
-        Err(error) => return Err(Failure::Message(last_words(&error))),
+        Err(error) => return Err(Failure::Message(java_text(&error))),
     };
     let (text, failed) = summary(&outcomes, name);
     console.text(text)?;
@@ -150,7 +153,7 @@ mod tests {
     use super::{parse, summary};
 
     #[test]
-    fn outcomes_are_summed_up() {
+    fn outcomes_are_summarized() {
         let error = |code| Err(ApiError { code, message: None });
         let outcomes = BTreeMap::from([
             (("t".to_owned(), 0), Ok(())),

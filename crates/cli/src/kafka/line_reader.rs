@@ -21,7 +21,7 @@ pub struct LineReader {
 }
 
 impl LineReader {
-    /// From `name=value` pairs; later ones win, and unknown names are passed over, as Kafka does.
+    /// Reads `name=value` pairs. As in Kafka, later ones take precedence and unknown names are ignored.
     pub fn new(topic: &str, properties: &[(String, String)]) -> Result<Self, String> {
         let given =
             |name: &str| properties.iter().rev().find(|(given, _)| given == name).map(|(_, value)| unescape(value));
@@ -161,7 +161,7 @@ fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
     Some((&text[..at], &text[at + separator.len()..]))
 }
 
-/// Shells make it hard to write a tab: `\t` and `\n` mean what they look like.
+/// Replaces `\t` and `\n` with a tab and a newline, which are hard to write in a shell.
 fn unescape(value: &str) -> String {
     value.replace("\\t", "\t").replace("\\n", "\n")
 }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stands_before_its_separator() {
+    fn the_key_precedes_its_separator() {
         check("parse.key=true key.separator=:", "k:v:w", &expect![[r#""k" "v:w""#]]);
         check("parse.key=true", "k\tv", &expect![[r#""k" "v""#]]);
         check(
@@ -210,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn headers_stand_before_the_key() {
+    fn headers_precede_the_key() {
         let properties = "parse.key=true parse.headers=true";
         check(properties, "a:1,b:2\tk\tv", &expect![[r#""k" "v" a="1" b="2""#]]);
         check(properties, "a\tk\tv", &expect!["No header key separator found in pair 'a' on line number 7"]);
     }
 
     #[test]
-    fn the_null_marker_stands_for_nothing_at_all() {
+    fn the_null_marker_is_read_as_null() {
         let properties = "parse.key=true parse.headers=true null.marker=NULL";
         check(properties, "a:NULL\tNULL\tNULL", &expect!["null null a=null"]);
         check(properties, "NULL\tk\tv", &expect![[r#""k" "v""#]]);

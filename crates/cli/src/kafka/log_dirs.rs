@@ -1,4 +1,4 @@
-//! kafka-log-dirs: what lies in the log directories of brokers, as JSON.
+//! kafka-log-dirs: the replicas in the brokers' log directories, as JSON.
 
 use std::collections::BTreeSet;
 
@@ -6,16 +6,19 @@ use serde_json::json;
 use vltava_client::ApiError;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 
+use super::connection::reach;
+use super::exceptions::{self, java_text};
+use super::names::join;
 use super::options::{OptionSpec, Options, flag, value};
-use super::{Failure, exceptions, join, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
     value(
         "bootstrap-server",
         "The server(s) to use for bootstrapping",
-        "REQUIRED: The brokers to begin with, host:port, by commas.",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
     ),
     value("command-config", "Admin client property file", "A properties file with settings of the client."),
     flag("describe", "REQUIRED: Describe the log directories."),
@@ -39,8 +42,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let wanted = wanted.map_err(|error| Failure::Message(format!("--broker-list: {error}")))?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;
-    let mut admin = super::reach(&connection, console).await?;
-    let failed = |error| Failure::Message(last_words(&error));
+    let mut admin = reach(&connection, console).await?;
+    let failed = |error| Failure::Message(java_text(&error));
     let cluster = admin.describe_cluster(false).await.map_err(failed)?;
     let live: BTreeSet<i32> = cluster.brokers.iter().map(|broker| broker.broker_id).collect();
     let sorted = |ids: &BTreeSet<i32>| join(&ids.iter().copied().collect::<Vec<_>>());

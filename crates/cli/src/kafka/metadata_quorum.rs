@@ -9,16 +9,18 @@ use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
 use vltava_types::Uuid;
 
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::subcommands::{Command, Grammar, Request, option, switch};
-use super::{Failure, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
 const GRAMMAR: Grammar = Grammar {
     tool: "kafka-metadata-quorum",
     purpose: "This tool describes kraft metadata quorum status.",
     arguments: &[
-        option("--bootstrap-server", "", "The brokers to begin with, host:port, by commas."),
+        option("--bootstrap-server", "", "The bootstrap brokers, as host:port, separated by commas."),
         option("--bootstrap-controller", "", "Not supported: ask the brokers."),
         option("--command-config", "", "A properties file with settings of the client."),
     ],
@@ -29,13 +31,13 @@ const GRAMMAR: Grammar = Grammar {
             arguments: &[
                 switch("--status", "A short summary."),
                 switch("--replication", "One row for each replica."),
-                switch("--human-readable", "With --replication: times as how long ago."),
+                switch("--human-readable", "With --replication: show times relative to now."),
             ],
         },
         Command {
             name: "add-controller",
             help: "Make the running node that --command-config configures a voter.",
-            arguments: &[switch("--dry-run", "Only say what would be done.")],
+            arguments: &[switch("--dry-run", "Only show what would be done.")],
         },
         Command {
             name: "remove-controller",
@@ -43,7 +45,7 @@ const GRAMMAR: Grammar = Grammar {
             arguments: &[
                 option("--controller-id", "-i", "The controller."),
                 option("--controller-directory-id", "-d", "Its directory."),
-                switch("--dry-run", "Only say what would be done."),
+                switch("--dry-run", "Only show what would be done."),
                 switch("--unregister", "Not supported: use kafka-cluster unregister."),
             ],
         },
@@ -83,11 +85,11 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         }
         _ => {}
     }
-    let mut admin = super::reach(&connection, console).await?;
-    let failed = |error| Failure::Message(last_words(&error));
+    let mut admin = reach(&connection, console).await?;
+    let failed = |error| Failure::Message(java_text(&error));
     let answer = admin.describe_quorum().await.map_err(failed)?;
     let Some(quorum) = answer.topics.first().and_then(|topic| topic.partitions.first()) else {
-        return refuse("the broker's answer says nothing of the metadata quorum");
+        return refuse("the broker's response does not describe the metadata quorum");
     };
     if is_status {
         let cluster = admin.describe_cluster(false).await.map_err(failed)?;
@@ -119,7 +121,7 @@ fn status(cluster_id: &str, quorum: &PartitionData, nodes: &[Node]) -> String {
     rows.iter().map(|(name, value)| format!("{:<24}{value}\n", format!("{name}:"))).collect()
 }
 
-/// How long ago the slowest voter had what the leader has; -1 if that is not known.
+/// How long ago the slowest voter was last caught up with the leader; -1 if that is not known.
 fn time_behind(leader: &ReplicaState, slowest: &ReplicaState) -> i64 {
     if leader.replica_id == slowest.replica_id {
         0
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn status_sums_up() {
+    fn status_summarizes_the_quorum() {
         let listener = make!(Listener { name: "CONTROLLER".into(), host: "h".into(), port: 9093 });
         let nodes = [make!(Node { node_id: 1, listeners: vec![listener] })];
         expect![[r#"

@@ -1,14 +1,15 @@
 //! The tools under Kafka's names, as `vltava kafka-topics ...` or through a link called `kafka-topics` or
 //! `kafka-topics.sh`.
 //!
-//! They keep Kafka's options, what is on standard output, and the exit codes: 0, or 1 for any failure. Standard error is
-//! for people and only resembles Kafka's (no stack traces).
+//! They keep Kafka's options, standard output and exit codes: 0, or 1 for any failure. Standard error is not meant to
+//! be parsed, and only resembles Kafka's (it has no stack traces).
 
 mod acls;
 mod broker_api_versions;
 mod client_settings;
 mod cluster;
 mod configs;
+mod connection;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
@@ -30,9 +31,8 @@ pub(crate) mod producer_perf_test;
 pub(crate) mod reassign_partitions;
 mod server;
 mod storage;
-mod streams_application_reset;
+pub(crate) mod streams_application_reset;
 mod subcommands;
-pub(crate) mod time;
 mod topics;
 pub(crate) mod transactions;
 
@@ -40,13 +40,11 @@ pub(crate) use configs::source_name;
 pub(crate) use consumer_groups::group_offsets;
 pub use server::launch;
 
+pub use crate::error::Failure;
+
 use std::ffi::OsStr;
-use std::io;
 use std::path::Path;
 
-use vltava_client::{Admin, AdminError};
-
-use crate::connect::{Target, fail_if_refused};
 use crate::console::Console;
 
 /// Declares each tool once: its variant and Kafka's name for it.
@@ -116,8 +114,7 @@ impl Tool {
         !matches!(self, Self::DelegationTokens | Self::ShareGroups | Self::StreamsGroups)
     }
 
-    /// What a command line asks for: the tool that the program was called as, or that its first argument names, and the
-    /// arguments that are left.
+    /// The tool that the program name or the first argument names, and the remaining arguments.
     #[must_use]
     pub fn requested(command_line: &[String]) -> Option<(Self, &[String])> {
         let (program, arguments) = command_line.split_first()?;
@@ -129,18 +126,7 @@ impl Tool {
     }
 }
 
-/// Why a tool did not end well. Tools whose last words belong on standard output print them and give exit code 1 instead.
-#[derive(Debug, thiserror::Error)]
-pub enum Failure {
-    /// Said on standard error.
-    #[error("{0}")]
-    Message(String),
-    /// Nobody reads what is printed any more.
-    #[error("cannot print: {0}")]
-    Output(#[from] io::Error),
-}
-
-/// Runs a tool to its exit code.
+/// Runs a tool and returns its exit code.
 pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) -> u8 {
     let outcome = match tool {
         Tool::Topics => topics::run(arguments, console).await,
@@ -184,29 +170,6 @@ fn not_built(tool: Tool, what: &str) -> Failure {
     Failure::Message(format!("{}: {what} are not built yet", tool.name()))
 }
 
-/// A client that has reached the cluster; without one, says what to do.
-async fn reach(connection: &Target, console: &mut Console<'_>) -> Result<Admin, Failure> {
-    fail_if_refused(&connection.bootstrap, connection.limit, console).await?;
-    connection.admin(console).await.map_err(|error| {
-        let is_refused = matches!(error, vltava_client::ClientError::Authentication(_));
-        let prefix = if is_refused { "" } else { "Timed out waiting for a node assignment: " };
-        Failure::Message(format!("{prefix}{}", connection.explain(&error)))
-    })
-}
-
-/// An error as Java prints it.
-fn last_words(error: &AdminError) -> String {
-    match error {
-        AdminError::Api(error) => exceptions::full(error),
-        AdminError::Client(error) => error.to_string(),
-    }
-}
-
-/// Numbers, separated by commas.
-fn join(numbers: &[i32]) -> String {
-    numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::Tool;
@@ -217,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn tools_go_by_link_or_by_first_argument() {
+    fn a_tool_is_selected_by_link_name_or_first_argument() {
         let list = || "--list".to_owned();
         assert_eq!(requested("/opt/kafka/bin/kafka-topics.sh --list"), Some((Tool::Topics, list())));
         assert_eq!(requested("kafka-topics --list"), Some((Tool::Topics, list())));

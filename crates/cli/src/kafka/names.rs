@@ -2,7 +2,7 @@
 
 use vltava_pattern::Pattern;
 
-use super::Failure;
+use crate::error::Failure;
 
 /// The topics that Kafka keeps its own state in.
 const INTERNAL_TOPICS: &[&str] = &["__consumer_offsets", "__transaction_state", "__share_group_state"];
@@ -41,6 +41,11 @@ pub fn repeated<T: Clone + Ord>(values: &[T]) -> Vec<T> {
         sorted.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0].clone()).collect();
     repeated.dedup();
     repeated
+}
+
+/// Numbers, separated by commas.
+pub fn join(numbers: &[i32]) -> String {
+    numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

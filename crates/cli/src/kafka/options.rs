@@ -1,10 +1,10 @@
-//! Options in the manner of Kafka's tools, which read them with jopt-simple: `--name value`, `--name=value` or
-//! `-name value`, no abbreviations, and words that are no options are passed over.
+//! Parses options as Kafka's tools do with jopt-simple: `--name value`, `--name=value` or `-name value`. There are no
+//! abbreviations, and words that are not options are ignored.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
 
-use super::Failure;
+use crate::error::Failure;
 
 /// What may follow an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Options {
                 None => (body, None),
             };
             let Some((name, argument)) = options.find(name).or_else(|| options.find(current_name(name)?)) else {
-                // A cluster of one-letter options is told by its first unknown letter.
+                // For a cluster of one-letter options, Kafka reports the first unknown letter.
                 let unknown = if word.starts_with("--") { name } else { &name[..char_end(name)] };
                 return Err(Failure::Message(format!("{unknown} is not a recognized option")));
             };
@@ -133,7 +133,7 @@ impl Options {
         self.value(name)?.map(|text| text.parse().map_err(|_| unreadable(text))).transpose()
     }
 
-    /// Ends the tool where help or the version is asked for, or nothing at all: `Some` exit code if it did.
+    /// Handles `--help`, `--version` and an empty command line. Returns the exit code if the tool should stop.
     pub fn help_or_version(
         &self,
         console: &mut crate::console::Console<'_>,
@@ -149,13 +149,13 @@ impl Options {
         Ok(None)
     }
 
-    /// Refuses the command line: a message, then all options.
+    /// A usage error: the message, followed by all options.
     #[must_use]
     pub fn usage(&self, message: &str) -> Failure {
         Failure::Message(format!("{message}\n{}", self.help().trim_end()))
     }
 
-    /// Each of these must be there.
+    /// Fails unless all of these options are given.
     pub fn require(&self, names: &[&str]) -> Result<(), Failure> {
         match names.iter().find(|name| !self.has(name)) {
             Some(missing) => Err(self.usage(&format!("Missing required argument \"[{missing}]\""))),
@@ -163,7 +163,7 @@ impl Options {
         }
     }
 
-    /// None of `others` may stand beside `name`.
+    /// Fails if `name` is given together with any of `others`.
     pub fn conflict(&self, name: &str, others: &[&str]) -> Result<(), Failure> {
         match others.iter().find(|other| self.has(other)) {
             Some(other) if self.has(name) => {
@@ -194,7 +194,7 @@ impl Options {
     }
 }
 
-/// The version of Kafka whose tools these are like.
+/// The version of Kafka whose tools these imitate.
 pub const VERSION: &str = "4.3.1";
 
 /// The replacement for an option that Kafka has removed but tutorials still use.

@@ -1,4 +1,4 @@
-//! kafka-producer-perf-test: sends records at full or bounded speed and says how fast they were acknowledged.
+//! kafka-producer-perf-test: sends records at full or limited speed, and reports throughput and latency.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use vltava_client::{
 };
 use vltava_host::random;
 
-use super::Failure;
 use super::client_settings::{pairs, warn_of_unused};
 use super::line_reader::separator_pattern;
 use crate::console::Console;
+use crate::error::Failure;
 use crate::performance::{ProducerFigures, throttle_ms};
 use crate::watchdog::Watchdog;
 use crate::writer::{WriteError, Writer};
-use crate::{connect, text_file};
+use crate::{bootstrap, settings_file, text_file};
 
 /// A payload file is held in memory.
 const MAX_PAYLOAD_FILE_BYTES: u64 = 2 << 30;
@@ -67,14 +67,14 @@ enum Payload {
 /// An acknowledgement: the record's bytes and how long it took, or why there is none.
 type Report = (u64, u64, Result<(), ProduceError>);
 
-/// After so many records the sender gets its turn: they share a thread.
-const RECORDS_A_TURN: u64 = 64;
+/// The loop yields after this many records, because the producer's sender task shares its thread.
+const RECORDS_PER_YIELD: u64 = 64;
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
     run_watched(arguments, &Watchdog::default(), console).await
 }
 
-/// As [`run`], and tells `watchdog` of everything that waits for the cluster.
+/// Like [`run`], and registers every wait for the cluster with `watchdog`.
 pub async fn run_watched(arguments: &[String], watchdog: &Watchdog, console: &mut Console<'_>) -> Result<u8, Failure> {
     if arguments.iter().any(|word| word == "-h" || word == "--help") {
         console.line(USAGE)?;
@@ -90,7 +90,7 @@ pub async fn run_watched(arguments: &[String], watchdog: &Watchdog, console: &mu
         console.line(format_args!("Reading payloads from: {}", std::path::absolute(file)?.display()))?;
         console.line(format_args!("Number of messages read: {}", payloads.len()))?;
     }
-    connect::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
+    bootstrap::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
     let mut producer = watchdog.pending(Writer::start(config, transaction, security)).await.map_err(failed)?;
     let outcome = measure(&arguments, &mut producer, watchdog, console).await;
     watchdog.pending(producer.close()).await;
@@ -108,7 +108,7 @@ async fn measure(
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let Arguments { topic, records, warmup_records, throughput, interval_ms, payload, .. } = arguments;
-    // The metadata is no part of what is measured.
+    // Fetch the metadata before the measurement starts.
     watchdog.pending(producer.partition_count(topic)).await.map_err(|error| Failure::Message(error.to_string()))?;
     let started = Instant::now();
     let now_ms = move || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -124,7 +124,7 @@ async fn measure(
             Err(error) => console.complain(format_args!("ERROR Error when sending message: {error}"))?,
             Ok(()) => {
                 let line = figures.record(bytes, latency_ms, now_ms());
-                // While warming up the windows tell everything, and afterwards what is steady.
+                // During warm-up the periodic reports cover all records, and afterwards only the steady state.
                 let line = match &mut steady {
                     Some(steady) => ProducerFigures::record(steady, bytes, latency_ms, now_ms()),
                     None => line,
@@ -172,7 +172,7 @@ async fn measure(
             committed_ms = now_ms();
         }
         sent += 1;
-        if sent.is_multiple_of(RECORDS_A_TURN) {
+        if sent.is_multiple_of(RECORDS_PER_YIELD) {
             tokio::task::yield_now().await;
         }
         match throttle_ms(sent, *throughput, now_ms()) {
@@ -252,7 +252,7 @@ fn parse(words: &[String]) -> Result<Arguments, Failure> {
     let mut settings = Settings::default();
     for file in ["--producer.config", "--command-config"] {
         if let Some(file) = value(file) {
-            connect::read_settings(file)?.into_iter().for_each(|(name, value)| settings.set(&name, value));
+            settings_file::read_settings(file)?.into_iter().for_each(|(name, value)| settings.set(&name, value));
         }
     }
     for (name, value) in pairs(properties.iter().map(String::as_str))? {
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_unknown_is_told() {
+    fn missing_and_unknown_arguments_are_reported() {
         let problem = |line: &str| parsed(line).expect_err("refused");
         let base = "--topic t --num-records 10 --throughput -1 --bootstrap-server a:1";
         assert!(

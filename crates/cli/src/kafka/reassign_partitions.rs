@@ -15,22 +15,28 @@ use std::time::Duration;
 use vltava_client::AdminError;
 use vltava_client::admin::{ByPartition, Partition};
 
+use super::connection::reach;
+use super::exceptions::{self, java_text};
+use super::json;
 use super::options::{OptionSpec, Options, flag, value};
-use super::{Failure, exceptions, json, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 use current::{Moves, moves};
 
 const OPTIONS: &[OptionSpec] = &[
-    flag("verify", "Say how far the moves of --reassignment-json-file are, and lift throttles when all are done."),
+    flag(
+        "verify",
+        "Show the progress of the moves in --reassignment-json-file, and remove throttles when all are done.",
+    ),
     flag("generate", "Propose where the topics of --topics-to-move-json-file could go. Moves nothing."),
     flag("execute", "Move partitions as --reassignment-json-file says."),
-    flag("cancel", "Cancel the moves of --reassignment-json-file that are under way."),
-    flag("list", "List all moves under way."),
+    flag("cancel", "Cancel the moves of --reassignment-json-file that are in progress."),
+    flag("list", "List all moves in progress."),
     value(
         "bootstrap-server",
         "Server(s) to use for bootstrapping",
-        "REQUIRED: The brokers to begin with, host:port, by commas.",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
     ),
     value("bootstrap-controller", "bootstrap controller to connect to", "Not supported: ask the brokers."),
     value("command-config", "Admin client property file", "A properties file with settings of the client."),
@@ -45,22 +51,22 @@ const OPTIONS: &[OptionSpec] = &[
         "{\"topics\": [{\"topic\": \"foo\"}], \"version\": 1}",
     ),
     value("broker-list", "brokerlist", "With --generate: the brokers to move to, 1,2,3."),
-    flag("disable-rack-aware", "With --generate: pay no attention to racks."),
-    value("throttle", "throttle", "Limit moves between brokers to so many bytes per second."),
+    flag("disable-rack-aware", "With --generate: ignore racks."),
+    value("throttle", "throttle", "Limit moves between brokers to this many bytes per second."),
     value(
         "replica-alter-log-dirs-throttle",
         "replicaAlterLogDirsThrottle",
-        "Limit moves between log directories to so many bytes per second.",
+        "Limit moves between log directories to this many bytes per second.",
     ),
     value("timeout", "timeout", "With --execute and --cancel: how long to wait, in ms (default: 10000)."),
-    flag("additional", "With --execute: although other moves are under way."),
+    flag("additional", "With --execute: start even if other moves are in progress."),
     flag("preserve-throttles", "With --verify and --cancel: leave throttles as they are."),
-    flag("disallow-replication-factor-change", "With --execute: refuse to change how many replicas there are."),
+    flag("disallow-replication-factor-change", "With --execute: refuse to change the replication factor."),
 ];
 
 const ACTIONS: &[&str] = &["generate", "execute", "verify", "cancel", "list"];
 
-/// How long to wait until moves between log directories can begin, unless `--timeout` says.
+/// The default of `--timeout`: how long to wait until moves between log directories can start.
 const TIMEOUT_MS: u64 = 10_000;
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
@@ -75,7 +81,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     match act(action, &options, &connection, console).await {
         Ok(()) => Ok(0),
         Err(MoveError::Output(error)) => Err(Failure::Output(error)),
-        // This tool's last words are on standard output.
+        // This tool prints its errors on standard output, as Kafka's does.
         Err(MoveError::Terse(message)) => {
             console.line(message)?;
             Ok(1)
@@ -87,7 +93,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
 }
 
-/// Why moves were not begun or looked after.
+/// Why an action failed.
 #[derive(Debug, thiserror::Error)]
 enum MoveError {
     #[error("{0}")]
@@ -100,7 +106,7 @@ enum MoveError {
 
 impl From<AdminError> for MoveError {
     fn from(error: AdminError) -> Self {
-        Self::Failed(last_words(&error))
+        Self::Failed(java_text(&error))
     }
 }
 
@@ -117,7 +123,7 @@ async fn act(action: &str, options: &Options, connection: &Target, console: &mut
     let file =
         options.value(if action == "generate" { "topics-to-move-json-file" } else { "reassignment-json-file" })?;
     let text = file.map(json::read_file).transpose()?.unwrap_or_default();
-    let mut admin = super::reach(connection, console).await?;
+    let mut admin = reach(connection, console).await?;
     match action {
         "generate" => generate::generate(options, &text, &mut admin, console).await,
         "execute" => execute::execute(options, &text, &mut admin, console).await,
@@ -145,7 +151,7 @@ fn timeout(options: &Options) -> Result<Duration, Failure> {
     Ok(Duration::from_millis(options.number("timeout")?.unwrap_or(TIMEOUT_MS)))
 }
 
-/// What goes with what; gives the action.
+/// Checks the combination of options, and returns the action.
 fn check(options: &Options) -> Result<&'static str, Failure> {
     let chosen: Vec<&'static str> = ACTIONS.iter().copied().filter(|action| options.has(action)).collect();
     let [action] = chosen[..] else {
@@ -155,7 +161,7 @@ fn check(options: &Options) -> Result<&'static str, Failure> {
     if options.has("bootstrap-controller") {
         let message = match options.has("bootstrap-server") {
             true => "Please don't specify both --bootstrap-server and --bootstrap-controller",
-            false => "--bootstrap-controller is not supported: any broker passes on what concerns the controller",
+            false => "--bootstrap-controller is not supported: any broker forwards requests to the controller",
         };
         return Err(options.usage(message));
     }

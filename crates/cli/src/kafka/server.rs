@@ -1,4 +1,4 @@
-//! kafka-server-start and kafka-server-stop: a node of this program, begun and ended as a Kafka node is.
+//! kafka-server-start and kafka-server-stop: start and stop a Vltava node with Kafka's scripts.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt as _;
@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use vltava_host::fs;
 
-use super::Failure;
 use crate::console::Console;
+use crate::error::Failure;
 use crate::properties;
 
-/// Begins a node by running this same program as `vltava serve`: in its own place, so that signals and the process id
-/// are the node's, or beside it with `-daemon`.
+/// Runs this program as `vltava serve`. It replaces this process, so that signals and the process id are the node's.
+/// With `-daemon` it starts a background process.
 pub fn start(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
     let Some(request) = StartRequest::parse(arguments) else {
         let usage = "USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*";
@@ -26,7 +26,7 @@ pub fn start(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Fail
 /// Runs this program with other arguments: in place of this process, or as a daemon that logs to a file in `LOG_DIR`.
 pub fn launch(arguments: &[String], daemon_log: Option<&str>) -> Result<u8, Failure> {
     let failed = |what: &str, error: std::io::Error| Failure::Message(format!("{what}: {error}"));
-    let program = std::env::current_exe().map_err(|error| failed("cannot find this program's own file", error))?;
+    let program = std::env::current_exe().map_err(|error| failed("cannot find this program's executable", error))?;
     let mut command = Command::new(program);
     command.arg0("vltava").args(arguments);
     let Some(daemon_log) = daemon_log else {
@@ -38,7 +38,7 @@ pub fn launch(arguments: &[String], daemon_log: Option<&str>) -> Result<u8, Fail
         .and_then(|()| std::fs::OpenOptions::new().create(true).append(true).open(&file))
         .and_then(|out| Ok((out.try_clone()?, out)));
     let (out, err) = opened.map_err(|error| failed(&format!("cannot write {}", file.display()), error))?;
-    // A process group of its own, so that what ends this shell's job does not end the node.
+    // Use a new process group, so that signals to the shell's job do not reach the node.
     command.stdin(Stdio::null()).stdout(out).stderr(err).process_group(0);
     command.spawn().map_err(|error| failed("cannot start", error))?;
     Ok(0)
@@ -56,7 +56,7 @@ impl StartRequest {
     fn parse(arguments: &[String]) -> Option<Self> {
         let is_daemon = arguments.first().is_some_and(|first| first == "-daemon" || first == "--daemon");
         let rest = &arguments[usize::from(is_daemon)..];
-        // Kafka reads its options with the file in front.
+        // Kafka expects the file before the options.
         let (file, options) = rest.split_first().filter(|(file, _)| !file.starts_with('-'))?;
         let mut serve = vec!["serve".to_owned(), file.clone()];
         let mut options = options.iter();
@@ -72,7 +72,7 @@ impl StartRequest {
     }
 }
 
-/// Ends nodes of this program on this machine, all or those that the options name.
+/// Stops this program's nodes on this machine: all, or those that the options select.
 pub fn stop(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
     let value = |name: &str| arguments.iter().find_map(|argument| argument.strip_prefix(name)?.strip_prefix('='));
     let (node_id, roles) = (value("--node-id"), value("--process-role"));
@@ -132,7 +132,7 @@ impl NodeProcess {
     }
 }
 
-/// Nodes that run from this program's file. Brokers of a `vltava cluster` are that command's to stop.
+/// The nodes that run this program's executable, except the brokers of a `vltava cluster`, which that command stops.
 fn nodes() -> std::io::Result<Vec<NodeProcess>> {
     let program = std::env::current_exe()?;
     let mut nodes = vec![];
@@ -140,7 +140,7 @@ fn nodes() -> std::io::Result<Vec<NodeProcess>> {
         let directory = entry?.path();
         let id = directory.file_name().and_then(OsStr::to_str).and_then(|name| name.parse().ok());
         let Some(pid) = id.and_then(Pid::from_raw) else { continue };
-        // Processes of others cannot be looked into, and processes end while they are listed.
+        // Skip other users' processes, and processes that exit during the listing.
         let Ok(file) = std::fs::read_link(directory.join("exe")) else { continue };
         let Ok(line) = fs::read(directory.join("cmdline")) else { continue };
         let arguments = arguments(&line);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn starting_is_serving() {
+    fn start_arguments_become_serve_arguments() {
         assert_eq!(parse("a.properties"), Some((false, "serve a.properties".to_owned())));
         assert_eq!(
             parse("-daemon a.properties --override b=c --override=d=e"),

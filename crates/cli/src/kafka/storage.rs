@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use vltava_host::{fs, random};
 use vltava_types::Uuid;
 
-use super::Failure;
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option};
-use crate::connect::{read_settings, read_unresolved};
 use crate::console::Console;
+use crate::error::Failure;
+use crate::settings_file::{read_settings, read_unresolved};
 
 const CONFIG: Argument = option("--config", "-c", "The node's properties file.");
 const RELEASE: Argument = option("--release-version", "-r", "Has no effect.");
@@ -115,7 +115,7 @@ fn node_settings(parsed: &Parsed) -> Result<BTreeMap<String, String>, Failure> {
     Ok(settings)
 }
 
-/// Never one that a command line would take for an option.
+/// A random id that does not start with a hyphen, which a command line would read as an option.
 fn random_id() -> Uuid {
     loop {
         let id = Uuid::from_random(random::bytes());
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_random_and_no_options() {
+    fn ids_are_random_and_do_not_look_like_options() {
         let (one, other) = (output("random-uuid").expect("an id"), output("random-uuid").expect("an id"));
         assert_ne!(one, other);
         assert_eq!(one.trim_end().len(), 22);

@@ -1,21 +1,28 @@
 //! kafka-streams-application-reset: rewinds a stream application's input and deletes its internal topics.
 
+mod reset;
+
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_host::clock;
 
-use super::Failure;
+use super::connection::reach;
 use super::options::{OptionSpec, Options, flag, value};
-use super::time::{parse_datetime, parse_duration};
-use crate::connect::{Target, local_cluster};
+use crate::bootstrap::{Target, local_cluster};
 use crate::console::Console;
-use crate::people::place::Place;
-use crate::people::streams::Reset;
+use crate::error::Failure;
+use crate::place::Place;
+use crate::time::{parse_datetime, parse_duration};
+pub(crate) use reset::Reset;
 
 const OPTIONS: &[OptionSpec] = &[
     value("application-id", "id", "REQUIRED: The application.id."),
-    value("bootstrap-server", "server to connect to", "The brokers, host:port, by commas. Default: the local cluster."),
-    value("input-topics", "list", "The topics to rewind, by commas."),
-    value("internal-topics", "list", "The internal topics to delete, by commas. Default: all."),
+    value(
+        "bootstrap-server",
+        "server to connect to",
+        "The brokers, host:port, separated by commas. Default: the local cluster.",
+    ),
+    value("input-topics", "list", "The topics to rewind, separated by commas."),
+    value("internal-topics", "list", "The internal topics to delete, separated by commas. Default: all."),
     flag("to-earliest", "Rewind to the earliest offsets. This is the default."),
     flag("to-latest", "Skip to the latest offsets."),
     value("to-offset", "Long", "Go to this offset."),
@@ -41,7 +48,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let (inputs, chosen, to) = (list("input-topics"), list("internal-topics"), place(&options)?);
     let bootstrap = options.value("bootstrap-server")?.map_or_else(local_cluster::default_bootstrap, str::to_owned);
     let target = Target::new(&bootstrap, options.value("command-config")?.or(options.value("config-file")?))?;
-    let mut admin = super::reach(&target, console).await?;
+    let mut admin = reach(&target, console).await?;
     let failed = |error| Failure::Message(format!("ERROR: {error:#}"));
 
     let mut reset = Reset::plan(&mut admin, id, Some(&inputs), to).await.map_err(failed)?;

@@ -1,9 +1,9 @@
-//! Command lines with sub-commands, as Kafka's newer tools read them (with argparse4j): an option may have a short name,
-//! a flag takes no argument, and what is wrong is told below a line of usage.
+//! Parses command lines with subcommands, as Kafka's newer tools do with argparse4j: an option may have a short name, a
+//! flag takes no argument, and an error is printed below a usage line.
 
 use std::str::FromStr;
 
-use super::Failure;
+use crate::error::Failure;
 
 /// An option of a tool or of one of its commands.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub const fn option(name: &'static str, short: &'static str, help: &'static str)
     Argument { name, short, takes_value: true, help }
 }
 
-/// An option without.
+/// An option without a value.
 pub const fn switch(name: &'static str, help: &'static str) -> Argument {
     Argument { name, short: "", takes_value: false, help }
 }
@@ -39,7 +39,7 @@ pub struct Command {
 pub struct Grammar {
     pub tool: &'static str,
     pub purpose: &'static str,
-    /// May stand before the command.
+    /// The options that may precede the command.
     pub arguments: &'static [Argument],
     pub commands: &'static [Command],
 }
@@ -83,7 +83,7 @@ impl Grammar {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (word.as_str(), None),
             };
-            // A tool's own options stand before its command only.
+            // The tool's own options are valid only before the command.
             let known = command.map_or(self.arguments, |command| command.arguments);
             let Some(argument) = known.iter().find(|known| known.name == name || (known.short == name)) else {
                 return Err(self.refuse(&format!("unrecognized arguments: '{name}'")));
@@ -104,7 +104,7 @@ impl Grammar {
         }
     }
 
-    /// Usage and what is wrong.
+    /// A usage error: the usage line, followed by the message.
     #[must_use]
     pub fn refuse(&self, message: &str) -> Failure {
         let names = self.commands.iter().map(|command| command.name).collect::<Vec<_>>().join(",");

@@ -14,21 +14,26 @@ use vltava_protocol::messages::create_topics_request::{
 };
 use vltava_types::{ErrorCode, Uuid};
 
+use super::connection::reach;
 use super::exceptions;
-use super::names::{self, Filter};
+use super::names::{self, Filter, join};
 use super::options::{OptionSpec, Options, flag, value};
-use super::{Failure, join};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 use description::{Configs, Known, Report, description};
 
 const OPTIONS: &[OptionSpec] = &[
-    value("bootstrap-server", "server to connect to", "REQUIRED: The brokers to begin with, host:port, by commas."),
+    value(
+        "bootstrap-server",
+        "server to connect to",
+        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
+    ),
     value("command-config", "command config property file", "A properties file with settings of the client."),
     flag("list", "List all topics."),
     flag("create", "Create a topic."),
     flag("delete", "Delete topics."),
-    flag("alter", "Raise the number of partitions, and say where they are. Configs are altered by kafka-configs."),
+    flag("alter", "Increase the number of partitions, optionally with their assignment. kafka-configs alters configs."),
     flag("describe", "Describe topics: their partitions, replicas and configs."),
     value("topic", "topic", "The topic. A regular expression, except with --create."),
     value("topic-id", "topic-id", "The id of the topic to describe."),
@@ -47,13 +52,13 @@ const OPTIONS: &[OptionSpec] = &[
     flag("under-min-isr-partitions", "With --describe: only partitions below min.insync.replicas."),
     flag("at-min-isr-partitions", "With --describe: only partitions exactly at min.insync.replicas."),
     flag("topics-with-overrides", "With --describe: only topics that have configs of their own."),
-    flag("if-exists", "With --alter, --delete or --describe: no failure where there is no such topic."),
-    flag("if-not-exists", "With --create: no failure where there is such a topic already."),
+    flag("if-exists", "With --alter, --delete or --describe: succeed if the topic does not exist."),
+    flag("if-not-exists", "With --create: succeed if the topic already exists."),
     flag("exclude-internal", "With --list or --describe: without internal topics."),
     value(
         "partition-size-limit-per-response",
         "maximum number of partitions per response",
-        "With --describe: ask for so many partitions at once.",
+        "With --describe: ask for this many partitions at once.",
     ),
 ];
 
@@ -65,7 +70,7 @@ const ALTERED_BY_CONFIGS: &str = " (To alter topic configurations, the kafka-con
 /// Kafka's limit of partitions in one answer.
 const PAGE: i32 = 2000;
 
-/// Why the command was not carried out; told on standard output.
+/// Why the command failed. Printed on standard output.
 #[derive(Debug, thiserror::Error)]
 enum TopicError {
     #[error("{0}")]
@@ -118,7 +123,7 @@ async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) 
         return create(options, connection, console).await;
     }
     let filter = Filter::new(options.value("topic")?)?;
-    let mut admin = super::reach(connection, console).await?;
+    let mut admin = reach(connection, console).await?;
     if options.has("list") {
         let names = matching(&mut admin, &filter, options.has("exclude-internal")).await?;
         return Ok(console.line(names.join("\n"))?);
@@ -187,7 +192,7 @@ async fn create(options: &Options, connection: &Target, console: &mut Console<'_
         assignments: assignments.collect(),
         configs: configs.collect(),
     });
-    match super::reach(connection, console).await?.create_topic(topic).await {
+    match reach(connection, console).await?.create_topic(topic).await {
         Ok(()) => Ok(console.line(format_args!("Created topic {name}."))?),
         Err(AdminError::Api(ApiError { code: ErrorCode::TopicAlreadyExists, .. })) if options.has("if-not-exists") => {
             Ok(())
@@ -227,7 +232,7 @@ async fn describe(
     for topic in &mut topics {
         ApiError::check(topic.error_code, None).map_err(AdminError::Api)?;
         if id.is_some() {
-            // Kafka asks in another way here, which does not tell eligible leaders.
+            // Kafka's tool uses another request here, which does not return the eligible leader replicas.
             for partition in &mut topic.partitions {
                 partition.eligible_leader_replicas = None;
                 partition.last_known_elr = None;
@@ -253,7 +258,7 @@ async fn describe(
     Ok(console.text(description(&topics, &known, &Report::of(options)))?)
 }
 
-/// The names of the topics that pass, in order.
+/// The sorted names of the topics that match the filter.
 async fn matching(admin: &mut Admin, filter: &Filter, hides_internal: bool) -> Result<Vec<String>, AdminError> {
     let topics = admin.topics(None).await?;
     let names = topics.into_iter().filter_map(|topic| topic.name).map(|name| name.to_string());
@@ -265,7 +270,7 @@ fn missing(options: &Options) -> TopicError {
     TopicError::Refused(format!("Topic '{name}' does not exist as expected"))
 }
 
-/// An id, or what Kafka says of what is none.
+/// Parses a topic id, with Kafka's error messages.
 fn topic_id(text: &str) -> Result<Uuid, TopicError> {
     const LONGEST: usize = 24;
     let refuse = |message| Err(TopicError::Refused(message));
@@ -328,7 +333,7 @@ fn configs<'a>(pairs: impl Iterator<Item = &'a str>) -> Result<BTreeMap<String, 
     Ok(configs)
 }
 
-/// What goes with what.
+/// Checks the combination of options.
 fn check(options: &Options, console: &mut Console<'_>) -> Result<(), Failure> {
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         let message = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";

@@ -12,10 +12,12 @@ use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_protocol::messages::describe_transactions_response::TransactionState;
 use vltava_types::{ProducerEpoch, ProducerId};
 
+use super::connection::reach;
+use super::exceptions::java_text;
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option};
-use super::{Failure, last_words};
-use crate::connect::Target;
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
 
 const TOPIC: Argument = option("--topic", "", "The topic.");
 const PARTITION: Argument = option("--partition", "", "The partition.");
@@ -83,7 +85,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         Request::Run(parsed) => {
             let bootstrap = GRAMMAR.require(&parsed, &["--bootstrap-server"])?;
             let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
-            let admin = &mut super::reach(&connection, console).await?;
+            let admin = &mut reach(&connection, console).await?;
             match parsed.command {
                 "list" => list(admin, &parsed).await?,
                 "describe" => describe(admin, &parsed).await?,
@@ -222,7 +224,7 @@ fn number<N: FromStr>(parsed: &Parsed, name: &str) -> Result<N, Failure> {
 }
 
 fn failed_to<E: Into<AdminError>>(action: impl Display) -> impl FnOnce(E) -> Failure {
-    move |error| Failure::Message(format!("Failed to {action}: {}", last_words(&error.into())))
+    move |error| Failure::Message(format!("Failed to {action}: {}", java_text(&error.into())))
 }
 
 fn non_negative(value: i64) -> Option<i64> {

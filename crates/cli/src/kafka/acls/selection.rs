@@ -9,7 +9,7 @@ use vltava_acl::{
 
 use super::AclError;
 use crate::acl_names;
-use crate::kafka::Failure;
+use crate::error::Failure;
 use crate::kafka::options::Options;
 
 const LITERAL: PatternFilter = PatternFilter::Only(PatternType::Literal);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use vltava_client::admin::ConfigChange;
 
-use crate::connect::read_unresolved;
-use crate::kafka::Failure;
+use crate::error::Failure;
 use crate::kafka::options::Options;
+use crate::settings_file::read_unresolved;
 
 /// What `--add-config`, `--add-config-file` and `--delete-config` ask for: deletions first.
 pub fn changes(options: &Options) -> Result<Vec<ConfigChange>, Failure> {
@@ -61,7 +61,7 @@ mod tests {
     use super::parse_added;
 
     #[test]
-    fn brackets_hold_a_value_together() {
+    fn brackets_enclose_a_value_with_commas() {
         let shown = |text| parse_added(text).map(|added| format!("{added:?}"));
         assert_eq!(shown("a=1,b=[x,y=z], c = "), Ok(r#"{"a": "1", "b": "x,y=z", "c": ""}"#.to_owned()));
         assert!(shown("a").is_err());

@@ -11,7 +11,8 @@ use vltava_types::ErrorCode;
 
 use super::entity::Entity;
 use crate::console::Console;
-use crate::kafka::{Failure, last_words};
+use crate::error::Failure;
+use crate::kafka::exceptions::java_text;
 
 /// In the order in which Kafka's tool prints them.
 const QUOTA_KEYS: &[&str] =
@@ -175,5 +176,5 @@ fn refuse<T>(message: impl Into<String>) -> Result<T, Failure> {
 }
 
 fn failed(error: AdminError) -> Failure {
-    Failure::Message(format!("Error while executing config command\n{}", last_words(&error)))
+    Failure::Message(format!("Error while executing config command\n{}", java_text(&error)))
 }

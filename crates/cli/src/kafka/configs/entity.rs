@@ -1,9 +1,10 @@
-//! What a command line is about, and what goes with what.
+//! The entity that a command line selects, and the valid combinations of options.
 
 use vltava_client::admin::ConfigResourceType;
 
+use crate::error::Failure;
+use crate::kafka::names;
 use crate::kafka::options::Options;
-use crate::kafka::{Failure, names};
 
 /// Options that name an entity, and its type.
 const ENTITY_OPTIONS: &[(&str, &str)] = &[
@@ -24,7 +25,7 @@ const DEFAULT_OPTIONS: &[(&str, &str)] = &[
 ];
 const TYPES: &[&str] = &["broker-loggers", "topics", "clients", "users", "brokers", "ips", "client-metrics", "groups"];
 
-/// What the command is about. An empty name is the default of all.
+/// The entity to describe or alter. An empty name selects the default entity.
 pub struct Entity {
     pub kind: &'static str,
     pub name: Option<String>,
@@ -66,7 +67,7 @@ impl Entity {
     }
 }
 
-/// What goes with what; gives what the command is about.
+/// Checks the combination of options, and returns the selected entity.
 pub fn check(options: &Options) -> Result<Entity, Failure> {
     let refuse = |message: String| Err(Failure::Message(message));
     if options.has("alter") == options.has("describe") {
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines_must_make_sense() {
+    fn invalid_combinations_of_options_are_rejected() {
         refused("--bootstrap-server a:1 --describe --topic t", expect![[r#"topics Some("t")"#]]);
         refused("--bootstrap-server a:1 --describe --entity-type brokers", expect!["brokers None"]);
         refused("--bootstrap-server a:1 --describe --broker-defaults", expect![[r#"brokers Some("")"#]]);

@@ -91,7 +91,7 @@ impl Group {
     }
 }
 
-/// An assignment that cannot be read is that of something else than a consumer; Kafka shows none too.
+/// An assignment that cannot be decoded does not belong to a consumer. Kafka shows no partitions for it either.
 fn assigned(assignment: bytes::Bytes) -> Vec<Partition> {
     let Ok((_, assignment)) = decode_consumer_protocol_assignment(assignment, DecodeLimits::default()) else {
         return vec![];

@@ -26,7 +26,7 @@ pub struct Row {
     pub client_id: Option<String>,
 }
 
-/// Partitions of members first, those with most partitions before the others; then partitions that nobody consumes.
+/// The partitions of members, starting with the member that has the most, and then the unassigned partitions.
 pub async fn collect(name: &str, group: &Group, admin: &mut Admin) -> Result<Vec<Row>, AdminError> {
     let committed = admin.committed_offsets(name).await?;
     let assigned = group.members.iter().flat_map(|member| &member.partitions);
@@ -198,7 +198,7 @@ mod tests {
     use super::{Row, table};
 
     #[test]
-    fn rows_line_up_as_in_kafka() {
+    fn rows_are_aligned_as_in_kafka() {
         let consumed = Row {
             topic: "t".to_owned(),
             partition: 0,

@@ -1,4 +1,4 @@
-//! `--reset-offsets`: which partitions, to which offsets, and what is said about it.
+//! `--reset-offsets`: selects the partitions, computes their new offsets and prints the plan.
 
 mod offsets_file;
 
@@ -14,8 +14,8 @@ use super::description::Group;
 use super::{GroupError, error};
 use crate::console::Console;
 use crate::kafka::options::Options;
-use crate::kafka::time::{parse_datetime, parse_duration};
 use crate::kafka::{exceptions, json};
+use crate::time::{parse_datetime, parse_duration};
 pub use offsets_file::csv;
 
 /// New offsets by group.
@@ -136,7 +136,7 @@ async fn plan_group(
     Err(options.usage(&message).into())
 }
 
-/// The partitions in question.
+/// The partitions to reset.
 async fn scope(options: &Options, group: &str, admin: &mut Admin) -> Result<BTreeSet<Partition>, GroupError> {
     if options.has("all-topics") {
         return Ok(admin.committed_offsets(group).await?.into_keys().collect());
@@ -160,7 +160,7 @@ async fn scope(options: &Options, group: &str, admin: &mut Admin) -> Result<BTre
     Ok(scope)
 }
 
-/// Every partition must be there and have a leader.
+/// Every partition must exist and have a leader.
 async fn check_scope(scope: &BTreeSet<Partition>, admin: &mut Admin) -> Result<(), GroupError> {
     let names: BTreeSet<String> = scope.iter().map(|(topic, _)| topic.clone()).collect();
     let names: Vec<String> = names.into_iter().collect();
@@ -203,7 +203,7 @@ pub fn partitions(argument: &str) -> Result<Vec<Partition>, String> {
     indexes.split(',').map(|text| Ok((topic.to_owned(), index(text)?))).collect()
 }
 
-/// Some errors are told by their message alone.
+/// Kafka prints some errors without their exception class.
 fn without_class(error: AdminError) -> GroupError {
     match error {
         AdminError::Api(error) => GroupError::Failed(exceptions::message(&error)),
@@ -234,7 +234,7 @@ async fn since(
     Ok(offsets)
 }
 
-/// Offsets outside of the log become its nearest end.
+/// Clamps offsets to the start and the end of the log.
 async fn within_log(
     wanted: BTreeMap<Partition, i64>,
     admin: &mut Admin,

@@ -1,4 +1,4 @@
-//! What is printed about groups themselves.
+//! Formats the list of groups, and a group's members and state.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,8 +7,8 @@ use vltava_client::admin::{BrokerAddress, Partition};
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::super::groups::type_name;
-use super::super::join;
 use super::description::{Group, Member};
+use crate::kafka::names::join;
 
 pub fn list(groups: &[ListedGroup], with_type: bool, with_state: bool) -> String {
     let longest = groups.iter().map(|group| group.group_id.len().max(15)).max().unwrap_or(15);

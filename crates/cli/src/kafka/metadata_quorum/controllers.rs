@@ -7,10 +7,13 @@ use vltava_protocol::messages::add_raft_voter_request::Listener;
 use vltava_types::{DirectoryId, Uuid};
 
 use super::GRAMMAR;
-use crate::connect::{Target, read_settings};
+use crate::bootstrap::Target;
 use crate::console::Console;
+use crate::error::Failure;
+use crate::kafka::connection::reach;
+use crate::kafka::exceptions::java_text;
 use crate::kafka::subcommands::Parsed;
-use crate::kafka::{Failure, last_words, reach};
+use crate::settings_file::read_settings;
 
 type Settings = BTreeMap<String, String>;
 
@@ -30,7 +33,7 @@ pub async fn add(parsed: &Parsed, connection: &Target, console: &mut Console<'_>
         return Ok(0);
     }
     let mut admin = reach(connection, console).await?;
-    admin.add_raft_voter(node_id, directory_id, listeners).await.map_err(|error| refuse(last_words(&error)))?;
+    admin.add_raft_voter(node_id, directory_id, listeners).await.map_err(|error| refuse(java_text(&error)))?;
     console.line(format_args!("Added controller {controller}"))?;
     Ok(0)
 }
@@ -53,7 +56,7 @@ pub async fn remove(parsed: &Parsed, connection: &Target, console: &mut Console<
         return Ok(0);
     }
     let mut admin = reach(connection, console).await?;
-    admin.remove_raft_voter(node_id, DirectoryId(directory_id)).await.map_err(|error| refuse(last_words(&error)))?;
+    admin.remove_raft_voter(node_id, DirectoryId(directory_id)).await.map_err(|error| refuse(java_text(&error)))?;
     // Kafka prints two spaces.
     console.line(format_args!("Removed  {controller}"))?;
     Ok(0)

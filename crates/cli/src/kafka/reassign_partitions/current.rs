@@ -20,7 +20,7 @@ pub struct Placement {
     pub future: Option<String>,
 }
 
-/// All moves under way.
+/// All moves in progress.
 pub async fn moves(admin: &mut Admin) -> Result<Moves, AdminError> {
     let topics = admin.list_reassignments(None).await?.into_iter();
     let moves = topics.flat_map(|topic| {
@@ -54,7 +54,7 @@ pub async fn replicas(topics: BTreeSet<String>, admin: &mut Admin) -> Result<BTr
     Ok(replicas)
 }
 
-/// The log directories of all replicas on these brokers, as far as they live.
+/// The log directories of all replicas on those of these brokers that are live.
 pub async fn placements(
     brokers: impl IntoIterator<Item = i32>,
     admin: &mut Admin,
@@ -81,7 +81,7 @@ pub async fn placements(
     Ok(placements)
 }
 
-/// The log directory of each replica, as far as its broker answers.
+/// The log directory of each replica whose broker answers.
 pub async fn directories(
     replicas: &BTreeMap<Partition, Vec<i32>>,
     admin: &mut Admin,

@@ -13,7 +13,7 @@ use super::{MoveError, current};
 use crate::console::Console;
 use crate::kafka::exceptions;
 
-/// How long to wait until a replica that is not at its broker yet is asked for again.
+/// The pause before retrying the move of a replica that its broker does not have yet.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Replicas that were given a log directory of their own.
@@ -27,7 +27,7 @@ pub fn placed_replicas(targets: &[Target]) -> BTreeMap<Replica, String> {
     placed.collect()
 }
 
-/// Begins these moves. A replica that comes from another broker is waited for until it is there.
+/// Starts these moves. Waits for a replica that is being reassigned from another broker to arrive.
 pub async fn begin(
     mut pending: BTreeMap<Replica, String>,
     timeout: Duration,
@@ -59,7 +59,7 @@ pub async fn begin(
     Ok(())
 }
 
-/// Asks for each move once; gives those that have begun.
+/// Requests each move once, and returns those that have started.
 async fn ask(pending: &BTreeMap<Replica, String>, admin: &mut Admin) -> Result<Vec<Replica>, MoveError> {
     let brokers: BTreeSet<i32> = pending.keys().map(|replica| replica.broker).collect();
     let mut begun = vec![];
@@ -83,9 +83,9 @@ async fn ask(pending: &BTreeMap<Replica, String>, admin: &mut Admin) -> Result<V
     Ok(begun)
 }
 
-/// Those of these replicas that are on their way to another directory, with the one that they are still in: a move
-/// there ends the other.
-pub async fn under_way(
+/// The replicas that are being moved to another directory, each with its current one. A move to that directory cancels
+/// the move in progress.
+pub async fn in_progress(
     placed: &BTreeMap<Replica, String>,
     admin: &mut Admin,
 ) -> Result<BTreeMap<Replica, String>, AdminError> {

@@ -1,4 +1,4 @@
-//! The JSON that says where partitions are or are to be.
+//! The JSON format of current and target assignments.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,12 +11,12 @@ use crate::kafka::{json as read, names};
 /// Stands for whichever log directory the broker chooses.
 const ANY: &str = "any";
 
-/// Where a partition is to be.
+/// The target assignment of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub partition: Partition,
     pub replicas: Vec<i32>,
-    /// The log directory that a broker is to use, where one is named.
+    /// The target log directory on each broker for which one is named.
     pub directories: Vec<(i32, String)>,
 }
 
@@ -77,7 +77,7 @@ fn target(entry: &Value) -> Result<Target, String> {
     Ok(Target { partition, replicas, directories })
 }
 
-/// What makes no sense as a whole.
+/// Rejects empty lists and duplicate partitions or replicas.
 pub fn check(targets: &[Target]) -> Result<(), String> {
     if targets.is_empty() {
         return Err("Partition reassignment list cannot be empty".to_owned());
@@ -91,7 +91,7 @@ pub fn check(targets: &[Target]) -> Result<(), String> {
     }
     let doubled = targets.iter().filter_map(|target| {
         let repeated = names::repeated(&target.replicas);
-        let ids = crate::kafka::join(&repeated);
+        let ids = names::join(&repeated);
         (!repeated.is_empty()).then(|| format!("{} contains multiple entries for {ids}", target.name()))
     });
     let doubled: Vec<String> = doubled.collect();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn files_must_make_sense() {
+    fn invalid_files_are_rejected() {
         refused("{", expect!["The input string is not a valid JSON: EOF while parsing an object at line 1 column 1"]);
         refused(r#"{"version": 2}"#, expect!["Not supported version field value 2"]);
         refused("{}", expect!["Partition reassignment list cannot be empty"]);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misshapen_file_is_not_read_as_an_empty_one() {
+    fn a_malformed_file_is_not_read_as_an_empty_one() {
         assert_eq!(parse(r#"{"partitions": {}}"#).unwrap_err(), "Expected JSON array, received {}");
         assert_eq!(topics(r#"{"topics": "t"}"#).unwrap_err(), r#"Expected JSON array, received "t""#);
         for text in ["\n[]", "{}\n{}", "{\"version\": 1,\n}", "{\n// a comment\n}"] {

@@ -22,8 +22,8 @@ pub async fn execute(
     let targets = document::parse(text).map_err(MoveError::Failed)?;
     document::check(&targets).map_err(MoveError::Failed)?;
     let timeout = timeout(options)?;
-    let under_way = moves(admin).await?;
-    if !options.has("additional") && !under_way.is_empty() {
+    let in_progress = moves(admin).await?;
+    if !options.has("additional") && !in_progress.is_empty() {
         return Err(MoveError::Terse(
             "Cannot execute because there is an existing partition assignment.  Use --additional to override this and \
              create a new partition assignment in addition to the existing one. The --additional flag can also be used \
@@ -67,7 +67,7 @@ pub async fn execute(
         )?;
     }
     if let Some(rate) = throttle {
-        throttles::set(rate, &under_way, &targets, &current, admin).await?;
+        throttles::set(rate, &in_progress, &targets, &current, admin).await?;
         console.line(format_args!("The inter-broker throttle limit was set to {rate} B/s"))?;
     }
     if let Some(rate) = directory_throttle {

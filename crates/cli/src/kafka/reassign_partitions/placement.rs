@@ -6,8 +6,8 @@ use vltava_client::admin::Partition;
 
 /// Spreads the partitions of each topic evenly over the brokers, and the replicas of each partition over the racks.
 ///
-/// Brokers stand in a circle in which neighbours are in different racks as far as possible; the replicas of a partition
-/// are neighbours, and its leader is the one after the leader of the partition before. `seed` says where to begin.
+/// The brokers form a ring in which neighbours are in different racks as far as possible. A partition's replicas are
+/// consecutive brokers, and each partition's leader follows that of the previous one. `seed` selects the start.
 pub fn propose(
     current: &BTreeMap<Partition, Vec<i32>>,
     brokers: &[(i32, Option<String>)],
@@ -19,35 +19,35 @@ pub fn propose(
                     assignment without rack information."
             .to_owned());
     }
-    let circle = circle(brokers);
-    // Each topic begins elsewhere, so that topics of one partition do not all go to the same broker.
+    let ring = ring(brokers);
+    // Each topic starts at another broker, so that topics with one partition do not all go to the same one.
     let mut first = 0;
     let mut topic_before = None;
     let mut proposed = BTreeMap::new();
     for (place, ((topic, index), replicas)) in current.iter().enumerate() {
-        if replicas.len() > circle.len() {
+        if replicas.len() > ring.len() {
             return Err(format!(
                 "The target replication factor of {} cannot be reached because only {} broker(s) are registered or some \
                  brokers have all their log directories cordoned.",
                 replicas.len(),
-                circle.len()
+                ring.len()
             ));
         }
         if topic_before != Some(topic) {
             topic_before = Some(topic);
-            let length = u64::try_from(circle.len()).expect("a length fits");
+            let length = u64::try_from(ring.len()).expect("a length fits");
             let begin = (seed % length).wrapping_add(u64::try_from(place).expect("a count fits")) % length;
             first = usize::try_from(begin).expect("less than a length");
         }
-        let wanted = (0..replicas.len()).map(|replica| circle[(first + replica) % circle.len()]);
+        let wanted = (0..replicas.len()).map(|replica| ring[(first + replica) % ring.len()]);
         proposed.insert((topic.clone(), *index), wanted.collect());
-        first = (first + 1) % circle.len();
+        first = (first + 1) % ring.len();
     }
     Ok(proposed)
 }
 
 /// One broker of each rack in turn.
-fn circle(brokers: &[(i32, Option<String>)]) -> Vec<i32> {
+fn ring(brokers: &[(i32, Option<String>)]) -> Vec<i32> {
     let mut racks: BTreeMap<&Option<String>, Vec<i32>> = BTreeMap::new();
     for (id, rack) in brokers {
         racks.entry(rack).or_default().push(*id);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_wishes_are_refused() {
+    fn impossible_placements_are_rejected() {
         assert!(propose(&current(1, 3), &brokers(&["", ""]), 0).is_err());
         assert!(propose(&current(1, 1), &brokers(&["a", ""]), 0).is_err());
         assert!(propose(&current(1, 1), &[], 0).is_err());

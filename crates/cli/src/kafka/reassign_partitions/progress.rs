@@ -1,4 +1,4 @@
-//! What is said about moves under way and moves that are done.
+//! Formats the status of moves, in progress or complete.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use vltava_client::admin::Partition;
 
 use super::current::{Moves, Placement};
 use super::document::{Replica, Target};
-use crate::kafka::join;
+use crate::kafka::names::join;
 
 pub fn listed(moves: &Moves) -> String {
     if moves.is_empty() {
@@ -25,14 +25,14 @@ pub fn listed(moves: &Moves) -> String {
     lines.join("\n")
 }
 
-pub fn states(targets: &[Target], under_way: &Moves, current: &BTreeMap<Partition, Vec<i32>>) -> String {
+pub fn states(targets: &[Target], in_progress: &Moves, current: &BTreeMap<Partition, Vec<i32>>) -> String {
     let mut lines = vec!["Status of partition reassignment:".to_owned()];
     let mut targets: Vec<&Target> = targets.iter().collect();
     targets.sort_by(|one, other| one.partition.cmp(&other.partition));
     for target in targets {
         let name = target.name();
         let replicas = current.get(&target.partition).cloned().unwrap_or_default();
-        lines.push(if under_way.contains_key(&target.partition) {
+        lines.push(if in_progress.contains_key(&target.partition) {
             format!("Reassignment of partition {name} is still in progress.")
         } else if replicas == target.replicas {
             format!("Reassignment of partition {name} is completed.")
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_where_it_should_be_or_not() {
+    fn the_log_directory_of_a_replica_is_compared_with_its_target() {
         let replica = |broker| Replica { broker, topic: "t".to_owned(), partition: 0 };
         let placed: BTreeMap<_, _> = (1..=5).map(|broker| (replica(broker), "/d".to_owned())).collect();
         let at = |current: &str, future: Option<&str>| Placement {

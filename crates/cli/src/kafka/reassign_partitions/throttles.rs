@@ -1,4 +1,4 @@
-//! Limits on what moves may take, which are configs of topics and brokers.
+//! Replication throttles, which are configs of topics and brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +15,15 @@ pub const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// Limits the brokers and partitions that take part in moves, those under way and those to come.
+/// Throttles the brokers and partitions of the moves in progress and of the new ones.
 pub(super) async fn set(
     rate: i64,
-    under_way: &Moves,
+    in_progress: &Moves,
     targets: &[Target],
     current: &BTreeMap<Partition, Vec<i32>>,
     admin: &mut Admin,
 ) -> Result<(), AdminError> {
-    limit(rate, &ends(under_way, targets, current), admin).await
+    limit(rate, &ends(in_progress, targets, current), admin).await
 }
 
 /// Limits these moves to `rate` bytes per second, in place of the throttled replicas that their topics had.
@@ -71,7 +71,7 @@ pub fn unless_deleted(outcome: Result<(), AdminError>) -> Result<(), AdminError>
 
 async fn alter_brokers(brokers: BTreeSet<i32>, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {
     for broker in brokers {
-        // Any broker may be asked: dynamic configs are the controller's.
+        // Any broker may be asked, because the controller stores dynamic configs.
         admin.alter_configs(None, ConfigResourceType::Broker, &broker.to_string(), changes).await?;
     }
     Ok(())
@@ -88,9 +88,9 @@ fn unset(name: &str) -> ConfigChange {
 /// The brokers that a partition's records come from, and those that they go to.
 pub type Ends = BTreeMap<Partition, (BTreeSet<i32>, BTreeSet<i32>)>;
 
-fn ends(under_way: &Moves, targets: &[Target], current: &BTreeMap<Partition, Vec<i32>>) -> Ends {
+fn ends(in_progress: &Moves, targets: &[Target], current: &BTreeMap<Partition, Vec<i32>>) -> Ends {
     let mut ends = Ends::new();
-    for (partition, moving) in under_way {
+    for (partition, moving) in in_progress {
         let destinations: BTreeSet<i32> = moving.adding_replicas.iter().copied().collect();
         let sources = moving.replicas.iter().copied().filter(|broker| !destinations.contains(broker)).collect();
         ends.insert(partition.clone(), (sources, destinations));
@@ -141,9 +141,9 @@ mod tests {
             adding_replicas: vec![3],
             removing_replicas: vec![1],
         });
-        let under_way = BTreeMap::from([(partition(1), moving)]);
+        let in_progress = BTreeMap::from([(partition(1), moving)]);
         let current = BTreeMap::from([(partition(0), vec![1, 2]), (partition(1), vec![1, 2, 3])]);
-        let ends = ends(&under_way, &[target(0, &[2, 3]), target(1, &[2, 4])], &current);
+        let ends = ends(&in_progress, &[target(0, &[2, 3]), target(1, &[2, 4])], &current);
         let expected = ("0:1,0:2,1:1,1:2".to_owned(), "0:3,1:4".to_owned());
         assert_eq!(throttled(&ends), BTreeMap::from([("t", expected)]));
     }

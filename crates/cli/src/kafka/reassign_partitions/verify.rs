@@ -1,4 +1,4 @@
-//! --verify and --cancel: how far the moves of a file are, and their end.
+//! --verify and --cancel: report or cancel the moves of a file, and remove their throttles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,12 +6,12 @@ use vltava_client::Admin;
 use vltava_client::admin::Partition;
 
 use super::current::{live_brokers, moves, placements};
-use super::directory_moves::{begin, placed_replicas, under_way};
+use super::directory_moves::{begin, in_progress, placed_replicas};
 use super::document::Target;
 use super::progress::{directory_states, states};
 use super::{MoveError, document, failures, name, throttles, timeout};
 use crate::console::Console;
-use crate::kafka::join;
+use crate::kafka::names::join;
 use crate::kafka::options::Options;
 
 pub async fn verify(
@@ -21,22 +21,22 @@ pub async fn verify(
     console: &mut Console<'_>,
 ) -> Result<(), MoveError> {
     let targets = document::parse(text).map_err(MoveError::Failed)?;
-    let under_way = moves(admin).await?;
+    let in_progress = moves(admin).await?;
     let mut current = BTreeMap::new();
     let names: BTreeSet<String> = targets.iter().map(|target| target.partition.0.clone()).collect();
     let names: Vec<String> = names.into_iter().collect();
-    // Unlike elsewhere, a topic that is gone is no failure: its replicas are none.
+    // Unlike in the other actions, a deleted topic is not an error: it has no replicas.
     for topic in if names.is_empty() { vec![] } else { admin.topics(Some(&names)).await? } {
         let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
         let partitions = topic.partitions.into_iter();
         current.extend(partitions.map(|found| ((name.clone(), found.partition_index), found.replica_nodes)));
     }
-    console.line(states(&targets, &under_way, &current))?;
+    console.line(states(&targets, &in_progress, &current))?;
     let placed = placed_replicas(&targets);
     let found = placements(placed.keys().map(|replica| replica.broker), admin).await?;
     console.line(directory_states(&placed, &found))?;
     let is_moving = |replica| found.get(replica).is_some_and(|placement| placement.future.is_some());
-    if under_way.is_empty() && !placed.keys().any(is_moving) && !options.has("preserve-throttles") {
+    if in_progress.is_empty() && !placed.keys().any(is_moving) && !options.has("preserve-throttles") {
         clear_throttles(&targets, admin, console).await?;
     }
     Ok(())
@@ -80,7 +80,7 @@ pub async fn cancel(
             plural(cancelled.len())
         ))?;
     }
-    let directories = under_way(&placed_replicas(&targets), admin).await?;
+    let directories = in_progress(&placed_replicas(&targets), admin).await?;
     if directories.is_empty() {
         // Kafka ends no line here.
         console.text("None of the specified partition moves are active.")?;

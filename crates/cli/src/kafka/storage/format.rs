@@ -9,8 +9,8 @@ use vltava_types::Uuid;
 
 use super::GRAMMAR;
 use crate::console::Console;
+use crate::error::Failure;
 use crate::formatted::{self, Formatted};
-use crate::kafka::Failure;
 use crate::kafka::subcommands::Parsed;
 
 pub(super) fn run(

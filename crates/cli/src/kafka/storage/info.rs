@@ -1,4 +1,4 @@
-//! `kafka-storage info`: whose data a node's directories hold.
+//! `kafka-storage info`: the cluster id and the node id in a node's directories.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,8 +6,8 @@ use std::path::Path;
 use vltava_host::fs;
 
 use crate::console::Console;
+use crate::error::Failure;
 use crate::formatted::{self, Formatted};
-use crate::kafka::Failure;
 use crate::properties;
 
 type Metadata = BTreeMap<String, String>;

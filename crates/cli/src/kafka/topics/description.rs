@@ -11,10 +11,10 @@ use vltava_protocol::messages::describe_topic_partitions_response::{
 use vltava_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment as Reassignment;
 use vltava_types::Uuid;
 
-use crate::kafka::join;
+use crate::kafka::names::join;
 use crate::kafka::options::Options;
 
-/// What is known beside the topics themselves.
+/// The cluster state that a description needs in addition to the topics.
 pub struct Known {
     pub configs: BTreeMap<String, Configs>,
     pub live_brokers: Vec<i32>,
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn reports_show_only_what_is_wrong() {
-        // A replica that is only being added is not missed.
+        // A replica that is being added does not count as missing.
         check(
             &Report { under_replicated: true, ..Report::default() },
             expect![[r#"

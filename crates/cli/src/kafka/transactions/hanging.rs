@@ -6,7 +6,7 @@ use vltava_host::clock;
 use vltava_types::ProducerId;
 
 use super::{BROKER, GRAMMAR, PARTITION, TOPIC, describe_transaction, failed_to, partition, producers, table};
-use crate::kafka::Failure;
+use crate::error::Failure;
 use crate::kafka::subcommands::Parsed;
 
 const MINUTE_MS: i64 = 60_000;

@@ -1,0 +1,258 @@
+//! `vltava consume`: shows records.
+//!
+//! [`bounds`] asks the cluster for the [`range`] of each partition, and [`output`] turns the records in it into bytes.
+
+mod bounds;
+mod encoding;
+mod last;
+mod output;
+mod progress;
+mod range;
+mod template;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
+use vltava_client::{Consumer, Settings, Start, TopicPartition};
+
+use super::stall::{CLOSE_LIMIT, Transfer};
+use super::{Common, Outcome};
+use crate::console::Console;
+use crate::failures::together;
+use crate::place::{Place, place};
+use output::Output;
+use progress::ProgressTimer;
+use range::{Range, Verdict};
+use template::Template;
+
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The search for the last records keeps this many offsets of a partition in memory.
+const MAX_LAST: i64 = 1_000_000;
+
+#[derive(Debug, Args)]
+#[command(after_help = template::HELP)]
+pub struct Consume {
+    /// The topics to read.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Where to begin: beginning, end, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+    #[arg(long, default_value = "beginning", value_name = "PLACE", value_parser = start, allow_hyphen_values = true)]
+    from: Place,
+    /// Stop before this offset, or before the first record of this time or age.
+    #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["follow", "group"])]
+    until: Option<Place>,
+    /// Begin with the last N records of each partition.
+    #[arg(long, alias = "tail", value_name = "N", value_parser = clap::value_parser!(u32).range(..=MAX_LAST))]
+    #[arg(conflicts_with_all = ["from", "group"])]
+    last: Option<u32>,
+    /// Only this partition of each topic.
+    #[arg(short, long)]
+    partition: Option<i32>,
+    /// Wait for new records until Ctrl-C, instead of stopping at the current end.
+    #[arg(short, long)]
+    follow: bool,
+    /// Stop after this many records.
+    #[arg(short = 'n', long)]
+    max: Option<u64>,
+    /// Read as a member of this group, and commit its offsets. Runs until Ctrl-C.
+    #[arg(short, long, conflicts_with_all = ["partition", "follow"])]
+    group: Option<String>,
+    /// Skip aborted transactions, and do not read past an open one.
+    #[arg(long)]
+    read_committed: bool,
+    /// Print only the values, unchanged, each followed by a newline.
+    #[arg(long, conflicts_with_all = ["format", "output"])]
+    values: bool,
+    /// Print each record in this format, such as '%p:%o %k %v\n'. The placeholders are listed below.
+    #[arg(long, value_parser = Template::parse, allow_hyphen_values = true, conflicts_with = "output")]
+    format: Option<Template>,
+    /// Set one setting of the consumer by Kafka's name. May be repeated.
+    #[arg(long = "set", value_name = "NAME=VALUE")]
+    settings: Vec<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+fn start(text: &str) -> Result<Place, String> {
+    match text.strip_prefix('-').map(str::parse::<u64>) {
+        Some(Ok(count)) => Err(format!("for the last records of each partition, use --last {count}")),
+        _ => place(text),
+    }
+}
+
+pub async fn run(mut arguments: Consume, console: &mut Console<'_>) -> Outcome {
+    let mut seen = BTreeSet::new();
+    arguments.topics.retain(|topic| seen.insert(topic.clone()));
+    arguments.check()?;
+    let mut consumer = consumer(arguments.consumer_settings()?)?;
+    let Consume { common, topics, partition, .. } = &arguments;
+    let transfer = Transfer { common, settings: &arguments.settings, topics, partition: *partition, is_write: false };
+    let mut timer = ProgressTimer::new(&transfer);
+    let mut admin = common.admin_with(&arguments.settings, console).await?;
+    let partitions = partitions(&arguments, &mut consumer, &timer).await?;
+    let mut ranges = BTreeMap::new();
+    if arguments.group.is_some() {
+        consumer.subscribe(topics.iter().cloned())?;
+    } else {
+        ranges = bounds::look_up(&arguments, &partitions, &mut admin, &mut timer, console).await?;
+        consumer.assign(ranges.iter().map(|(partition, range)| (partition.clone(), range.start)));
+    }
+    drop(admin);
+    let outcome = show(&arguments, &mut consumer, ranges, timer, console).await;
+    let closed = timeout(if outcome.is_ok() { common.limit() } else { CLOSE_LIMIT }, consumer.close()).await;
+    outcome?;
+    Ok(closed.ok().with_context(|| format!("cannot commit the offsets within {} s", common.limit().as_secs()))??)
+}
+
+impl Consume {
+    fn check(&self) -> Outcome {
+        // kcat and rpk take the format with -f.
+        if let Some(format) = self.topics.iter().find(|topic| topic.contains('%')) {
+            bail!("{format} is not a topic name; a format goes after --format, and -f means --follow");
+        }
+        ensure!(
+            self.group.is_none() || [Place::EARLIEST, Place::LATEST].contains(&self.from),
+            "a group continues at its committed offsets; move them with `vltava groups reset`, or leave out --group"
+        );
+        if let (Place::Offset(from), Some(Place::Offset(until))) | (Place::Time(from), Some(Place::Time(until @ 0..))) =
+            (self.from, self.until)
+        {
+            ensure!(from <= until, "--until is before --from");
+        }
+        Ok(())
+    }
+
+    const fn is_endless(&self) -> bool {
+        self.follow || self.group.is_some()
+    }
+
+    fn consumer_settings(&self) -> anyhow::Result<Settings> {
+        let mut settings = self.common.client_settings(&self.settings)?;
+        if let Some(group) = &self.group {
+            settings.set("group.id", group.clone());
+        }
+        // Also when retention deletes the next record: `latest` would skip all that remain.
+        let is_new_only = self.group.is_some() && self.from == Place::LATEST;
+        settings.set_default("auto.offset.reset", if is_new_only { "latest" } else { "earliest" });
+        settings.set_default("allow.auto.create.topics", "false");
+        if self.read_committed {
+            settings.set("isolation.level", "read_committed");
+        }
+        Ok(settings)
+    }
+
+    fn output(&self, colours: bool) -> Output {
+        match self.format.clone().or_else(|| self.values.then(Template::values)) {
+            Some(template) => Output::Template(template),
+            None => Output::new(self.common.output, &self.topics, colours),
+        }
+    }
+}
+
+fn consumer(mut settings: Settings) -> anyhow::Result<Consumer> {
+    let consumer = Consumer::from_settings(&mut settings)?;
+    if let Some(name) = settings.names().next() {
+        bail!("{name} is not a setting of the consumer");
+    }
+    Ok(consumer)
+}
+
+/// The partitions to read. The error names every topic that is missing, or lacks the partition.
+async fn partitions(
+    arguments: &Consume,
+    consumer: &mut Consumer,
+    timer: &ProgressTimer<'_>,
+) -> anyhow::Result<Vec<TopicPartition>> {
+    let (mut partitions, mut failures) = (vec![], vec![]);
+    for topic in &arguments.topics {
+        match (timer.request(consumer.partition_count(topic)).await?, arguments.partition) {
+            (None, _) => failures.push(format!("topic {topic} does not exist")),
+            (Some(count), Some(index)) if !(0..count).contains(&index) => {
+                failures.push(format!("topic {topic} has partitions 0 to {}, not {index}", count - 1));
+            }
+            (Some(_), Some(index)) => partitions.push(TopicPartition::new(topic, index)),
+            (Some(count), None) => partitions.extend((0..count).map(|index| TopicPartition::new(topic, index))),
+        }
+    }
+    together(failures.into_iter().map(|failure| Err(anyhow::Error::msg(failure))))?;
+    Ok(partitions)
+}
+
+/// `ranges` holds the partitions that are not read to their end yet. A member of a group has none.
+async fn show(
+    arguments: &Consume,
+    consumer: &mut Consumer,
+    mut ranges: BTreeMap<TopicPartition, Range>,
+    mut timer: ProgressTimer<'_>,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let output = arguments.output(console.colours);
+    let is_endless = arguments.is_endless();
+    let mut remaining = arguments.max.unwrap_or(u64::MAX);
+    pause_finished(consumer, &mut ranges);
+    while remaining > 0 && (is_endless || !ranges.is_empty()) {
+        let positions = consumer.positions();
+        let records = tokio::select! {
+            biased;
+            _ = interrupt.recv() => return Ok(()),
+            records = consumer.poll(POLL_TIMEOUT) => records?,
+        };
+        // With `--follow`, successful fetches without records count as progress.
+        let has_progressed =
+            !records.is_empty() || has_moved(consumer, &positions) || (is_endless && is_fetching(consumer));
+        let mut bytes = Vec::new();
+        for record in records {
+            let partition = TopicPartition::new(&*record.topic, record.partition);
+            let verdict = ranges.get_mut(&partition).map(|range| range.on_record(record.offset, record.timestamp));
+            if remaining == 0 || verdict == Some(Verdict::After) {
+                // Seek back, so that a record that was not shown is not committed.
+                if consumer.position(&partition).is_some_and(|position| record.offset < position) {
+                    consumer.seek(partition, Start::Offset(record.offset));
+                }
+            } else if verdict != Some(Verdict::Before) {
+                remaining -= 1;
+                output.write(&record, &mut bytes);
+            }
+        }
+        console.out.write_all(&bytes)?;
+        console.out.flush()?;
+        pause_finished(consumer, &mut ranges);
+        if has_progressed {
+            timer.on_progress();
+        } else if is_endless {
+            timer.outlast_outage(console).await?;
+        } else if !ranges.is_empty() {
+            timer.fail_if_late().await?;
+        }
+    }
+    Ok(())
+}
+
+fn pause_finished(consumer: &mut Consumer, ranges: &mut BTreeMap<TopicPartition, Range>) {
+    ranges.retain(|partition, range| {
+        let is_finished = consumer.position(partition).is_some_and(|position| range.is_finished_at(position));
+        if is_finished {
+            consumer.pause(partition);
+        }
+        !is_finished
+    });
+}
+
+/// Positions also advance over aborted records.
+fn has_moved(consumer: &Consumer, before: &last::Offsets) -> bool {
+    before.iter().any(|(partition, before)| consumer.position(partition) > Some(*before))
+}
+
+/// Whether the last fetch of every partition succeeded. A member of a group may have no partition.
+fn is_fetching(consumer: &Consumer) -> bool {
+    let has_work = consumer.assignment().next().is_some() || consumer.generation_id().is_some();
+    has_work && consumer.assignment().all(|partition| consumer.current_lag(partition).is_some())
+}

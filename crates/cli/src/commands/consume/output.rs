@@ -1,0 +1,155 @@
+//! Records as table rows, JSON, YAML or in a format string.
+
+use anstyle::{AnsiColor, Style};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use vltava_client::ConsumerRecord;
+
+use super::encoding::{hex, iso_8601};
+use super::template::Template;
+use crate::commands::report::{Format, yaml_value};
+
+pub enum Output {
+    /// The topic's column is left out if its width is `None`.
+    Table {
+        topic_width: Option<usize>,
+        colours: bool,
+    },
+    Json,
+    Yaml,
+    Template(Template),
+}
+
+impl Output {
+    pub fn new(format: Format, topics: &[String], colours: bool) -> Self {
+        match format {
+            Format::Table => {
+                Self::Table { topic_width: topics.iter().map(String::len).max().filter(|_| topics.len() > 1), colours }
+            }
+            Format::Json => Self::Json,
+            Format::Yaml => Self::Yaml,
+        }
+    }
+
+    pub fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) {
+        let line = match self {
+            Self::Template(template) => return template.write(record, out),
+            Self::Table { topic_width, colours } => row(record, *topic_width, *colours),
+            Self::Json => {
+                format!("{{{}}}", fields(record).map(|(name, value)| format!("\"{name}\": {value}")).join(", "))
+            }
+            Self::Yaml => {
+                let fields = fields(record).map(|(name, value)| format!("{name}: {}", yaml_value(&value)));
+                format!("- {}", fields.join("\n  "))
+            }
+        };
+        out.extend(line.as_bytes());
+        out.push(b'\n');
+    }
+}
+
+fn fields(record: &ConsumerRecord) -> [(&'static str, Value); 11] {
+    let headers = |show: fn(&Bytes) -> String| -> Value {
+        record.headers.iter().map(|header| json!([show(&header.key), header.value.as_ref().map(show)])).collect()
+    };
+    [
+        ("partition", json!(record.partition)),
+        ("offset", json!(record.offset.0)),
+        ("timestamp", json!(record.timestamp.0)),
+        ("key", json!(record.key.as_ref().map(text))),
+        ("value", json!(record.value.as_ref().map(text))),
+        ("headers", headers(text)),
+        ("topic", json!(&*record.topic)),
+        ("time", json!(iso_8601(record.timestamp))),
+        ("key_encoding", json!(record.key.as_ref().map(encoding))),
+        ("value_encoding", json!(record.value.as_ref().map(encoding))),
+        ("header_encodings", headers(encoding)),
+    ]
+}
+
+fn row(record: &ConsumerRecord, topic_width: Option<usize>, colours: bool) -> String {
+    let paint = |style: Style, text: String| if colours { format!("{style}{text}{style:#}") } else { text };
+    let topic = topic_width.map(|width| format!("{:<width$}  ", record.topic)).unwrap_or_default();
+    let place = format!("{}:{}", record.partition, record.offset);
+    let time = iso_8601(record.timestamp).unwrap_or_else(|| record.timestamp.0.to_string());
+    let mut line = paint(Style::new().dimmed(), format!("{topic}{place:<10} {time:<24}"));
+    if let Some(key) = &record.key {
+        line.push_str(&format!("  {}", paint(AnsiColor::Cyan.on_default(), plain(key))));
+    }
+    let value = record.value.as_ref().map_or_else(|| "(null)".to_owned(), plain);
+    line.push_str(&format!("  {value}"));
+    for header in &record.headers {
+        let value = header.value.as_ref().map_or_else(|| "(null)".to_owned(), plain);
+        line.push_str(&paint(Style::new().dimmed(), format!("  {}={value}", plain(&header.key))));
+    }
+    line
+}
+
+/// UTF-8 as it is, and other bytes as `0x` and hexadecimal digits.
+fn text(bytes: &Bytes) -> String {
+    std::str::from_utf8(bytes).map_or_else(|_| format!("0x{}", hex(bytes)), str::to_owned)
+}
+
+/// How [`text`] has written these bytes.
+fn encoding(bytes: &Bytes) -> String {
+    if std::str::from_utf8(bytes).is_ok() { "utf8" } else { "hex" }.to_owned()
+}
+
+/// As [`text`], without what would move the cursor of a terminal.
+fn plain(bytes: &Bytes) -> String {
+    text(bytes).replace(char::is_control, "\u{fffd}")
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use expect_test::{Expect, expect};
+    use vltava_protocol::batch::{RecordHeader, TimestampType};
+    use vltava_types::{LeaderEpoch, Offset, TimestampMs};
+
+    use super::*;
+
+    pub fn record() -> ConsumerRecord {
+        ConsumerRecord {
+            topic: "t".into(),
+            partition: 2,
+            offset: Offset(7),
+            leader_epoch: LeaderEpoch(0),
+            timestamp: TimestampMs(1_700_000_000_123),
+            timestamp_type: TimestampType::CreateTime,
+            key: Some(Bytes::from_static(b"\xff\x01")),
+            value: Some(Bytes::from_static(b"a\x1b[31m")),
+            headers: vec![RecordHeader { key: "h".into(), value: None }],
+        }
+    }
+
+    fn check(format: Format, topics: &[&str], expected: Expect) {
+        let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
+        let mut out = vec![];
+        Output::new(format, &topics, false).write(&record(), &mut out);
+        expected.assert_eq(String::from_utf8(out).unwrap().trim_end());
+    }
+
+    #[test]
+    fn records_are_shown_in_each_format() {
+        check(Format::Table, &["t"], expect!["2:7        2023-11-14T22:13:20.123Z  0xff01  a�[31m  h=(null)"]);
+        check(
+            Format::Table,
+            &["t", "abc"],
+            expect!["t    2:7        2023-11-14T22:13:20.123Z  0xff01  a�[31m  h=(null)"],
+        );
+        check(
+            Format::Json,
+            &["t"],
+            expect![[
+                r#"{"partition": 2, "offset": 7, "timestamp": 1700000000123, "key": "0xff01", "value": "a\u001b[31m", "headers": [["h",null]], "topic": "t", "time": "2023-11-14T22:13:20.123Z", "key_encoding": "hex", "value_encoding": "utf8", "header_encodings": [["utf8",null]]}"#
+            ]],
+        );
+    }
+
+    #[test]
+    fn missing_and_extreme_timestamps_have_no_time() {
+        assert_eq!(iso_8601(TimestampMs(0)).as_deref(), Some("1970-01-01T00:00:00.000Z"));
+        assert_eq!(iso_8601(TimestampMs(-1)), None);
+        assert_eq!(iso_8601(TimestampMs(i64::MAX)), None);
+    }
+}

@@ -1,0 +1,139 @@
+//! Vltava's own commands, such as `vltava topics list`. They print tables, JSON or YAML.
+
+mod acls;
+mod brokers;
+mod common;
+mod configs;
+mod consume;
+mod doctor;
+mod drain;
+mod features;
+mod groups;
+mod moves;
+mod partitions;
+mod perf;
+mod probe;
+mod produce;
+mod quotas;
+mod rebalance;
+pub mod report;
+mod stall;
+mod streams;
+mod topics;
+mod transactions;
+mod users;
+
+use std::io;
+
+use clap::Subcommand;
+
+use crate::console::Console;
+use crate::install_links::{self, InstallLinks};
+pub use common::Common;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List, describe, create, grow and delete topics.
+    #[command(subcommand)]
+    Topics(topics::Command),
+    /// Write records.
+    Produce(produce::Produce),
+    /// Show records.
+    Consume(consume::Consume),
+    /// Measure how fast records are written and read.
+    #[command(subcommand)]
+    Perf(perf::Perf),
+    /// List, describe, reset and delete consumer groups.
+    #[command(subcommand)]
+    Groups(groups::Command),
+    /// Reset a stream application, so that it processes its input again.
+    #[command(subcommand)]
+    Streams(streams::Command),
+    /// List, describe and abort transactions.
+    #[command(subcommand)]
+    Transactions(transactions::Command),
+    /// Describe, set and unset configs of topics, brokers and groups.
+    #[command(subcommand)]
+    Configs(configs::Command),
+    /// List, create and delete SCRAM users.
+    #[command(subcommand)]
+    Users(users::Command),
+    /// List, add, delete and explain ACLs.
+    #[command(subcommand)]
+    Acls(acls::Command),
+    /// List, set and unset quotas of users and client ids.
+    #[command(subcommand)]
+    Quotas(quotas::Command),
+    /// Move partitions to other brokers.
+    #[command(subcommand)]
+    Reassign(partitions::ReassignCommand),
+    /// Elect leaders of partitions.
+    Elect(partitions::ElectArguments),
+    /// Show feature levels, or finalize an upgrade.
+    Features(features::Arguments),
+    /// Show the metadata quorum.
+    Quorum(brokers::QuorumArguments),
+    /// List, drain or rebalance the brokers of a cluster.
+    Brokers(brokers::BrokersArguments),
+    /// Examine the cluster, and list what is wrong or at risk with the commands that fix it.
+    Doctor(doctor::Arguments),
+    /// Show the log directories of brokers and the replicas in them.
+    LogDirs(partitions::LogDirsArguments),
+    /// Show the active producers of partitions.
+    Producers(partitions::ProducersArguments),
+    /// Show the first and the next offset of partitions.
+    Offsets(partitions::OffsetsArguments),
+    /// Create links with the names of Kafka's tools (kafka-topics.sh and so on) in a directory.
+    InstallLinks(InstallLinks),
+}
+
+/// The result of a command. The error is printed for the user.
+pub type Outcome = anyhow::Result<()>;
+
+/// Runs a command and returns its exit code.
+pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
+    let outcome = match command {
+        Command::Topics(command) => topics::run(command, console).await,
+        Command::Produce(arguments) => produce::run(arguments, console).await,
+        Command::Consume(arguments) => consume::run(arguments, console).await,
+        Command::Perf(command) => perf::run(command, console).await,
+        Command::Groups(command) => groups::run(command, console).await,
+        Command::Streams(command) => streams::run(command, console).await,
+        Command::Transactions(command) => transactions::run(command, console).await,
+        Command::Configs(command) => configs::run(command, console).await,
+        Command::Users(command) => users::run(command, console).await,
+        Command::Acls(command) => acls::run(command, console).await,
+        Command::Quotas(command) => quotas::run(command, console).await,
+        Command::Reassign(command) => partitions::reassign(command, console).await,
+        Command::Elect(arguments) => partitions::elect(arguments, console).await,
+        Command::Features(arguments) => features::run(arguments, console).await,
+        Command::Quorum(arguments) => brokers::quorum(arguments, console).await,
+        Command::Brokers(arguments) => brokers::brokers(arguments, console).await,
+        Command::Doctor(arguments) => match doctor::run(&arguments, console).await {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
+        Command::LogDirs(arguments) => partitions::log_dirs(arguments, console).await,
+        Command::Producers(arguments) => partitions::producers(arguments, console).await,
+        Command::Offsets(arguments) => partitions::offsets(arguments, console).await,
+        Command::InstallLinks(arguments) => install_links::run(&arguments, console),
+    };
+    match outcome {
+        Ok(()) => 0,
+        Err(error) if error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::BrokenPipe) => 0,
+        Err(error) => {
+            for line in format!("{error:#}").lines() {
+                let _ = console.complain(format_args!("vltava: {line}"));
+            }
+            1
+        }
+    }
+}
+
+/// `NAME=VALUE`.
+fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.trim().to_owned())),
+        _ => Err("write it NAME=VALUE".to_owned()),
+    }
+}

@@ -1,0 +1,190 @@
+//! `vltava produce`: writes values from the command line, or lines of standard input.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use vltava_client::{ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
+use vltava_protocol::batch::RecordHeader;
+
+use super::report::Report;
+use super::stall::{CLOSE_LIMIT, Transfer};
+use super::{Common, Outcome};
+use crate::console::Console;
+use crate::failures::together;
+use crate::input;
+use crate::text_file::UTF8_BOM;
+use crate::watchdog::Watchdog;
+use crate::writer::Writer;
+
+#[derive(Debug, Args)]
+pub struct Produce {
+    /// The topic to write to. It is created if the cluster allows automatic creation.
+    topic: String,
+    /// The values to write; each line of standard input if none is given.
+    values: Vec<String>,
+    /// The key of every record.
+    #[arg(short, long, conflicts_with = "key_separator")]
+    key: Option<String>,
+    /// The separator between key and value in each value or line.
+    #[arg(long, value_name = "TEXT")]
+    key_separator: Option<String>,
+    /// A header of every record. May be repeated.
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
+    headers: Vec<String>,
+    /// The partition; chosen by the key if not given.
+    #[arg(short, long)]
+    partition: Option<i32>,
+    /// Write all records in one transaction, which commits at the end of the input.
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Set one setting of the producer by Kafka's name, such as acks=1. May be repeated.
+    #[arg(long = "set", value_name = "NAME=VALUE")]
+    settings: Vec<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// The records that were written to one partition.
+#[derive(Clone, Copy, Debug, Default)]
+struct Written {
+    records: u64,
+    first_offset: Option<i64>,
+    last_offset: Option<i64>,
+}
+
+pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
+    let headers = arguments.headers.iter().map(|pair| header(pair)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut settings = arguments.common.client_settings(&arguments.settings)?;
+    if let Some(id) = &arguments.transactional_id {
+        settings.set("transactional.id", id);
+    }
+    let Produce { common, topic, partition, .. } = &arguments;
+    let topics = std::slice::from_ref(topic);
+    let transfer = Transfer { common, settings: &arguments.settings, topics, partition: *partition, is_write: true };
+    for (name, value) in transfer.producer_timeouts(&settings) {
+        settings.set(name, value);
+    }
+    let security = Security::from_settings(&mut settings)?;
+    let config = ProducerConfig::from_settings(&mut settings)?;
+    let transaction = TransactionConfig::from_settings(&mut settings)?;
+    if let Some(name) = settings.names().next() {
+        bail!("{name} is not a setting of the producer");
+    }
+    let mut waited = transfer.check_cluster(console).await?;
+    let watchdog = Watchdog::default();
+    let is_transactional = transaction.is_some();
+    let starting = Writer::start(config, transaction, security);
+    let mut producer = match transfer.watch(&watchdog, waited, watchdog.pending(starting)).await {
+        Ok(producer) => producer?,
+        Err(stalled) => return Err(transfer.timed_out(stalled).await),
+    };
+    if is_transactional {
+        waited = Duration::ZERO;
+    }
+    let (outcomes, mut results) = mpsc::unbounded_channel();
+    let mut written: BTreeMap<i32, Written> = BTreeMap::new();
+    let mut lines = arguments.values.is_empty().then(|| input::lines(None));
+    let mut values = arguments.values.iter();
+    let unit = if lines.is_some() { "line" } else { "value" };
+    let send_all = async {
+        for number in 1_u64.. {
+            let value = match &mut lines {
+                None => values.next().map(|value| value.clone().into_bytes()),
+                Some(lines) => lines.recv().await.transpose().context("cannot read standard input")?,
+            };
+            let Some(mut value) = value else { break };
+            if number == 1 && lines.is_some() && value.starts_with(UTF8_BOM) {
+                value.drain(..UTF8_BOM.len());
+            }
+            let place = move || format!("{unit} {number}");
+            let record = record(&arguments, &headers, value).with_context(place)?;
+            let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
+            let taken = producer.produce(record, move |outcome| {
+                drop(pending);
+                // Bounded by the producer's buffer.
+                let _ = outcomes.send(outcome.with_context(place));
+            });
+            taken
+                .await
+                .map_err(|error| anyhow::anyhow!("{}: cannot write to {}: {error}", place(), arguments.topic))?;
+            while let Ok(outcome) = results.try_recv() {
+                count(&mut written, outcome)?;
+            }
+        }
+        anyhow::Ok(watchdog.pending(producer.commit()).await?)
+    };
+    let sent = match transfer.watch(&watchdog, waited, send_all).await {
+        Ok(sent) => sent,
+        Err(stalled) => {
+            if is_transactional {
+                let _ = timeout(CLOSE_LIMIT, producer.close()).await;
+            }
+            return Err(transfer.timed_out(stalled).await);
+        }
+    };
+    // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
+    let closed = transfer.watch(&watchdog, Duration::ZERO, watchdog.pending(producer.close())).await;
+    if let (true, Err(error)) = (is_transactional, &sent) {
+        bail!("the transaction failed: {error:#}");
+    }
+    if let Err(stalled) = closed {
+        return together([Err(transfer.timed_out(stalled).await), sent]);
+    }
+    let acknowledged =
+        std::iter::from_fn(|| results.try_recv().ok()).try_for_each(|outcome| count(&mut written, outcome));
+    if let (Err(_), Err(error)) = (&sent, &acknowledged) {
+        console.complain(format_args!("vltava: {error:#}"))?;
+    }
+    sent.and(acknowledged)?;
+    let mut report = Report::new(&["topic", "partition", "records", "first_offset", "last_offset"]);
+    for (partition, written) in written {
+        let Written { records, first_offset, last_offset } = written;
+        report.push(vec![
+            json!(arguments.topic),
+            json!(partition),
+            json!(records),
+            json!(first_offset),
+            json!(last_offset),
+        ]);
+    }
+    arguments.common.show(&report, console)
+}
+
+fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {
+    let metadata = outcome.context("a record was not acknowledged")?;
+    let of_partition = written.entry(metadata.partition).or_default();
+    of_partition.records += 1;
+    let offset = metadata.offset.map(|offset| offset.0);
+    of_partition.first_offset = of_partition.first_offset.into_iter().chain(offset).min();
+    of_partition.last_offset = of_partition.last_offset.max(offset);
+    Ok(())
+}
+
+fn header(pair: &str) -> anyhow::Result<RecordHeader> {
+    let (name, value) = pair.split_once('=').with_context(|| format!("header {pair:?} is not written NAME=VALUE"))?;
+    Ok(RecordHeader { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
+}
+
+fn record(arguments: &Produce, headers: &[RecordHeader], value: Vec<u8>) -> anyhow::Result<ProducerRecord> {
+    let (key, value) = match &arguments.key_separator {
+        None => (arguments.key.clone().map(String::into_bytes), value),
+        Some(separator) => {
+            let at = value.windows(separator.len().max(1)).position(|window| window == separator.as_bytes());
+            let at = at.with_context(|| format!("no {separator:?} in {:?}", String::from_utf8_lossy(&value)))?;
+            (Some(value[..at].to_vec()), value[at + separator.len()..].to_vec())
+        }
+    };
+    Ok(ProducerRecord {
+        topic: arguments.topic.clone(),
+        partition: arguments.partition,
+        key: key.map(Into::into),
+        value: Some(value.into()),
+        headers: headers.to_vec(),
+        ..ProducerRecord::default()
+    })
+}

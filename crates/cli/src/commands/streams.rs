@@ -1,0 +1,55 @@
+//! `vltava streams`.
+
+use clap::Subcommand;
+use serde_json::json;
+
+use super::report::Report;
+use super::{Common, Outcome};
+use crate::console::Console;
+use crate::kafka::streams_application_reset::Reset;
+use crate::place::{Place, place};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Make a stopped application process its input again: delete its internal topics and rewind its offsets.
+    Reset {
+        #[command(flatten)]
+        common: Common,
+        application_id: String,
+        /// The topics to rewind; all that the application has offsets for if not given.
+        #[arg(short = 't', long = "input-topic", value_name = "TOPIC")]
+        input_topics: Vec<String>,
+        /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+        #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true, default_value = "earliest")]
+        to: Place,
+        /// Do it, instead of showing what would be done.
+        #[arg(long)]
+        execute: bool,
+    },
+}
+
+pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
+    let Command::Reset { common, application_id: id, input_topics, to, execute } = command;
+    let mut admin = common.admin(console).await?;
+    let reset = Reset::plan(&mut admin, &id, (!input_topics.is_empty()).then_some(&input_topics), to).await?;
+    let is_empty = reset.offsets.is_empty() && reset.internal_topics.is_empty();
+    anyhow::ensure!(!is_empty, "{id} has no offsets and no internal topics; is that its application.id?");
+    if let Some(warning) = to.warning(reset.offsets.values().copied()).filter(|_| !reset.offsets.is_empty()) {
+        console.complain(warning)?;
+    }
+    if execute {
+        reset.execute(&mut admin, &id).await?;
+    }
+    let mut report = Report::new(&["action", "topic", "partition", "offset"]);
+    for ((topic, partition), offset) in &reset.offsets {
+        report.push(vec![json!("rewind"), json!(topic), json!(partition), json!(offset)]);
+    }
+    for topic in &reset.internal_topics {
+        report.push(vec![json!("delete"), json!(topic), json!(null), json!(null)]);
+    }
+    common.show(&report, console)?;
+    if !execute {
+        console.complain("nothing is changed without --execute")?;
+    }
+    Ok(())
+}
