@@ -135,7 +135,7 @@ def test_a_broker_that_dies_is_reported_and_the_others_go_on(command):
     parent = command("cluster", "--brokers", 3, "--data-dir", "data", "--base-port", base_port(9))
     bootstrap = parent.first_line().partition("=")[2]
     os.kill(parent.children()[0], signal.SIGKILL)
-    wait_for("a report", lambda: "ended by itself" in parent.errors.read_text())
+    wait_for("a report", lambda: "exited unexpectedly" in parent.errors.read_text())
     produce(bootstrap, "still", b"here")
     assert parent.process.poll() is None
 

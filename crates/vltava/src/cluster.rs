@@ -1,8 +1,9 @@
-//! `vltava cluster`: several real broker processes on this machine, under one parent.
+//! `vltava cluster`: several broker processes on this machine, under one parent.
 //!
-//! The parent never touches data. It writes each broker's properties file, starts this same binary on it, waits until
-//! every broker serves, and then only watches. Brokers run in process groups of their own, so that Ctrl-C reaches the
-//! parent alone and stops them in an orderly way; should the parent be killed, the kernel tells them (see `serve`).
+//! The parent never touches data. It writes each broker's properties file, starts this binary with it, waits until
+//! every broker is ready, and then monitors them. Each broker has its own process group, so that Ctrl-C reaches only
+//! the parent, which then shuts the brokers down gracefully. If the parent is killed, the kernel sends them SIGTERM
+//! (see `serve`).
 
 mod directory;
 mod secure;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
-use vltava_cli::connect::local_cluster::{broker_directory, http_port};
+use vltava_cli::bootstrap::local_cluster::{broker_directory, http_port};
 use vltava_client::{ClientError, Security};
 use vltava_host::{fs, net, task};
 
@@ -29,10 +30,11 @@ use secure::Secrets;
 /// How long brokers may take to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long brokers may refuse the administrator's login before it is taken to be outdated, and not just being created.
-const LOGIN_PATIENCE: Duration = Duration::from_secs(15);
+/// How long brokers may reject the administrator's login while the user is being created. After that, the stored
+/// password is assumed to be out of date.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long supervision waits for standard output to take a line.
+/// How long the supervisor waits for a write to standard output.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub const MAX_BROKERS: u16 = 99;
@@ -41,11 +43,11 @@ pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
     // Bad arguments are reported before any file is written.
     plan(arguments, None)?;
     directory::check(arguments)?;
-    // One thread: the kernel ties "the parent died" to the thread that started the child.
+    // Use one thread, because the kernel sends the parent-death signal when the thread that started the child exits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
         let mut signals = Signals::new()?;
-        // Before the files change: they may be those of a running cluster.
+        // Check the ports before any file changes, because the files may belong to a running cluster.
         check_ports(arguments).await?;
         let (plans, security) = prepare(arguments)?;
         let mut brokers = Vec::with_capacity(plans.len());
@@ -65,7 +67,7 @@ pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
 fn prepare(arguments: &ClusterArguments) -> anyhow::Result<(Vec<Plan>, Security)> {
     if !arguments.secure {
         secure::refuse_if_secured(&arguments.data_dir)?;
-        // What a secured cluster left here would misdirect the other commands.
+        // The client properties of an earlier secured cluster would make the other commands use TLS and SASL.
         secure::remove_client_properties(&arguments.data_dir)?;
         return Ok((plan(arguments, None)?, Security::default()));
     }
@@ -77,7 +79,7 @@ fn prepare(arguments: &ClusterArguments) -> anyhow::Result<(Vec<Plan>, Security)
     Ok((plans, security))
 }
 
-/// What one broker is to be.
+/// The settings and files of one broker.
 #[derive(Clone)]
 pub struct Plan {
     node_id: u16,
@@ -96,8 +98,8 @@ impl Plan {
     }
 }
 
-/// Node ids from 1; client ports from the base port; the ports of the quorum after those of the clients, and
-/// then those for probes and metrics.
+/// Plans the brokers, with node ids from 1. Three port ranges follow each other from the base port: clients, the
+/// metadata quorum, and HTTP.
 pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::Result<Vec<Plan>> {
     let count = arguments.brokers;
     let host = match arguments.host {
@@ -135,9 +137,9 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
             ("log.dirs", directory.join("data").display().to_string()),
             ("vltava.http.listener", format!("{host}:{}", http_port(index))),
             ("default.replication.factor", count.min(3).to_string()),
-            // When all stop at once, the last ones have nobody left to hand over to.
+            // When all brokers stop at once, the last ones have no broker to transfer leadership to.
             ("vltava.controlled.shutdown.timeout.ms", "5000".to_owned()),
-            // An acknowledged record is on two brokers at least, wherever there are three.
+            // With three or more brokers, an acknowledged record is on at least two.
             ("min.insync.replicas", if count >= 3 { "2" } else { "1" }.to_owned()),
         ];
         settings.extend(secrets.into_iter().flat_map(Secrets::node_settings));
@@ -163,7 +165,7 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
     Ok(plans.collect())
 }
 
-/// Someone else's broker on one of our ports would answer in the place of ours.
+/// Fails if a port is in use. Another broker on that port would answer the readiness check instead of ours.
 pub async fn check_ports(arguments: &ClusterArguments) -> anyhow::Result<()> {
     for port in arguments.base_port..arguments.base_port + 3 * arguments.brokers {
         if let Err(error) = net::bind(&arguments.host.to_string(), port).await {
@@ -173,7 +175,7 @@ pub async fn check_ports(arguments: &ClusterArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Backslashes are the only characters of our values that the format would take for something else.
+/// Escapes backslashes, the only characters in these values that are special in a properties file.
 fn escape(value: &str) -> String {
     value.replace('\\', "\\\\")
 }
@@ -182,8 +184,8 @@ fn escape(value: &str) -> String {
 pub struct Broker {
     plan: Plan,
     process: Child,
-    /// Set once it ended.
-    ended: Option<ExitStatus>,
+    /// Set once the process has exited.
+    exit_status: Option<ExitStatus>,
     pid_file: Option<PidFile>,
 }
 
@@ -210,13 +212,13 @@ impl Broker {
             // An unchanged file is left alone, since the disk may be full.
             fs::write(&file, &plan.properties).with_context(|| data(&file))?;
         }
-        // For what the broker prints before it has opened the file itself.
+        // Captures what the broker prints before it opens the log file itself.
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
             .open(&plan.log_file)
             .with_context(|| data(&plan.log_file))?;
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let program = std::env::current_exe().context("cannot find this program's executable")?;
         let mut command = Command::new(program);
         command
             .arg("serve")
@@ -249,27 +251,27 @@ impl Broker {
             log = %plan.log_file.display(),
             "broker started"
         );
-        Ok(Self { plan, process, ended: None, pid_file: None })
+        Ok(Self { plan, process, exit_status: None, pid_file: None })
     }
 
     pub fn node_id(&self) -> u16 {
         self.plan.node_id
     }
 
-    /// Whether the process runs, as far as it was looked at.
-    pub fn runs(&self) -> bool {
-        self.ended.is_none()
+    /// Whether the process was running at the last check.
+    pub fn is_running(&self) -> bool {
+        self.exit_status.is_none()
     }
 
-    /// SIGKILL; returns the process's id once the kernel has closed its sockets.
+    /// Sends SIGKILL. Returns the process id once the process has exited and its sockets are closed.
     pub async fn kill(&mut self) -> anyhow::Result<u32> {
-        let pid = self.process.id().context("the broker has ended by itself")?;
+        let pid = self.process.id().context("the broker has already exited")?;
         self.process.start_kill()?;
-        self.ended = Some(self.process.wait().await?);
+        self.exit_status = Some(self.process.wait().await?);
         Ok(pid)
     }
 
-    /// Starts it again after its end, with the data that it has.
+    /// Starts a new process on the same data. The old process must have exited.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         *self = Self::start(self.plan.clone()).await?;
         Ok(())
@@ -287,13 +289,13 @@ impl Broker {
         Ok(())
     }
 
-    /// Notes that the process ended, once.
-    fn newly_ended(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_some() {
+    /// Returns the exit status the first time that the process is found to have exited.
+    fn poll_exit(&mut self) -> Option<ExitStatus> {
+        if self.exit_status.is_some() {
             return None;
         }
-        self.ended = self.process.try_wait().ok().flatten();
-        self.ended
+        self.exit_status = self.process.try_wait().ok().flatten();
+        self.exit_status
     }
 
     fn signal(&self, signal: rustix::process::Signal) {
@@ -304,12 +306,13 @@ impl Broker {
     }
 }
 
-/// Where clients reach the brokers.
+/// The brokers' client addresses.
 pub fn bootstrap(arguments: &ClusterArguments, brokers: &[Broker]) -> Vec<String> {
     brokers.iter().map(|broker| broker.plan.address(arguments.host)).collect()
 }
 
-/// Waits for readiness, announces it, and then watches until a signal, or until no broker is left.
+/// Waits until the cluster is ready, prints its addresses, and monitors it until a signal arrives or every broker has
+/// exited.
 async fn supervise(
     arguments: &ClusterArguments,
     brokers: &mut [Broker],
@@ -328,9 +331,9 @@ async fn supervise(
     }
     brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
     let line = format!("bootstrap.servers={}", bootstrap.join(","));
-    // The cluster runs whether or not anybody reads this.
+    // A blocked or closed standard output must not stop the cluster.
     let _ = tokio::time::timeout(PRINT_TIMEOUT, task::blocking(move || writeln!(std::io::stdout(), "{line}"))).await;
-    // Each broker serves its own, so the others remain when one is killed.
+    // Each broker serves its own console, so the others remain available when one is killed.
     for broker in brokers.iter() {
         if let Some(url) = crate::console::url(&broker.plan.directory.join("server.properties")) {
             tracing::info!(node_id = broker.plan.node_id, "console at {url}");
@@ -346,21 +349,21 @@ async fn supervise(
             () = tokio::time::sleep(Duration::from_millis(200)) => {}
         }
         for broker in brokers.iter_mut() {
-            if let Some(status) = broker.newly_ended() {
+            if let Some(status) = broker.poll_exit() {
                 broker.pid_file = None;
                 tracing::error!(
                     node_id = broker.plan.node_id,
                     %status,
                     log = %broker.plan.log_file.display(),
-                    "a broker ended by itself; the others go on without it until the cluster is restarted"
+                    "a broker exited unexpectedly; the others continue without it until the cluster is restarted"
                 );
             }
         }
-        ensure!(brokers.iter().any(|broker| broker.ended.is_none()), "every broker has ended");
+        ensure!(brokers.iter().any(|broker| broker.exit_status.is_none()), "every broker has exited");
     }
 }
 
-/// Ready means that every broker, asked for itself, knows all of them as live.
+/// The cluster is ready when every broker reports all brokers as live.
 pub async fn wait_until_ready(
     brokers: &mut [Broker],
     bootstrap: &[String],
@@ -370,9 +373,9 @@ pub async fn wait_until_ready(
     let mut refused_since = None;
     loop {
         for broker in brokers.iter_mut() {
-            if let Some(status) = broker.newly_ended() {
+            if let Some(status) = broker.poll_exit() {
                 bail!(
-                    "broker {} ended during start-up ({status}); the end of {}:\n{}",
+                    "broker {} exited during start-up ({status}); last lines of {}:\n{}",
                     broker.plan.node_id,
                     broker.plan.log_file.display(),
                     last_lines(&broker.plan.log_file, 15)
@@ -390,7 +393,7 @@ pub async fn wait_until_ready(
         let Some((address, live)) = behind else { return Ok(()) };
         if let Err(ClientError::Authentication(cause)) = &live {
             // The administrator's password may have been changed, which is no reason to stop the cluster.
-            if refused_since.get_or_insert_with(Instant::now).elapsed() >= LOGIN_PATIENCE {
+            if refused_since.get_or_insert_with(Instant::now).elapsed() >= LOGIN_TIMEOUT {
                 tracing::warn!("the brokers run, but client.properties needs correcting: {cause}");
                 return Ok(());
             }
@@ -398,7 +401,7 @@ pub async fn wait_until_ready(
         if Instant::now() >= deadline {
             let known = live.map_or_else(
                 |error| format!("does not answer ({error})"),
-                |live| format!("knows {live} of {} brokers as live", brokers.len()),
+                |live| format!("reports {live} of {} brokers as live", brokers.len()),
             );
             bail!("the cluster was not ready in time: the broker at {address} {known}");
         }
@@ -406,25 +409,25 @@ pub async fn wait_until_ready(
     }
 }
 
-/// Asks all brokers to stop at once, and kills those that do not within the limit, or at the next signal.
+/// Sends SIGTERM to all brokers. Kills those that are still running after [`STOP_TIMEOUT`] or at the next signal.
 pub async fn stop(brokers: &mut [Broker], signals: &mut Signals) {
     for broker in brokers.iter() {
         broker.signal(rustix::process::Signal::TERM);
     }
-    let all_ended = async {
+    let all_exited = async {
         for broker in brokers.iter_mut() {
-            if broker.ended.is_none() {
-                broker.ended = broker.process.wait().await.ok();
+            if broker.exit_status.is_none() {
+                broker.exit_status = broker.process.wait().await.ok();
             }
         }
     };
     tokio::select! {
         biased;
-        _ = signals.next() => tracing::warn!("second signal: killing what still runs"),
-        () = all_ended => return,
+        _ = signals.next() => tracing::warn!("second signal: killing the remaining brokers"),
+        () = all_exited => return,
         () = tokio::time::sleep(STOP_TIMEOUT) => tracing::warn!("brokers did not stop in time: killing them"),
     }
-    for broker in brokers.iter_mut().filter(|broker| broker.ended.is_none()) {
+    for broker in brokers.iter_mut().filter(|broker| broker.exit_status.is_none()) {
         let _ = broker.process.kill().await;
     }
 }
@@ -457,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_of_the_quorum_follow_those_of_the_clients() {
+    fn quorum_ports_follow_client_ports() {
         let plans =
             plan(&arguments(3, 9092, &["min.insync.replicas=1", "log.retention.hours=1"]), None).expect("valid");
         expect![[r#"

@@ -45,7 +45,7 @@ pub fn from_config(config: &BrokerConfig) -> anyhow::Result<Option<Console>> {
 
 /// The console of the node with this properties file, if it has one.
 pub fn url(file: &Path) -> Option<String> {
-    let properties = vltava_cli::connect::read_settings(&file.to_string_lossy()).ok()?;
+    let properties = vltava_cli::settings_file::read_settings(&file.to_string_lossy()).ok()?;
     let config = BrokerConfig::from_properties(&properties, "localhost").ok()?.config;
     address(&config).map(|address| format!("http://{address}/"))
 }

@@ -1,11 +1,10 @@
-//! `vltava health`: asks a node's HTTP listener, for probes that run a command. Starts no runtime, so that it is over in
-//! a few milliseconds.
+//! `vltava health`: queries a node's HTTP listener, for probes that run a command.
 
 use std::io::Write as _;
 
 use anyhow::{anyhow, ensure};
-use vltava_cli::connect::local_cluster::{DEFAULT_HTTP_LISTENER, LocalCluster};
-use vltava_cli::connect::{advice, probe};
+use vltava_cli::bootstrap::local_cluster::{DEFAULT_HTTP_LISTENER, LocalCluster};
+use vltava_cli::bootstrap::{advice, probe};
 
 use crate::{HealthArguments, logging};
 
@@ -54,7 +53,7 @@ fn check(arguments: &HealthArguments, listener: &str) -> anyhow::Result<(String,
     Ok((state, warnings.collect()))
 }
 
-/// The exit code reports the node's health, whether or not anybody reads this.
+/// Ignores write errors, because the exit code must report the node's health even if standard output is closed.
 fn print(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

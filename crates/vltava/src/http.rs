@@ -1,8 +1,8 @@
 //! HTTP for probes and for Prometheus: `/livez`, `/readyz`, `/metrics`. The web console shares the listener.
 //!
-//! Bound before anything else of the node starts, so that a broker that reads its logs again after a crash is seen to
-//! live. Bounded: so many connections, each with a small head, an answer of what is known, and a time limit. At the limit
-//! the oldest connection makes room, so that idle or slow clients cannot keep a probe out.
+//! The listener is bound before the rest of the node starts, so that a broker passes its liveness probe during log
+//! recovery. The number of connections, the size of a request's head and the lifetime of a connection are limited. At
+//! the connection limit the oldest connection is evicted, so that idle or slow clients cannot lock out a probe.
 
 use std::convert::Infallible;
 use std::io;
@@ -26,7 +26,7 @@ use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{net, task};
 use vltava_storage::LoadProgress;
 
-/// Connections at one time; probes and a scraper need a handful, and each browser six.
+/// Probes and a scraper need a few connections, and each browser needs six.
 const MAX_CONNECTIONS: usize = 256;
 
 /// Connections that wait to be accepted. The default of 128 overflows in a burst, which delays a probe by a second or more.
@@ -35,8 +35,8 @@ const BACKLOG: i32 = 4096;
 /// Limits the scrapes that are encoded at one time.
 static SCRAPES: Semaphore = Semaphore::const_new(2);
 
-/// Marks the console's responses while this node has lost the quorum. The pages cannot always learn that from the brokers:
-/// a user may lack the right to ask, and a broker that is cut off turns clients away.
+/// Marks the console's responses while this node has lost the quorum. The pages cannot always learn that from the
+/// brokers: the user may lack the permission to ask, and an isolated broker rejects clients.
 const QUORUM_LOST: &str = "x-vltava-quorum-lost";
 
 /// A connection takes no further request after this long.
@@ -51,18 +51,18 @@ const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// The format that Prometheus asks for and every scraper reads.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// How far the node has come.
+/// The node's lifecycle phase.
 #[derive(Clone)]
 pub enum Phase {
     /// Logs are being opened, or the quorum is being formed.
     Starting(LoadProgress),
-    /// It is up, which does not mean that it is ready.
+    /// The node is running, but may not be ready.
     Up(NodeView),
     Stopping,
 }
 
-/// Binds the listener and answers from now on. `None` if it is switched off, or if nobody asked for it and its port is
-/// taken, by another broker on this machine as a rule.
+/// Binds the listener and serves it in the background. Returns `None` if it is disabled, or if it has the default
+/// address and the port is in use, usually by another broker on this machine.
 pub async fn start(
     listener: Option<&HttpListener>,
     phase: watch::Receiver<Phase>,
@@ -98,7 +98,7 @@ async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>, console: Opt
             Ok((stream, _)) => {
                 let (slot, phase, console) = (slots.take().await, phase.clone(), console.clone());
                 task::spawn(async move {
-                    // A client that is slow or gone is no concern of ours.
+                    // Errors of a slow or disconnected client are ignored.
                     let serving = slot.unless_evicted(serve(stream, &phase, console.as_ref(), &slot));
                     let _ = tokio::time::timeout(CONNECTION_TIMEOUT + LAST_REQUEST_TIMEOUT, serving).await;
                 });
@@ -126,7 +126,7 @@ async fn serve(
             }
         })
     };
-    // A tail's lines are small. Without this option they would only arrive later.
+    // The console's live tail sends small writes, which Nagle's algorithm would delay.
     let _ = stream.set_nodelay(true);
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -134,7 +134,7 @@ async fn serve(
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service_fn(answer));
     let mut connection = pin!(connection);
-    // Browsers repeat a request whose connection is cut, and a record would be written twice.
+    // Shut down gracefully: a browser repeats a request whose connection is closed, and could produce a record twice.
     if let Ok(ended) = tokio::time::timeout(CONNECTION_TIMEOUT, connection.as_mut()).await {
         return ended;
     }
@@ -151,7 +151,7 @@ async fn answer_for_console(
     if !request.uri().path().starts_with("/api/") {
         return console.answer(request.map(Body::new)).await;
     }
-    // An eviction would make the browser repeat a change, or would cut a tail.
+    // An eviction would make the browser repeat a change, or would interrupt a live tail.
     let Some(protection) = slot.protect() else {
         let message = "too many HTTP requests are in progress: try again shortly".to_owned();
         return text(StatusCode::TOO_MANY_REQUESTS, message).map(Body::new);
@@ -200,7 +200,7 @@ async fn answer(method: &Method, path: &str, phase: &watch::Receiver<Phase>) -> 
 fn readiness(phase: &Phase) -> Response<Full<Bytes>> {
     let (problem, warnings) = match phase {
         Phase::Starting(progress) => {
-            let forming = || "the node is starting: logs are opened, or the metadata quorum is formed".to_owned();
+            let forming = || "the node is starting: loading its logs or forming the metadata quorum".to_owned();
             (Some(progress.loading().map_or_else(forming, |loading| loading.to_string())), vec![])
         }
         Phase::Up(view) => {

@@ -1,4 +1,4 @@
-//! `vltava log`: what lies in a log directory, and what is wrong with it, told without a broker.
+//! `vltava log`: lists and verifies the segments of a log directory, without a broker.
 
 mod discovery;
 
@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use vltava_cli::commands::report::{Format, Report};
 use vltava_cli::console::Console;
-use vltava_cli::people::report::{Format, Report};
 use vltava_storage::{Depth, Finding, Inspection, Severity, StorageError, inspect};
 
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
-    /// List the segments of a directory with their offsets, and what is wrong with them by their headers.
+    /// List the segments of a directory with their offsets, and the problems that their batch headers show.
     Inspect(LogArguments),
-    /// Read every byte of a directory, check it, and say what is wrong. Lists nothing that is sound.
+    /// Read and check every byte of a directory, and list only the problems.
     Verify(LogArguments),
 }
 
@@ -29,14 +29,14 @@ pub struct LogArguments {
     output: Format,
 }
 
-/// Returns the exit code: 1 if something is damaged, or cannot be looked at.
+/// Returns the exit code: 1 if a log is corrupt. A log that cannot be read is an error.
 pub fn run(command: &LogCommand, console: &mut Console<'_>) -> anyhow::Result<u8> {
     let (arguments, depth) = match command {
         LogCommand::Inspect(arguments) => (arguments, Depth::Headers),
         LogCommand::Verify(arguments) => (arguments, Depth::Everything),
     };
     let path = &arguments.path;
-    let inspection = inspect_all(path, depth).with_context(|| format!("cannot look at {}", path.display()))?;
+    let inspection = inspect_all(path, depth).with_context(|| format!("cannot inspect {}", path.display()))?;
     let report = match depth {
         Depth::Headers => segments(&inspection),
         Depth::Everything => findings(&inspection),
@@ -45,7 +45,7 @@ pub fn run(command: &LogCommand, console: &mut Console<'_>) -> anyhow::Result<u8
     if arguments.output == Format::Table {
         console.line(summary(&inspection))?;
     }
-    Ok(u8::from(!inspection.is_sound()))
+    Ok(u8::from(!inspection.is_intact()))
 }
 
 fn inspect_all(path: &Path, depth: Depth) -> anyhow::Result<Inspection> {
@@ -68,7 +68,7 @@ fn inspect_all(path: &Path, depth: Depth) -> anyhow::Result<Inspection> {
     Ok(all)
 }
 
-/// A row for each segment, and one for each other place where something was found.
+/// A row for each segment, and one for each other path that has findings.
 fn segments(inspection: &Inspection) -> Report {
     let columns = ["path", "first_offset", "next_offset", "bytes", "batches", "records", "codecs", "problems"];
     let mut report = Report::new(&columns).with_alarm(|name, value| name == "problems" && !value.is_null());
@@ -97,9 +97,9 @@ fn segments(inspection: &Inspection) -> Report {
 }
 
 fn problems(inspection: &Inspection, concerns: impl Fn(&Finding) -> bool) -> serde_json::Value {
-    let told: Vec<&str> =
+    let texts: Vec<&str> =
         inspection.findings.iter().filter(|finding| concerns(finding)).map(|finding| finding.what.as_str()).collect();
-    if told.is_empty() { json!(null) } else { json!(told.join("; ")) }
+    if texts.is_empty() { json!(null) } else { json!(texts.join("; ")) }
 }
 
 fn findings(inspection: &Inspection) -> Report {
@@ -117,8 +117,9 @@ fn findings(inspection: &Inspection) -> Report {
 
 fn summary(inspection: &Inspection) -> String {
     let bytes: u64 = inspection.segments.iter().map(|segment| segment.bytes).sum();
-    let damaged = inspection.findings.iter().filter(|finding| finding.severity == Severity::Damage).count();
-    let verdict = if damaged == 0 { "nothing is damaged".to_owned() } else { format!("{damaged} damaged places") };
+    let corrupt = inspection.findings.iter().filter(|finding| finding.severity == Severity::Damage).count();
+    let verdict =
+        if corrupt == 0 { "no corruption found".to_owned() } else { format!("corruption found in {corrupt} places") };
     format!("{} segments, {bytes} bytes: {verdict}", inspection.segments.len())
 }
 
@@ -127,8 +128,8 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use vltava_cli::commands::report::Format;
     use vltava_cli::console::Console;
-    use vltava_cli::people::report::Format;
     use vltava_host::fs;
     use vltava_storage::{LogConfig, LogDir, PartitionName};
     use vltava_types::{PartitionIndex, TopicId};
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_code_tells_of_damage_and_a_directory_in_use_is_refused() {
+    fn corruption_sets_the_exit_code_and_a_directory_in_use_is_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let log_dir = LogDir::open(directory.path()).expect("opened");
         let name = PartitionName::new("orders", PartitionIndex(0));
@@ -151,13 +152,16 @@ mod tests {
         drop(log_dir.create(&name, TopicId::from_random([1; 16]), config).expect("created"));
         assert_eq!(verify(directory.path(), Format::Table).0, None);
         drop(log_dir);
-        let (code, told) = verify(directory.path(), Format::Table);
+        let (code, output) = verify(directory.path(), Format::Table);
         assert_eq!(code, Some(0));
-        assert!(told.ends_with("1 segments, 0 bytes: nothing is damaged\n"), "{told}");
+        assert!(output.ends_with("1 segments, 0 bytes: no corruption found\n"), "{output}");
         fs::remove_file(directory.path().join("orders-0/partition.metadata")).expect("there");
-        let (code, told) = verify(directory.path(), Format::Json);
+        let (code, output) = verify(directory.path(), Format::Json);
         assert_eq!(code, Some(1));
-        assert!(told.contains(r#""severity": "damage""#) && told.contains("partition.metadata is missing"), "{told}");
+        assert!(
+            output.contains(r#""severity": "damage""#) && output.contains("partition.metadata is missing"),
+            "{output}"
+        );
     }
 
     #[test]
@@ -166,14 +170,14 @@ mod tests {
         let cluster = directory.path();
         fs::create_dir(cluster.join("logs")).expect("created");
         fs::write(cluster.join("logs/broker-1.log"), "started").expect("written");
-        assert_eq!(verify(cluster, Format::Table).0, None, "a directory without data is neither healthy nor damaged");
+        assert_eq!(verify(cluster, Format::Table).0, None, "a directory without data is neither intact nor corrupt");
         for data in ["broker-1/data", "broker-2/data"] {
             let log_dir = LogDir::open(&cluster.join(data)).expect("opened");
             let name = PartitionName::new("orders", PartitionIndex(0));
             log_dir.create(&name, TopicId::from_random([1; 16]), Arc::default()).expect("created");
         }
         let (code, output) = verify(cluster, Format::Table);
-        assert_eq!((code, output.lines().last()), (Some(0), Some("2 segments, 0 bytes: nothing is damaged")));
+        assert_eq!((code, output.lines().last()), (Some(0), Some("2 segments, 0 bytes: no corruption found")));
         fs::remove_file(cluster.join("broker-2/data/orders-0/partition.metadata")).expect("removed");
         let codes = ["", "broker-1", "broker-2"].map(|path| verify(&cluster.join(path), Format::Table).0);
         assert_eq!(codes, [Some(1), Some(0), Some(1)]);

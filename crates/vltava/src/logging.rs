@@ -1,6 +1,7 @@
-//! Log lines on standard error: for people on a terminal, JSON otherwise.
+//! Log lines on standard error: plain text on a terminal, JSON otherwise.
 //!
-//! Logging never ends or blocks the process. Lines go through a queue, which drops and counts what the output does not take.
+//! Logging never ends or blocks the process. Lines go through a queue, which drops and counts those that cannot be
+//! written.
 
 pub mod audit;
 mod line;

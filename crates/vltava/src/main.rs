@@ -1,6 +1,6 @@
 //! The `vltava` binary: reads the command line and runs nodes.
 
-// These macros panic if the output is closed or full, and block if nobody reads it.
+// These macros panic if the output is closed or full, and block if it is not being read.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -8,9 +8,8 @@ mod allocator;
 mod cluster;
 mod connect;
 mod console;
-#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a demo ends when nobody watches it")]
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a demo should end when its output is closed")]
 mod demo;
-mod environment;
 mod health;
 mod http;
 mod log_command;
@@ -27,13 +26,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use vltava_cli::connect::local_cluster;
+use vltava_cli::bootstrap::local_cluster;
 use vltava_cli::console::Console;
-use vltava_cli::{kafka, people};
+use vltava_cli::{commands, kafka};
 
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
-#[command(name = "vltava", version, arg_required_else_help = true, after_help = tools_help())]
+#[command(name = "vltava", version = vltava::VERSION, arg_required_else_help = true, after_help = tools_help())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -43,20 +42,20 @@ struct Arguments {
 enum Command {
     /// Run one node. Without a file it is a single broker on localhost:9092 with its data in ./vltava-data.
     Serve(ServeArguments),
-    /// Ask a node on this machine whether it lives (the default) or is ready; the exit code tells.
+    /// Check whether a node on this machine is live (the default) or ready. The exit code gives the result.
     Health(HealthArguments),
     /// Run a cluster of several broker processes on this machine, until Ctrl-C.
     Cluster(ClusterArguments),
     /// Show what happens when brokers die.
     #[command(subcommand)]
     Demo(Demo),
-    /// Look into log directories without a broker.
+    /// Inspect log directories without a broker.
     #[command(subcommand)]
     Log(log_command::LogCommand),
     #[command(flatten)]
     Connect(connect::Command),
     #[command(flatten)]
-    People(people::Command),
+    Client(commands::Command),
     /// Write a completion script for a shell to standard output.
     Completions { shell: clap_complete::Shell },
     /// Write man pages into a directory.
@@ -65,7 +64,7 @@ enum Command {
 
 #[derive(Subcommand)]
 enum Demo {
-    /// Kill brokers of a cluster of its own while records are written and read, and prove that none is lost.
+    /// Start a temporary cluster, kill its brokers while records are written and read, and verify that none is lost.
     Failover(demo::FailoverArguments),
     /// Book transfers between accounts while brokers and the processor are killed, and check every balance.
     ExactlyOnce(demo::exactly_once::Arguments),
@@ -84,7 +83,7 @@ pub struct ServeArguments {
     /// Validate and print the settings, then exit without starting the node.
     #[arg(long)]
     check: bool,
-    /// End when this process, which must be the parent, ends.
+    /// Shut down when this process, which must be the parent, exits.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<i32>,
     /// Log to this file instead of standard error, and rotate it.
@@ -96,10 +95,10 @@ pub struct ServeArguments {
 
 #[derive(clap::Args)]
 pub struct HealthArguments {
-    /// Whether the node serves and all its replicas are in sync.
+    /// Check that the node is serving and that all its replicas are in sync.
     #[arg(long, conflicts_with = "live")]
     ready: bool,
-    /// Only whether the process is alive; it is while it recovers its logs. The default also warns if it is not ready.
+    /// Check only that the process is alive, as it is during log recovery. The default also warns if it is not ready.
     #[arg(long)]
     live: bool,
     /// The node's vltava.http.listener. Default: localhost:9644, or else every broker of a running `vltava cluster`.
@@ -116,7 +115,7 @@ pub struct ClusterArguments {
     #[arg(long, default_value_t = local_cluster::DEFAULT_BROKERS)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(cluster::MAX_BROKERS)))]
     brokers: u16,
-    /// Where data and logs are kept. Started again on the same directory, the cluster has the same data.
+    /// The directory for data and logs. A cluster that is restarted on the same directory keeps its data.
     #[arg(long, default_value = local_cluster::DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// The first broker's port. The others follow, and after them the ports that brokers use among themselves.
@@ -146,12 +145,12 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     if let Some((tool, arguments)) = kafka::Tool::requested(&command_line) {
-        return talk(async |console| kafka::run(tool, arguments, console).await);
+        return run_client(async |console| kafka::run(tool, arguments, console).await);
     }
     if let [_, help, tool] = &command_line[..]
         && let Some(tool) = kafka::Tool::named(tool.as_ref()).filter(|_| help == "help")
     {
-        return talk(async |console| kafka::run(tool, &["--help".to_owned()], console).await);
+        return run_client(async |console| kafka::run(tool, &["--help".to_owned()], console).await);
     }
     let outcome = match connect::script_command_line(&command_line)
         .map_or_else(Arguments::parse, Arguments::parse_from)
@@ -162,7 +161,7 @@ fn main() -> ExitCode {
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Health(arguments) => health::run(&arguments),
         Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(&arguments)),
-        // It has the terminal to itself; the brokers log to files.
+        // The demo uses the terminal, so its brokers log to files.
         Command::Demo(Demo::Failover(arguments)) => demo::run(&arguments),
         Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),
         Command::Demo(Demo::ExactlyOnceProcessor { bootstrap }) => demo::exactly_once::processor::run(&bootstrap),
@@ -170,7 +169,7 @@ fn main() -> ExitCode {
             Ok(code) => return ExitCode::from(code),
             Err(error) => Err(error),
         },
-        Command::People(command) => return talk(async |console| people::run(command, console).await),
+        Command::Client(command) => return run_client(async |console| commands::run(command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
@@ -182,7 +181,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Plain text and not a log line: whoever started us by hand reads this first.
+            // Print plain text instead of a log line, because a user who started the program by hand reads this first.
             logging::print(format_args!("vltava: {error:#}"));
             ExitCode::FAILURE
         }
@@ -205,8 +204,8 @@ fn tools_help() -> String {
     )
 }
 
-/// Runs what talks to brokers, on one thread.
-fn talk(command: impl AsyncFnOnce(&mut Console<'static>) -> u8) -> ExitCode {
+/// Runs a client command on a single-threaded runtime.
+fn run_client(command: impl AsyncFnOnce(&mut Console<'static>) -> u8) -> ExitCode {
     // The commands report failures themselves. Without a subscriber, the client would also write its warnings.
     let _quiet = tracing::subscriber::set_default(tracing_subscriber::registry());
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {

@@ -1,12 +1,15 @@
-//! One node's parts, wired together.
+//! Starts and stops the components of one node.
 //!
-//! The order of starting: directories are checked and locked first, so that a second process on the same data stops before it does
-//! anything; then the quorum's member and the listeners, which is all that other nodes need to form or find the
-//! cluster; then, once the cluster has an identity, the replicas; and clients are let in last. Stopping goes the other
-//! way.
+//! They start in this order, and stop in the reverse order:
+//! 1. The directories are checked and locked, so that a second process on the same data fails before it changes
+//!    anything.
+//! 2. The quorum member and the listeners start. Other nodes need only these to form or find the cluster.
+//! 3. Once the cluster id is known, the replica manager opens the logs.
+//! 4. Once the controller has unfenced the broker, the listeners start to serve clients.
 
 mod directories;
 mod feature_levels;
+mod idle;
 mod initial_users;
 mod late_broker;
 mod late_replicas;
@@ -32,7 +35,7 @@ use vltava_broker::lifecycle::{BrokerState, Lifecycle};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_broker::security::Security;
 use vltava_broker::server::Server;
-use vltava_host::task::{JoinHandle, vital};
+use vltava_host::task::{JoinHandle, critical};
 use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
@@ -43,6 +46,7 @@ use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
 
 use directories::Directories;
+use idle::IdleMeter;
 use late_broker::LateBroker;
 use late_replicas::LateReplicas;
 use quorum_contact::QuorumContact;
@@ -57,16 +61,16 @@ pub struct Node {
     quorum_contact: QuorumContact,
     listeners: Listeners,
     broker: Option<RunningBroker>,
-    /// Held for its lock, where the metadata has a directory of its own.
+    /// Holds the lock on the metadata directory, unless that is also a log directory.
     _metadata_directory: Option<Arc<LogDir>>,
     feature_levels: JoinHandle<()>,
     initial_users: JoinHandle<()>,
     /// Tasks that only observe the node.
     monitors: Vec<JoinHandle<()>>,
-    kafka_names: Option<Arc<metrics::KafkaNames>>,
+    idle_meter: Option<Arc<IdleMeter>>,
 }
 
-/// What accepts connections.
+/// The node's listeners for clients and for other nodes.
 struct Listeners {
     clients: Arc<Server>,
     security: Arc<Security>,
@@ -74,22 +78,22 @@ struct Listeners {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// What a node with the broker role runs besides its member of the quorum.
+/// The components of a node with the broker role, in addition to its quorum member.
 struct RunningBroker {
     broker: Arc<Broker>,
     replicas: Arc<ReplicaManager>,
     lifecycle: Lifecycle,
-    /// Lets clients in.
+    /// The task that opens the listeners to clients; see [`open_when_running`].
     opening: JoinHandle<()>,
 }
 
 impl Node {
-    /// Returns once the node is on its way to serving; a broker serves when the controller has let it in.
+    /// Starts the node. A broker serves clients only later, when the controller has unfenced it.
     pub async fn start(config: BrokerConfig) -> anyhow::Result<Self> {
         Self::start_observed(config, LoadProgress::default()).await
     }
 
-    /// The same; `progress` counts the logs that are opened.
+    /// Like [`Node::start`], and reports the loading of the logs in `progress`.
     pub async fn start_observed(config: BrokerConfig, progress: LoadProgress) -> anyhow::Result<Self> {
         Self::launch_boxed(config, progress).await
     }
@@ -118,7 +122,7 @@ impl Node {
         } else {
             Handle::start(member, decisions).await
         };
-        let quorum = quorum.context("the metadata quorum cannot start")?;
+        let quorum = quorum.context("cannot start the metadata quorum member")?;
         let replicas = Arc::new(LateReplicas::default());
         let routes = replica::add_routes(Routes::new(), Arc::clone(&replicas));
         let routes = positions::add_routes(routes, Arc::clone(&replicas));
@@ -130,7 +134,7 @@ impl Node {
         let listeners = Listeners::bind(&config, security, acceptor).await?;
         let directories = tokio::select! {
             biased;
-            reason = quorum.failed() => anyhow::bail!("the metadata quorum's member failed: {reason}"),
+            reason = quorum.failed() => anyhow::bail!("the metadata quorum member failed: {reason}"),
             claimed = claim_directories(&config, &quorum, directories) => claimed?,
         };
         let all = directories.all().iter().map(Arc::downgrade).collect();
@@ -139,12 +143,13 @@ impl Node {
         let initial_users = task::spawn(initial_users::store(users, quorum.clone()));
         let Directories { logs, metadata } = directories;
         let (quorum_contact, checks) = QuorumContact::new(quorum.clone(), config.quorum.election_timeout);
+        let has_kafka_metrics = config.values().boolean("vltava.metrics.kafka.names.enable");
         let mut node = Self {
             node_id: config.node_id,
             quorum,
             quorum_contact,
             monitors: vec![task::spawn(checks)],
-            kafka_names: metrics::KafkaNames::start(&config).map(Arc::new),
+            idle_meter: has_kafka_metrics.then(|| Arc::new(IdleMeter::start())),
             listeners,
             broker: None,
             feature_levels,
@@ -156,7 +161,7 @@ impl Node {
                 Arc::new(QuorumController::new(node.quorum.clone(), node.quorum_contact.clone()));
             let manager = ReplicaManager::open(Arc::clone(&config), Arc::clone(&controller), logs)
                 .await
-                .context("the logs cannot be opened")?;
+                .context("cannot open the logs")?;
             replicas.set(Arc::clone(&manager));
             let warnings = stuck_replicas::log_warnings(node.quorum.images(), node.node_id, Arc::downgrade(&manager));
             node.monitors.push(task::spawn(warnings));
@@ -165,7 +170,7 @@ impl Node {
             late_broker.set(&broker);
             let clients = Arc::clone(&node.listeners.clients);
             let opening = open_when_running(lifecycle.state(), clients, Arc::clone(&broker));
-            let opening = task::spawn(vital("opening", OptionFuture::from(users_stored).then(|_| opening)));
+            let opening = task::spawn(critical("opening", OptionFuture::from(users_stored).then(|_| opening)));
             node.broker = Some(RunningBroker { broker, replicas: manager, lifecycle, opening });
         }
         Ok(node)
@@ -173,7 +178,7 @@ impl Node {
 }
 
 impl Node {
-    /// Waits until a part of the node has failed for good.
+    /// Waits for a fatal failure of the quorum member or the replica manager.
     pub async fn failed(&mut self) -> anyhow::Error {
         let logs_failed = async {
             match &self.broker {
@@ -183,7 +188,7 @@ impl Node {
         };
         tokio::select! {
             biased;
-            reason = self.quorum.failed() => anyhow::anyhow!("the metadata quorum's member failed: {reason}"),
+            reason = self.quorum.failed() => anyhow::anyhow!("the metadata quorum member failed: {reason}"),
             reason = logs_failed => anyhow::anyhow!("{reason}"),
         }
     }
@@ -201,28 +206,29 @@ impl Node {
             quorum_contact: self.quorum_contact.clone(),
             broker,
             security: Arc::clone(&self.listeners.security),
-            kafka_names: self.kafka_names.clone(),
+            idle_meter: self.idle_meter.clone(),
         }
     }
 
-    /// Moves leadership away, then closes everything in order.
+    /// Performs a controlled shutdown: transfers leadership, then closes the listeners, the logs and the quorum member.
     pub async fn stop(mut self) {
         if let Some(broker) = &self.broker {
             broker.lifecycle.shut_down().await;
         }
         if let Some(broker) = &mut self.broker {
             broker.opening.abort();
-            // Cancelled or done: either way it has let go of the listeners.
+            // Whether the task was cancelled or had finished, it has now dropped its reference to the listeners.
             let _ = (&mut broker.opening).await;
         }
-        // Other nodes may come to the port that is closed next, and a leader has to be reached.
+        // Transfer the quorum's leadership first, because other nodes may reach this one on the client port that closes
+        // next.
         self.quorum.hand_over().await;
-        let clients = Arc::into_inner(self.listeners.clients).expect("nobody else holds the listeners any more");
+        let clients = Arc::into_inner(self.listeners.clients).expect("no task holds the listeners any more");
         clients.stop().await;
         if let Some(broker) = &self.broker
             && !broker.replicas.shut_down().await
         {
-            tracing::warn!("the logs were not closed in order: the next start recovers them");
+            tracing::warn!("the logs were not closed cleanly; the next start will recover them");
         }
         self.monitors.iter().for_each(JoinHandle::abort);
         self.feature_levels.abort();
@@ -243,7 +249,7 @@ impl Listeners {
                 .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
             let gate = security.gate(&name, acceptor.clone()).expect("a bound node listener has a gate");
             let accepting = gate.accept_nodes_or(socket, vltava_broker::controller_listener::refuse_client);
-            tasks.push(task::spawn(vital("listener for other nodes", accepting)));
+            tasks.push(task::spawn(critical("listener for other nodes", accepting)));
         }
         let clients = Server::bind_secured(config, Arc::clone(&security), Some(acceptor.clone())).await?;
         if !config.is_voter()
@@ -253,18 +259,18 @@ impl Listeners {
             let voters: BTreeSet<_> = config.quorum.voters.values().chain(&config.quorum.bootstrap_servers).collect();
             for voter in voters {
                 let offering = callback::offer(voter_endpoint(config, voter), own_endpoint(config), acceptor.clone());
-                tasks.push(task::spawn(vital("spare connection to a voter", offering)));
+                tasks.push(task::spawn(critical("spare connection to a voter", offering)));
             }
         }
         if security.has_secured_listener() {
-            tasks.push(task::spawn(vital("certificate reload", Arc::clone(&security).watch())));
+            tasks.push(task::spawn(critical("certificate reload", Arc::clone(&security).watch())));
         }
         Ok(Self { clients: Arc::new(clients), security, tasks })
     }
 }
 
-/// A broker that has just started knows the cluster as it was when it stopped: what it would tell clients could be long
-/// out of date. So they wait until the controller has seen it catch up.
+/// Opens the listeners to clients once the controller has seen the broker catch up. Until then the broker has the
+/// metadata from before its restart, which may be stale.
 async fn open_when_running(mut state: watch::Receiver<BrokerState>, clients: Arc<Server>, broker: Arc<Broker>) {
     if state.wait_for(|state| *state == BrokerState::Running).await.is_ok() {
         let node_id = broker.config.node_id;
@@ -277,7 +283,7 @@ async fn open_when_running(mut state: watch::Receiver<BrokerState>, clients: Arc
     }
 }
 
-/// Waits until the cluster has an identity, and marks new log directories with it.
+/// Waits until the cluster id is known, and writes it to new log directories.
 async fn claim_directories(
     config: &Arc<BrokerConfig>,
     quorum: &Handle,
@@ -287,7 +293,7 @@ async fn claim_directories(
     let cluster_id = images
         .wait_for(|image| !image.cluster_id.is_empty())
         .await
-        .context("the metadata quorum ended")?
+        .context("the metadata quorum member has stopped")?
         .cluster_id
         .clone();
     quorum.confirm_voters().await?;

@@ -1,4 +1,4 @@
-//! `vltava serve`: one node, from its settings to its orderly end.
+//! `vltava serve`: runs one node until a signal or a fatal failure shuts it down.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use tokio::sync::watch;
 use vltava::node::Node;
 use vltava_storage::LoadProgress;
 
-/// Beyond the time that controlled shutdown may take, what closing logs may take before the process ends anyway.
+/// The time allowed for closing the logs, in addition to the controlled shutdown timeout. The process then exits
+/// anyway.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
@@ -22,19 +23,19 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     crate::allocator::limit_arenas();
     logging::init(arguments.log_file.clone().map(|path| LogFile { path, rotation: arguments.rotation }))?;
     if let Some(parent) = arguments.parent {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     let read = settings::read(arguments)?;
     logging::audit::open_file(&read.config)?;
     announce(&read.config);
-    // Half of them for logs that are in use, the others for connections.
-    tracing::info!("may have {} files and connections open", vltava_host::fs::raise_max_open_files());
+    // Open logs may use half of the limit; the rest is for connections.
+    tracing::info!("the limit on open files and connections is {}", vltava_host::fs::raise_max_open_files());
     for warning in &read.warnings {
         tracing::warn!("{warning}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("broker").enable_all().build()?;
     let outcome = runtime.block_on(serve(read.config));
-    // Tasks that still wait, such as long polls, are not waited for.
+    // Do not wait for remaining tasks, such as long-polling fetches.
     runtime.shutdown_background();
     outcome
 }
@@ -68,31 +69,31 @@ async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
         }
         failure = node.failed() => Some(failure),
     };
-    // Nobody looks at a node that goes: it is to be closed, and for that let go of.
+    // Drop the HTTP listener's view of the node, whose references would keep the node's components alive.
     phase.send_replace(Phase::Stopping);
     tokio::select! {
         biased;
         signal = signals.next() => {
-            tracing::warn!(signal, "ending at once: the next start recovers the logs");
+            tracing::warn!(signal, "exiting immediately; the next start will recover the logs");
             logging::flush();
             std::process::exit(1);
         }
         stopped = tokio::time::timeout(limit, node.stop()) => match stopped {
             Ok(()) => tracing::info!("shut down"),
-            Err(_) => tracing::warn!("shutdown did not finish in time: the next start recovers the logs"),
+            Err(_) => tracing::warn!("shutdown did not finish in time; the next start will recover the logs"),
         },
     }
     failure.map_or(Ok(()), Err)
 }
 
-/// What the operator should see of a node before it does anything.
+/// Logs the main settings before the node starts.
 fn announce(config: &BrokerConfig) {
     let roles = match (config.roles.broker, config.roles.controller) {
         (true, true) => "broker,controller",
         (true, false) => "broker",
         (false, _) => "controller",
     };
-    tracing::info!("vltava {} starts as node {} ({roles})", env!("CARGO_PKG_VERSION"), config.node_id);
+    tracing::info!("vltava {} starts as node {} ({roles})", vltava::VERSION, config.node_id);
     for listener in &config.listeners {
         tracing::info!(
             "listener {} ({}) on {}: clients of listener {} will be told {}",
@@ -111,7 +112,7 @@ fn announce(config: &BrokerConfig) {
     match config.durability {
         Durability::Flush => tracing::info!("durability flush: a record is acknowledged once it is on disk"),
         Durability::PageCache => tracing::info!(
-            "durability page-cache: a record is acknowledged once it is in memory of the operating system; \
+            "durability page-cache: a record is acknowledged once it is in the operating system's page cache; \
              replication alone protects it from power loss"
         ),
     }
@@ -119,11 +120,11 @@ fn announce(config: &BrokerConfig) {
     tracing::info!("data in {}, metadata in {}", directories.join(", "), config.metadata_log_dir.display());
 }
 
-/// Asks the kernel for SIGTERM once the parent is gone, however it went.
-fn end_with(parent: i32) -> anyhow::Result<()> {
-    vltava_host::process::terminate_with_parent().context("cannot follow the parent process")?;
+/// Asks the kernel to send SIGTERM when the parent exits, for any reason.
+fn exit_with_parent(parent: i32) -> anyhow::Result<()> {
+    vltava_host::process::terminate_with_parent().context("cannot monitor the parent process")?;
     let current = rustix::process::getppid().map(rustix::process::Pid::as_raw_pid);
-    // The parent may have gone before the kernel was asked.
-    anyhow::ensure!(current == Some(parent), "the parent process {parent} is gone");
+    // The parent may have exited before the request.
+    anyhow::ensure!(current == Some(parent), "the parent process {parent} has exited");
     Ok(())
 }

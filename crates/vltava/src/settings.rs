@@ -2,6 +2,7 @@
 
 pub mod bitnami;
 mod data_directory;
+mod environment;
 mod image_listeners;
 mod image_secrets;
 mod unused_voters;
@@ -21,12 +22,11 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::broker_config;
 
 use crate::ServeArguments;
-use crate::environment;
 
 /// Names the container image's own properties file. Only the image sets it.
 const IMAGE_SETTINGS: &str = "VLTAVA_DEFAULT_SETTINGS";
 
-/// Reads everything; later sources win.
+/// Reads the settings from all sources. Later sources take precedence.
 pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
     let mut environment = environment::properties(variables());
     image_secrets::resolve(&mut environment, Path::new(image_secrets::DIRECTORY))?;
@@ -98,8 +98,8 @@ pub fn read_properties(file: &Path) -> anyhow::Result<BTreeMap<String, String>> 
     properties::parse_bytes(&fs::read(file).with_context(unreadable)?).with_context(unreadable)
 }
 
-/// The file that was named; else, as in the official Kafka image, one that was mounted; else, if nobody set anything, the
-/// image's own. The image says where these are.
+/// The file on the command line, or else a mounted one, as in the official Kafka image. If neither exists and no
+/// variable sets a property, the image's default file. The image gives both locations in environment variables.
 fn file(named: Option<PathBuf>, is_anything_set: bool) -> Option<PathBuf> {
     let mounted = || std::env::split_paths(&std::env::var_os("VLTAVA_MOUNTED_SETTINGS")?).find(|file| file.exists());
     let default = || std::env::var_os(IMAGE_SETTINGS).map(PathBuf::from).filter(|_| !is_anything_set);

@@ -1,4 +1,4 @@
-//! The signals that end a process: the first asks for an orderly end, the second for an immediate one.
+//! SIGINT and SIGTERM. The first signal requests a graceful shutdown, and the second an immediate exit.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -8,12 +8,12 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From here on the signals no longer end the process by themselves.
+    /// Installs the handlers, so that the signals no longer terminate the process.
     pub fn new() -> std::io::Result<Self> {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
 
-    /// Waits for the next one and gives its name.
+    /// Waits for the next signal and returns its name.
     pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             biased;

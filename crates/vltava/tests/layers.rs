@@ -1,4 +1,4 @@
-//! Holds the layer table of docs/ARCHITECTURE.md against the dependencies that the crates really declare.
+//! Compares the layer table of docs/ARCHITECTURE.md with the dependencies that the crates declare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -57,7 +57,8 @@ fn declared(root: &Path) -> Layers {
 
 #[test]
 fn crates_depend_only_on_what_the_layer_table_allows() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate stands two levels deep");
+    let root =
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels below the root");
     let mut documented = documented(root);
     // The simulator is a workspace of its own and may use everything.
     documented.remove("sim");
@@ -75,7 +76,8 @@ fn crates_depend_only_on_what_the_layer_table_allows() {
 
 #[test]
 fn pure_crates_name_no_runtime_and_no_host() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate stands two levels deep");
+    let root =
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels below the root");
     for name in ["types", "metadata", "config", "replication", "coordinator"] {
         let manifest = std::fs::read_to_string(root.join("crates").join(name).join("Cargo.toml")).expect("a manifest");
         let (_, dependencies) = manifest.split_once("[dependencies]").expect("dependencies are declared");

@@ -1,4 +1,4 @@
-//! What a node publishes is what `docs/metrics.md` lists.
+//! Compares the metrics that a node publishes with those that `docs/metrics.md` lists.
 #![allow(clippy::disallowed_methods, reason = "a test on the real machine")]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! A node that stops leaves in an order that the others do not suffer from.
+//! The order of a node's shutdown must not disrupt the other nodes.
 #![allow(clippy::disallowed_methods, reason = "a test on the real machine")]
 
 use std::collections::BTreeMap;
@@ -10,9 +10,9 @@ use tokio::time::sleep;
 use vltava::node::{Node, NodeView, metrics};
 use vltava_broker::config::BrokerConfig;
 
-/// Unless they have a listener of their own, other nodes come to the port that clients come to.
+/// Without a controller listener, other nodes reach this one on its client port.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_hands_over_before_it_closes_its_port() {
+async fn a_controller_transfers_leadership_before_it_closes_its_port() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let sockets = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let ports = sockets.map(|socket| socket.local_addr().expect("bound").port());
@@ -47,8 +47,8 @@ async fn a_controller_hands_over_before_it_closes_its_port() {
         }
         others.iter().any(is_controller)
     };
-    let ((), is_succeeded) = tokio::join!(stopping.stop(), closing);
-    assert!(is_succeeded, "the port was closed first");
+    let ((), has_successor) = tokio::join!(stopping.stop(), closing);
+    assert!(has_successor, "the port was closed first");
     drop(others);
     join_all(nodes.into_iter().map(Node::stop)).await;
 }

@@ -1,7 +1,7 @@
 //! Checks the arguments of `vltava cluster` against the cluster that its data directory holds already.
 
 use anyhow::{bail, ensure};
-use vltava_cli::connect::local_cluster::{LocalCluster, broker_directory};
+use vltava_cli::bootstrap::local_cluster::{LocalCluster, broker_directory};
 
 use crate::ClusterArguments;
 

@@ -1,7 +1,7 @@
 //! `vltava cluster --secure`: the certificates, the administrator and the settings of a secured local cluster.
 //!
-//! Clients use SASL_SSL with SCRAM. Nodes use mutual TLS with one shared certificate. The authority's key is discarded
-//! after signing it, so nobody can make another certificate that the nodes trust.
+//! Clients use SASL_SSL with SCRAM. Nodes use mutual TLS  with one shared certificate. The authority's key is discarded
+//! after signing it, so no other certificate that the nodes trust can be issued.
 
 use std::fs::DirBuilder;
 use std::io::{self, Write as _};
@@ -10,8 +10,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use vltava_cli::connect::local_cluster::{CLIENT_PROPERTIES, SECRETS};
-use vltava_cli::connect::read_settings;
+use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, SECRETS};
+use vltava_cli::settings_file::read_settings;
 use vltava_client::Security;
 use vltava_host::{clock, fs, random};
 use vltava_security::tls::{Acceptor, CertificateAuthority};
@@ -114,7 +114,7 @@ impl Secrets {
         fs::remove_if_present(&self.key_store)?;
         write_private(&self.authority, &authority.certificate_pem())?;
         write_private(&self.key_store, &node.key_store_pem())?;
-        tracing::info!(file = %self.authority.display(), "made a certificate authority for clients to trust");
+        tracing::info!(file = %self.authority.display(), "created a certificate authority for clients to trust");
         Ok(())
     }
 }

@@ -4,8 +4,8 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use hyper::Method;
 use serde_json::{Value, json};
+use vltava_cli::commands::report::{Format, Report};
 use vltava_cli::console::Console;
-use vltava_cli::people::report::{Format, Report};
 use vltava_connect::TargetState;
 
 use super::read_connector;

@@ -39,7 +39,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
     }
 }
 
-/// The command line of `vltava` that a call of one of Connect's scripts stands for.
+/// If the program was called as one of Connect's scripts, returns the equivalent `vltava` command line.
 pub fn script_command_line(command_line: &[String]) -> Option<Vec<&str>> {
     let (index, script) = command_line.iter().take(2).enumerate().find_map(|(index, word)| {
         let name = word.rsplit('/').next()?.trim_end_matches(".sh");

@@ -5,12 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, Uri, header};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
+use vltava_security::http_client::HttpClient;
 
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 
@@ -22,7 +20,7 @@ pub struct RestClient {
     /// The login for basic authentication. Prefer the variable, which other users cannot see.
     #[arg(long, global = true, env = "VLTAVA_CONNECT_USER", hide_env_values = true, value_name = "USER:PASSWORD")]
     user: Option<String>,
-    /// Give up after so many seconds.
+    /// Give up after this many seconds.
     #[arg(long, global = true, default_value_t = 90, value_name = "SECONDS")]
     timeout: u64,
 }
@@ -42,16 +40,10 @@ impl RestClient {
         if let Some(user) = &self.user {
             request = request.header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(user)));
         }
-        let request = request.body(Full::new(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default())))?;
-        let exchange = async {
-            let (head, body) = Client::builder(TokioExecutor::new()).build_http().request(request).await?.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(anyhow::Error::from_boxed)?;
-            anyhow::Ok((head.status, body.to_bytes()))
-        };
-        let outcome = tokio::time::timeout(Duration::from_secs(self.timeout), exchange)
-            .await
-            .unwrap_or_else(|late| Err(late.into()));
-        let (status, body) = outcome.with_context(|| format!("no Connect worker answered at {}", self.url))?;
+        let request = request.body(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default()))?;
+        let response = HttpClient::new(Duration::from_secs(self.timeout), MAX_RESPONSE_BYTES).send(request).await;
+        let response = response.with_context(|| format!("no Connect worker answered at {}", self.url))?;
+        let (status, body) = (response.status(), response.into_body());
         let json = if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice::<Value>(&body) };
         match json {
             Ok(json) if status.is_success() => Ok(json),

@@ -1,4 +1,4 @@
-//! `vltava connect-standalone`: a Connect worker, from its files to its orderly end.
+//! `vltava connect-standalone`: runs a Connect worker until a signal shuts it down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
 
     if arguments.daemon {
-        // It holds the lock on the offset file.
+        // Release the worker's lock on the offset file, which the daemon needs.
         drop(worker);
         let command =
             [&["connect-standalone".to_owned(), arguments.worker.clone()], &arguments.connectors[..]].concat();

@@ -1,4 +1,4 @@
-//! What the demo shows while it runs: a picture that is drawn over itself, or lines for a log.
+//! The demo's output while it runs: frames that are redrawn in place on a terminal, or plain lines.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -9,7 +9,7 @@ use super::load::{Load, Observed};
 use super::timeline::Timeline;
 use crate::cluster::Broker;
 
-/// Between two pictures.
+/// The minimum time between two frames.
 const FRAME_MS: u128 = 100;
 
 /// Seconds in the curve, at ten columns each, if the terminal is wide enough.
@@ -18,14 +18,14 @@ const MAX_CURVE_SECONDS: usize = 6;
 /// Columns to the left of the curve.
 const CURVE_LABEL_WIDTH: usize = 26;
 
-/// The latest events in the picture.
+/// The number of most recent events in a frame.
 const EVENTS: usize = 12;
 
 pub struct Display {
     is_plain: bool,
-    /// Events that are printed.
+    /// The number of events printed so far.
     printed: usize,
-    /// Lines of the last picture, which the next one covers.
+    /// The height of the last frame, which the next one overwrites.
     drawn: usize,
     drawn_at: Option<Instant>,
     size: Size,
@@ -64,7 +64,7 @@ impl Display {
         }
         self.drawn_at = Some(Instant::now());
         let previous_size = std::mem::replace(&mut self.size, Size::of_terminal());
-        let lines = picture(brokers, observed, load, timeline, self.size);
+        let lines = frame(brokers, observed, load, timeline, self.size);
         let mut text = String::new();
         if self.size != previous_size {
             // A resize rewraps the previous frame, so its height is no longer known.
@@ -78,14 +78,14 @@ impl Display {
             text.push_str(&format!("\r\x1b[2K{line}\n"));
         }
         text.push_str(WRAP_ON);
-        // A shorter picture leaves nothing of a longer one behind.
+        // Erase the rest of a taller previous frame.
         text.push_str("\x1b[J");
         self.drawn = lines.len();
         let mut out = io::stdout();
         let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     }
 
-    /// What follows stands below the last picture.
+    /// Leaves the last frame on the screen, so that later output appears below it.
     pub fn end(&mut self) {
         self.drawn = 0;
     }
@@ -101,13 +101,13 @@ const RED: &str = "\x1b[31m";
 const YELLOW: &str = "\x1b[33m";
 const PLAIN: &str = "\x1b[0m";
 
-fn picture(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Timeline, size: Size) -> Vec<String> {
+fn frame(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Timeline, size: Size) -> Vec<String> {
     let mut lines = vec![format!("{BOLD}vltava demo failover{PLAIN}  {:>6.1} s", timeline.now_ms() as f64 / 1_000.0)];
     lines.push(String::new());
     for broker in brokers {
         let id = i32::from(broker.node_id());
-        let state = if broker.runs() { format!("{GREEN}up  {PLAIN}") } else { format!("{RED}dead{PLAIN}") };
-        let mark = |is_so: bool, text: &str| if is_so { text.to_owned() } else { " ".repeat(text.len()) };
+        let state = if broker.is_running() { format!("{GREEN}up  {PLAIN}") } else { format!("{RED}dead{PLAIN}") };
+        let mark = |is_shown: bool, text: &str| if is_shown { text.to_owned() } else { " ".repeat(text.len()) };
         let leader = mark(observed.leader == Some(id), "leader");
         let in_sync = mark(observed.isr.contains(&id), "in sync");
         let controller = mark(observed.controller == Some(id), "controller");
@@ -127,7 +127,7 @@ fn picture(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Time
     lines
 }
 
-/// One character for each count, as high as the count among the others.
+/// A sparkline with one character for each count, scaled to the largest.
 fn curve(counts: &[usize]) -> String {
     const HEIGHTS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let most = counts.iter().copied().max().unwrap_or(0).max(1);

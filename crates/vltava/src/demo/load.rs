@@ -1,4 +1,5 @@
-//! The producer and the consumer that run while brokers die, and an observer that asks who leads.
+//! The producer and the consumer that run while brokers are killed, and an observer that tracks the leader and the
+//! controller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ use super::verdict::{Acknowledgement, History, pause_after};
 /// One partition, so that there is one leader to kill.
 pub const TOPIC: &str = "failover-demo";
 
-/// A pause shorter than this is not worth looking at.
+/// How often the producer sends the records that are due. Shorter pauses cannot be measured.
 const TICK: Duration = Duration::from_millis(5);
 
-/// A client that finds out quickly. Applications that keep the defaults see longer pauses.
+/// Client settings that detect a failure quickly. Applications that keep the defaults see longer pauses.
 fn settings(bootstrap: &str) -> Settings {
     [("bootstrap.servers", bootstrap), ("retry.backoff.ms", "20"), ("socket.connection.setup.timeout.ms", "1000")]
         .into_iter()
@@ -37,10 +38,10 @@ pub fn partition() -> TopicPartition {
     TopicPartition::new(TOPIC, 0)
 }
 
-/// The number of a record of the demo's.
+/// The sequence number in a record's value.
 pub fn number(record: &ConsumerRecord) -> anyhow::Result<u64> {
-    let value = record.value.as_deref().context("a record without value is none of ours")?;
-    std::str::from_utf8(value)?.parse().context("a value that is no number is none of ours")
+    let value = record.value.as_deref().context("found a foreign record: it has no value")?;
+    std::str::from_utf8(value)?.parse().context("found a foreign record: its value is not a number")
 }
 
 pub fn assign_from_start(consumer: &mut Consumer) {
@@ -58,9 +59,9 @@ pub async fn end_offsets(consumer: &mut Consumer) -> Result<BTreeMap<TopicPartit
     }
 }
 
-pub async fn create_topic(bootstrap: &str, topic: &str, partitions: i32, patience: Duration) -> anyhow::Result<()> {
+pub async fn create_topic(bootstrap: &str, topic: &str, partitions: i32, timeout: Duration) -> anyhow::Result<()> {
     let mut client = Client::new(bootstrap, Options::default());
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
         match client.create_topic(topic, partitions, 3, &[("min.insync.replicas", "2")]).await {
             Ok(()) | Err(ClientError::Refused(ErrorCode::TopicAlreadyExists)) => return Ok(()),
@@ -70,7 +71,7 @@ pub async fn create_topic(bootstrap: &str, topic: &str, partitions: i32, patienc
     }
 }
 
-/// What the cluster tells of itself.
+/// The partition's leader and ISR and the active controller, as the cluster last reported them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
     pub leader: Option<i32>,
@@ -79,7 +80,7 @@ pub struct Observed {
     pub controller: Option<i32>,
 }
 
-/// Asks all the time.
+/// Polls the cluster's metadata in the background.
 pub struct Observer {
     now: watch::Receiver<Observed>,
     task: JoinHandle<()>,
@@ -93,15 +94,15 @@ impl Observer {
         let mut client = Client::new(bootstrap, options);
         let task = task::spawn(async move {
             while !sender.is_closed() {
-                let told = observe(&mut client).await;
+                let reported = observe(&mut client).await;
                 sender.send_modify(|observed| {
-                    // An answer of a broker that has not heard of the last election is not news.
-                    if let Some((leader, leader_epoch, isr)) = told.0
+                    // Ignore stale metadata from a broker that has not applied the last election.
+                    if let Some((leader, leader_epoch, isr)) = reported.0
                         && observed.leader_epoch <= leader_epoch
                     {
                         (observed.leader, observed.leader_epoch, observed.isr) = (leader, leader_epoch, isr);
                     }
-                    observed.controller = told.1.or(observed.controller);
+                    observed.controller = reported.1.or(observed.controller);
                 });
                 tokio::time::sleep(Duration::from_millis(25)).await;
             }
@@ -122,22 +123,23 @@ impl Drop for Observer {
 
 async fn observe(client: &mut Client) -> (Option<(Option<i32>, i32, Vec<i32>)>, Option<i32>) {
     let metadata = client.metadata(Some(&[TOPIC]), false).await.ok();
-    let partition = metadata.as_ref().and_then(|told| told.topics.first()).and_then(|topic| topic.partitions.first());
-    let leadership = partition.map(|told| {
-        let mut isr = told.isr_nodes.clone();
+    let partition =
+        metadata.as_ref().and_then(|reported| reported.topics.first()).and_then(|topic| topic.partitions.first());
+    let leadership = partition.map(|reported| {
+        let mut isr = reported.isr_nodes.clone();
         isr.sort_unstable();
-        (Some(told.leader_id).filter(|leader| *leader >= 0), told.leader_epoch, isr)
+        (Some(reported.leader_id).filter(|leader| *leader >= 0), reported.leader_epoch, isr)
     });
     let log = make!(TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![make!(PartitionData { partition_index: 0 })],
     });
     let quorum = client.call_any(0, &make!(DescribeQuorumRequest { topics: vec![log] })).await.ok();
-    let controller = quorum.and_then(|told| Some(told.topics.first()?.partitions.first()?.leader_id));
+    let controller = quorum.and_then(|reported| Some(reported.topics.first()?.partitions.first()?.leader_id));
     (leadership, controller.filter(|controller| *controller >= 0))
 }
 
-/// Records on their way in and out.
+/// The running producer and consumer, and what they have observed.
 pub struct Load {
     seen: Arc<Mutex<Seen>>,
     stop: watch::Sender<bool>,
@@ -154,7 +156,7 @@ struct Seen {
 }
 
 impl Load {
-    /// Writes so many records a second. Times are counted from `started`.
+    /// Produces `rate` records per second. Times are relative to `started`.
     pub fn start(bootstrap: &str, rate: u32, started: Instant) -> Self {
         let seen = Arc::new(Mutex::new(Seen::default()));
         let (stop, stopped) = watch::channel(false);
@@ -176,7 +178,7 @@ impl Load {
     /// See [`pause_after`].
     pub fn pause_after(&self, fault_ms: u64) -> Option<u64> {
         let seen = self.seen.lock();
-        // Those before the fault say nothing, and there may be many.
+        // Skip the acknowledgements before the fault, of which there may be many.
         let first = seen.acknowledgements.partition_point(|acknowledgement| acknowledgement.at_ms <= fault_ms);
         pause_after(fault_ms, &seen.acknowledgements[first..])
     }
@@ -195,9 +197,9 @@ impl Load {
         counts
     }
 
-    /// Stops producing, and waits until every record has its outcome and the consumer has seen all that were
-    /// acknowledged. `None` if that takes too long.
-    pub async fn finish(&self, patience: Duration) -> Option<History> {
+    /// Stops producing, and waits until every record has an outcome and the consumer has read all acknowledged records.
+    /// Returns `None` on a timeout.
+    pub async fn finish(&self, timeout: Duration) -> Option<History> {
         self.stop.send_replace(true);
         let tasks = [self.producer.lock().take(), self.consumer.lock().take()];
         let all_ended = async {
@@ -205,7 +207,7 @@ impl Load {
                 let _ = task.await;
             }
         };
-        tokio::time::timeout(patience * 3, all_ended).await.ok()?;
+        tokio::time::timeout(timeout * 3, all_ended).await.ok()?;
         Some(self.seen.lock().history.clone())
     }
 }
@@ -218,14 +220,14 @@ async fn produce(
     mut stopped: watch::Receiver<bool>,
 ) {
     settings.set("linger.ms", "1");
-    let config = ProducerConfig::from_settings(&mut settings).expect("these settings fit together");
+    let config = ProducerConfig::from_settings(&mut settings).expect("these settings are valid");
     let producer = Producer::new(config);
     let now_ms = move || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let begun = Instant::now();
     let mut next = 0_u64;
     while !*stopped.borrow_and_update() {
         let due = (begun.elapsed().as_secs_f64() * f64::from(rate)) as u64;
-        // Behind a pause the records come as fast as they can.
+        // After a pause, send the backlog as fast as possible.
         while next < due {
             let number = next;
             next += 1;
@@ -236,16 +238,16 @@ async fn produce(
                 value: Some(number.to_string().into()),
                 ..ProducerRecord::default()
             };
-            let (produced_ms, noted) = (now_ms(), Arc::clone(&seen));
+            let (produced_ms, shared) = (now_ms(), Arc::clone(&seen));
             let taken = producer.produce(record, move |outcome| {
-                let mut noted = noted.lock();
+                let mut shared = shared.lock();
                 match outcome.map(|metadata| metadata.offset) {
                     Ok(offset) => {
-                        noted.acknowledgements.push(Acknowledgement { at_ms: now_ms(), produced_ms });
-                        // Without an offset nothing proves where it is: that counts as misplaced.
-                        noted.history.acknowledged.insert(number, offset.map_or(-1, |offset| offset.0));
+                        shared.acknowledgements.push(Acknowledgement { at_ms: now_ms(), produced_ms });
+                        // An acknowledgement without an offset cannot be verified, so the record counts as misplaced.
+                        shared.history.acknowledged.insert(number, offset.map_or(-1, |offset| offset.0));
                     }
-                    Err(_) => noted.history.refused.push(number),
+                    Err(_) => shared.history.refused.push(number),
                 }
             });
             if taken.await.is_err() {
@@ -267,7 +269,8 @@ async fn consume(settings: Settings, seen: Arc<Mutex<Seen>>, stopped: watch::Rec
     }
 }
 
-/// Reads along, until the load has stopped and every record is settled and seen.
+/// Consumes until the producer has stopped, every record has an outcome, and the last acknowledged offset has been
+/// read.
 async fn consume_all(
     mut settings: Settings,
     seen: &Mutex<Seen>,
@@ -285,7 +288,8 @@ async fn consume_all(
         }
         let settled = seen.history.acknowledged.len() + seen.history.refused.len();
         if *stopped.borrow() && settled as u64 == seen.produced {
-            // Whatever was acknowledged last stands before the high watermark: what was not shown by now is missing.
+            // Once the consumer is past the last acknowledged offset, any acknowledged record that it has not received
+            // is missing.
             let last = seen.history.acknowledged.values().max().copied().unwrap_or(-1);
             drop(seen);
             if consumer.positions().get(&partition()).is_some_and(|next| last < next.0) {

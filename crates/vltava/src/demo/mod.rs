@@ -1,7 +1,7 @@
-//! `vltava demo failover`: kills brokers while records are written and read, and proves what became of them.
+//! `vltava demo failover`: kills brokers while records are produced and consumed, and verifies the records.
 //!
-//! Brokers are real processes, killed with SIGKILL; the producer waits for acks=all; at the end everything is read back
-//! and compared with what was acknowledged ([`verdict`]). The demo fails if anything was lost, doubled or moved.
+//! The brokers are real processes, killed with SIGKILL. The producer uses acks=all. At the end the demo reads the log
+//! back and compares it with the acknowledgements ([`verdict`]). It fails if a record was lost, duplicated or moved.
 
 mod display;
 pub mod exactly_once;
@@ -31,7 +31,7 @@ pub enum Target {
     Leader,
     /// The active controller.
     Controller,
-    /// Any.
+    /// Any broker.
     Random,
 }
 
@@ -53,62 +53,63 @@ pub struct FailoverArguments {
     rate: u32,
 }
 
-/// Three, so that one may be missing: two in-sync replicas acknowledge.
+/// Three brokers tolerate one failure with `min.insync.replicas=2`.
 const BROKERS: u16 = 3;
 
-/// How long anything that ends by itself may take before the demo gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long the demo waits for any one step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the load runs before the first kill, and between a recovery and the next kill.
-const CALM: Duration = Duration::from_secs(2);
+const KILL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a killed broker stays away after writes have resumed.
-const AWAY: Duration = Duration::from_secs(1);
+/// How long a killed broker stays down after writes have resumed.
+const DOWNTIME: Duration = Duration::from_secs(1);
 
 pub fn run(arguments: &FailoverArguments) -> anyhow::Result<()> {
     let mut timeline = Timeline::new();
     sandbox::run(&arguments.sandbox, &[], async |brokers, bootstrap| {
-        story(arguments, bootstrap, brokers, &mut timeline, &mut Display::new(arguments.plain)).await
+        run_failover(arguments, bootstrap, brokers, &mut timeline, &mut Display::new(arguments.plain)).await
     })
 }
 
-/// From the first record to the report.
-async fn story(
+/// Starts the load, kills the brokers, verifies the records and prints the report.
+async fn run_failover(
     arguments: &FailoverArguments,
     bootstrap: &str,
     brokers: &mut [Broker],
     timeline: &mut Timeline,
     display: &mut Display,
 ) -> anyhow::Result<()> {
-    timeline.note("all brokers serve");
-    load::create_topic(bootstrap, TOPIC, 1, PATIENCE).await?;
+    timeline.note("all brokers are ready");
+    load::create_topic(bootstrap, TOPIC, 1, STEP_TIMEOUT).await?;
     let observer = Observer::start(bootstrap);
     let load = Load::start(bootstrap, arguments.rate, timeline.started());
-    let mut scene = Scene { brokers, timeline, display, load: &load, observer: &observer };
-    scene.wait("all replicas in sync", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
-    scene.rest(CALM).await;
+    let mut failover = Failover { brokers, timeline, display, load: &load, observer: &observer };
+    failover.wait("all replicas in sync", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
+    failover.run_for(KILL_INTERVAL).await;
     let mut pauses = Vec::new();
     for _ in 0..arguments.kills {
-        pauses.push(scene.kill_one(arguments.target).await?);
-        scene.rest(CALM).await;
+        pauses.push(failover.kill_one(arguments.target).await?);
+        failover.run_for(KILL_INTERVAL).await;
     }
-    scene.timeline.note("no more records; waiting for the last acknowledgements");
-    let history = load.finish(PATIENCE).await;
+    failover.timeline.note("no more records; waiting for the last acknowledgements");
+    let history = load.finish(STEP_TIMEOUT).await;
     timeline.note("reading everything back");
     display.show(brokers, &observer.now(), &load, timeline);
-    let mut history = history.context("the load did not end")?;
-    history.log =
-        tokio::time::timeout(PATIENCE * 5, read_back(bootstrap)).await.context("reading back takes too long")??;
+    let mut history = history.context("the producer or the consumer did not finish in time")?;
+    history.log = tokio::time::timeout(STEP_TIMEOUT * 5, read_back(bootstrap))
+        .await
+        .context("timed out reading the log back")??;
     let verdict = verdict::judge(&history);
     display.end();
     print!("{}", report(&verdict, &pauses, &history));
     ensure!(verdict.is_good(), "the cluster did not keep its promises");
-    ensure!(verdict.acknowledged > 0, "nothing was acknowledged, so that nothing was proved");
+    ensure!(verdict.acknowledged > 0, "no record was acknowledged, so the run proves nothing");
     Ok(())
 }
 
-/// What is on stage while brokers die.
-struct Scene<'a> {
+/// The state of a running demo.
+struct Failover<'a> {
     brokers: &'a mut [Broker],
     timeline: &'a mut Timeline,
     display: &'a mut Display,
@@ -116,8 +117,8 @@ struct Scene<'a> {
     observer: &'a Observer,
 }
 
-impl Scene<'_> {
-    /// Kills a broker, waits until all is well again, and tells how long writes paused, in milliseconds.
+impl Failover<'_> {
+    /// Kills a broker, restarts it and waits for the full ISR. Returns how long writes paused, in milliseconds.
     async fn kill_one(&mut self, target: Target) -> anyhow::Result<u64> {
         let before = self.observer.now();
         let leader = before.leader.context("the partition has no leader")?;
@@ -142,48 +143,48 @@ impl Scene<'_> {
             self.timeline.note(format!("broker {elected} is elected leader, epoch {}", now.leader_epoch));
         }
         self.wait("writes to resume", |_, load| load.pause_after(fault_ms).is_some()).await?;
-        let pause_ms = self.load.pause_after(fault_ms).context("just seen")?;
+        let pause_ms = self.load.pause_after(fault_ms).context("writes have just resumed")?;
         self.timeline.note(format!("writes are acknowledged again; they paused for {pause_ms} ms"));
         self.wait("the ISR to shrink", |now, _| !now.isr.contains(&victim)).await?;
         self.timeline.note(format!("in-sync replicas: {:?}", self.observer.now().isr));
-        self.rest(AWAY).await;
+        self.run_for(DOWNTIME).await;
         self.brokers[index].restart().await?;
         self.timeline.note(format!("broker {victim} is started again"));
-        self.wait("the ISR to be whole again", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
+        self.wait("the ISR to expand", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
         self.timeline.note(format!("broker {victim} has caught up; in-sync replicas: {:?}", self.observer.now().isr));
         Ok(pause_ms)
     }
 
     /// Lets the load run.
-    async fn rest(&mut self, time: Duration) {
+    async fn run_for(&mut self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
-            self.beat().await;
+            self.tick().await;
         }
     }
 
-    async fn wait(&mut self, what: &str, is_so: impl Fn(&Observed, &Load) -> bool) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        while !is_so(&self.observer.now(), self.load) {
+    async fn wait(&mut self, what: &str, condition: impl Fn(&Observed, &Load) -> bool) -> anyhow::Result<()> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while !condition(&self.observer.now(), self.load) {
             if let Some(failure) = self.load.failure() {
                 bail!("{failure}");
             }
             if deadline < Instant::now() {
                 self.display.show(self.brokers, &self.observer.now(), self.load, self.timeline);
-                bail!("waited {} s for {what}", PATIENCE.as_secs());
+                bail!("waited {} s for {what}", STEP_TIMEOUT.as_secs());
             }
-            self.beat().await;
+            self.tick().await;
         }
         Ok(())
     }
 
-    async fn beat(&mut self) {
+    async fn tick(&mut self) {
         self.display.show(self.brokers, &self.observer.now(), self.load, self.timeline);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// The whole partition, by a consumer that has nothing to do with the one that ran along.
+/// Reads the whole partition with a new consumer, independent of the one that ran during the kills.
 async fn read_back(bootstrap: &str) -> anyhow::Result<Vec<(i64, u64)>> {
     let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap));
     let ends = load::end_offsets(&mut consumer).await?;

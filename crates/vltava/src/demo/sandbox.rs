@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vltava_console::{Access, Config, Console};
 use vltava_host::{fs, net, random, task};
 
-use super::{BROKERS, PATIENCE};
+use super::{BROKERS, STEP_TIMEOUT};
 use crate::ClusterArguments;
 use crate::cluster::{self, Broker};
 use crate::logging::Rotation;
@@ -23,7 +23,7 @@ pub struct SandboxArguments {
     /// Where data and logs go; a temporary directory if not given.
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// The first of nine ports in a row; free ones are chosen if not given.
+    /// The first of nine consecutive ports; free ones are chosen if not given.
     #[arg(long)]
     base_port: Option<u16>,
 }
@@ -44,7 +44,7 @@ pub fn run(
         "{} is not empty: the demo writes a cluster of its own there",
         data_dir.display()
     );
-    // One thread: the kernel ties "the parent died" to the thread that started the child.
+    // Use one thread, because the kernel sends the parent-death signal when the thread that started the child exits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(run_in(&data_dir, arguments, overrides, demo));
     if arguments.keep || (outcome.is_err() && !is_temporary) {
@@ -67,11 +67,11 @@ async fn run_in(
         data_dir: data_dir.to_owned(),
         base_port: match arguments.base_port {
             Some(port) => port,
-            None => free_ports(3 * BROKERS).context("there are no nine free ports in a row")?,
+            None => free_ports(3 * BROKERS).context("cannot find nine consecutive free ports")?,
         },
         host: IpAddr::V4(Ipv4Addr::LOCALHOST),
         overrides: overrides.iter().map(ToString::to_string).collect(),
-        start_timeout: PATIENCE.as_secs(),
+        start_timeout: STEP_TIMEOUT.as_secs(),
         secure: false,
         rotation: Rotation::DEFAULT,
     };
@@ -88,7 +88,7 @@ async fn run_in(
             &mut brokers,
             &bootstrap,
             &vltava_client::Security::default(),
-            Instant::now() + PATIENCE,
+            Instant::now() + STEP_TIMEOUT,
         )
         .await?;
         // This process serves the console, since any broker may be killed.
@@ -106,7 +106,7 @@ async fn run_in(
     outcome
 }
 
-/// The first of so many free ports in a row, below those that the kernel gives to outgoing connections.
+/// The first of `count` consecutive free ports, below the ephemeral port range.
 fn free_ports(count: u16) -> Option<u16> {
     let begin = 20_000 + (random::u64() % 10_000) as u16;
     (begin..32_000)

@@ -1,4 +1,4 @@
-//! What happened, and when.
+//! The demo's events, with their times.
 
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ impl Timeline {
         self.events.push((self.now_ms(), event.into()));
     }
 
-    /// The events from this one on, as lines.
+    /// The events from index `first` on, as lines.
     pub fn lines_from(&self, first: usize) -> Vec<String> {
         let line = |(at, event): &(u64, String)| format!("{:>8.3} s  {event}", *at as f64 / 1_000.0);
         self.events.iter().skip(first).map(line).collect()

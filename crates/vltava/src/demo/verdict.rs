@@ -1,4 +1,4 @@
-//! Whether anything was lost: a function from what was seen to a judgement. It knows nothing of brokers or time.
+//! Checks the demo's history for lost, duplicated and reordered records. Pure: no I/O and no clock.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 pub struct History {
     /// Number and offset of each acknowledged record.
     pub acknowledged: BTreeMap<u64, i64>,
-    /// Records whose producer was told that they failed. They may have been written all the same.
+    /// Records that the producer reported as failed. They may still have been written.
     pub refused: Vec<u64>,
     /// The whole log as read back at the end: offsets and numbers.
     pub log: Vec<(i64, u64)>,
-    /// What the consumer was given while brokers died, in its order.
+    /// The offsets and numbers that the consumer received during the kills, in order.
     pub consumed: Vec<(i64, u64)>,
 }
 
@@ -20,11 +20,11 @@ pub struct History {
 pub struct Verdict {
     pub acknowledged: usize,
     pub refused: usize,
-    /// Acknowledged, and nowhere in the log.
+    /// Acknowledged, but not in the log.
     pub lost: Vec<u64>,
     /// More than once in the log.
     pub duplicated: Vec<u64>,
-    /// In the log behind a record that was produced later.
+    /// In the log after a record that was produced later.
     pub reordered: Vec<u64>,
     /// Acknowledged at an offset where there is another record now, or none.
     pub misplaced: Vec<u64>,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_is_there_twice_is_duplicated() {
+    fn a_record_that_is_in_the_log_twice_is_duplicated() {
         let mut history = good();
         history.log.push((4, 3));
         history.consumed.push((4, 3));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_behind_a_later_one_is_out_of_order() {
+    fn a_record_after_a_later_one_is_out_of_order() {
         let mut history = good();
         history.log = vec![(0, 0), (1, 2), (2, 1), (3, 3)];
         history.acknowledged = BTreeMap::from([(0, 0), (2, 1), (1, 2), (3, 3)]);
@@ -191,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_that_was_given_a_record_twice_or_not_at_all_counts() {
+    fn a_record_consumed_twice_or_never_is_reported() {
         let mut history = good();
         history.consumed = vec![(0, 0), (1, 1), (1, 1), (3, 3)];
         assert_eq!(problems(&history), [("not shown to the consumer exactly once", vec![1, 2])]);
     }
 
     #[test]
-    fn a_refused_record_may_be_there_or_not() {
+    fn a_refused_record_may_or_may_not_be_in_the_log() {
         let mut history = good();
         history.acknowledged.remove(&3);
         history.refused.push(3);

@@ -26,7 +26,7 @@ use super::{LINE_TIMEOUT, main_log};
 
 const RATE: Rate = Rate { burst: 20_000, interval: Duration::from_millis(10) };
 
-/// A longer value is cut, and ends in an ellipsis.
+/// A longer value is truncated, and ends in an ellipsis.
 const MAX_VALUE_BYTES: usize = 1024;
 
 /// After waiting this long for a line, a worker of the runtime hands its other tasks to another thread.

@@ -158,7 +158,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::{Command, Stdio};
 
-    use vltava_host::task::vital;
+    use vltava_host::task::critical;
 
     use super::*;
 
@@ -171,7 +171,7 @@ mod tests {
             open(Format::Json, None).unwrap();
             (0..2000).for_each(|_| error("earlier"));
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            return runtime.block_on(vital("doomed", async { panic!("on purpose") }));
+            return runtime.block_on(critical("doomed", async { panic!("on purpose") }));
         }
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.arg("a_fatal_panic_is_logged_last").env(IS_CHILD, "1").stdout(Stdio::null()).stderr(Stdio::piped());
@@ -182,7 +182,7 @@ mod tests {
         let messages: Vec<_> = lines.map(|line| line.unwrap()["message"].as_str().unwrap().to_owned()).collect();
         assert_eq!(messages.len(), 2002);
         assert!(messages[2000].contains("panicked at"), "{}", messages[2000]);
-        assert_eq!(messages[2001], r#"the process ends: its task "doomed" panicked: on purpose"#);
+        assert_eq!(messages[2001], r#"aborting: critical task "doomed" panicked: on purpose"#);
 
         assert_eq!(child.spawn().unwrap().wait().unwrap().signal(), Some(libc::SIGABRT));
     }

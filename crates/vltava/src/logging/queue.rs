@@ -28,7 +28,7 @@ pub trait Output: Send + 'static {
     fn fall_back(&mut self, _line: &[u8], _error: &io::Error) {}
 }
 
-/// See the module.
+/// A bounded queue of lines that a dedicated thread writes to an [`Output`].
 pub struct LineQueue {
     state: Mutex<State>,
     has_lines: Condvar,
@@ -47,9 +47,9 @@ struct State {
     pushed: Position,
     /// Every line up to here has been written or dropped.
     finished: Position,
-    /// Lines that were dropped from the queue since the writer last looked.
+    /// Lines that were dropped from the queue since the writer last took a line.
     overflowed: u64,
-    /// Somebody has waited in vain, and the queue has not been empty since.
+    /// A wait has timed out, and the queue has not been empty since.
     is_behind: bool,
 }
 
@@ -137,7 +137,7 @@ impl LineQueue {
     }
 }
 
-/// Dropped lines that the output has not been told of.
+/// Dropped lines that have not been reported in the output yet.
 #[derive(Default)]
 struct Gap {
     lines: u64,

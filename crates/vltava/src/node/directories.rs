@@ -1,4 +1,4 @@
-//! A node's directories: locked against other processes, and marked with whose they are.
+//! A node's directories: locked against other processes, and marked with the node id and the cluster id.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use vltava_types::DirectoryId;
 /// The locked directories of one node.
 pub struct Directories {
     pub logs: LogManager,
-    /// Held for its lock, where the metadata has a directory of its own.
+    /// Holds the lock on the metadata directory, unless that is also a log directory.
     pub metadata: Option<Arc<LogDir>>,
 }
 
 impl Directories {
-    /// Locks all directories and creates those that are missing. A log directory that fails is given up if others are
-    /// left; the metadata directory must work.
+    /// Locks all directories and creates those that are missing. The node continues without a failed log directory if
+    /// another one works. A full directory or a failed metadata directory is an error.
     pub async fn open(config: Arc<BrokerConfig>, progress: LoadProgress) -> anyhow::Result<Self> {
         task::blocking(move || {
             let paths = if config.roles.broker { config.log_dirs.as_slice() } else { &[] };
@@ -26,7 +26,7 @@ impl Directories {
                 if error.is_full() || *path == config.metadata_log_dir || failed.len() == paths.len() {
                     bail!("the directory {} cannot be used: {error}", path.display());
                 }
-                tracing::error!(path = %path.display(), %error, "going on without a log directory that failed");
+                tracing::error!(path = %path.display(), %error, "a log directory failed; continuing without it");
             }
             let metadata = if paths.contains(&config.metadata_log_dir) {
                 None
@@ -48,8 +48,9 @@ impl Directories {
         self.logs.online().into_iter().chain(self.metadata.clone()).collect()
     }
 
-    /// Marks new log directories with node and cluster, and refuses those of others. A new directory that holds only the
-    /// metadata log gets `quorum_directory_id`, which `kafka-metadata-quorum add-controller` reads from it.
+    /// Writes the node id and the cluster id to new directories, and rejects directories of another node or cluster. A
+    /// new directory that holds only the metadata log gets `quorum_directory_id`, which `kafka-metadata-quorum
+    /// add-controller` reads from it.
     pub async fn claim(
         self,
         config: Arc<BrokerConfig>,

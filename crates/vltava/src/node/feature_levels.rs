@@ -55,7 +55,7 @@ fn announce(config: &BrokerConfig, image: &ClusterImage) {
 /// Returns false if a directory should be tried again.
 async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>>, reserve_bytes: u64) -> bool {
     let has_journal = finalized.get(features::STORAGE_VERSION.name).is_some_and(|level| *level >= 1);
-    // Recording any level locks the first release out, so its own levels are left out.
+    // The first release rejects a directory with any recorded level, so the levels that it supports are not recorded.
     let mut levels = finalized.clone();
     levels.retain(|name, level| SupportedFeatures::first_release().check(name, *level).is_err());
     task::blocking(move || {
@@ -65,7 +65,8 @@ async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>
                 tracing::warn!(log_dir = %directory.path().display(), %error, "cannot record the feature levels");
                 is_done &= !error.is_full();
             } else if has_journal {
-                // Only now does a release that would ignore the journal refuse the directory.
+                // Enable the journal only after the level is recorded, so that a release that would ignore the journal
+                // rejects the directory.
                 directory.journal().enable(reserve_bytes);
             }
         }

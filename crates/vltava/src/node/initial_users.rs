@@ -29,7 +29,8 @@ pub fn read(config: &BrokerConfig) -> anyhow::Result<Vec<InitialUser>> {
     Ok(users)
 }
 
-/// Has the controller store `users`, unless the cluster has had initial users. Retries until it gets an answer.
+/// Asks the controller to store `users`, unless the cluster has already stored initial users. Retries until it gets an
+/// answer.
 pub async fn store(users: Vec<InitialUser>, quorum: Handle) {
     if users.is_empty() {
         return;
@@ -60,7 +61,7 @@ pub async fn store(users: Vec<InitialUser>, quorum: Handle) {
 /// Waits briefly until this node knows the initial users, because clients do not retry a failed login.
 pub async fn stored(mut images: watch::Receiver<Arc<ClusterImage>>) {
     let stored = images.wait_for(|image| image.scram_credentials.has_initial_users() || check_enabled(image).is_err());
-    // After that, the users of other mechanisms are not kept waiting.
+    // The timeout keeps the users of other mechanisms from waiting indefinitely.
     let _ = tokio::time::timeout(CALL_TIMEOUT, stored).await;
 }
 

@@ -1,15 +1,15 @@
-//! The replicas as other nodes reach them before they are there.
+//! Handles replica streams and position requests from other nodes, which may arrive before the replica manager exists.
 
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::mpsc;
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_peer::CallError;
-use vltava_peer::positions::{PositionsHandler, Question, Standing};
+use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_types::ErrorCode;
 
-/// Ends streams at once until the replicas are set; followers try again.
+/// Closes streams immediately until the replica manager is set; followers retry.
 #[derive(Default)]
 pub struct LateReplicas {
     replicas: OnceLock<Arc<ReplicaManager>>,
@@ -30,7 +30,7 @@ impl ReplicaHandler for LateReplicas {
 }
 
 impl PositionsHandler for LateReplicas {
-    async fn find(&self, question: Question) -> Result<Vec<Result<Standing, ErrorCode>>, CallError> {
+    async fn find(&self, question: PositionsRequest) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
         match self.replicas.get() {
             Some(replicas) => replicas.find(question).await,
             None => Err(CallError::Refused("the logs are being opened".to_owned())),

@@ -1,9 +1,8 @@
-//! Metrics in OpenMetrics text. `docs/metrics.md` lists them all, and a test holds it against what is published.
+//! Metrics in OpenMetrics text. `docs/metrics.md` lists them all, and a test compares it with what is published.
 //!
-//! What the broker counts is in [`vltava_broker::metrics`]; everything else is read from the node at each scrape, so that
-//! an idle partition costs nothing between scrapes.
+//! The broker's counters are in [`vltava_broker::metrics`]. Everything else is read from the node at each scrape, so
+//! that an idle partition costs nothing between scrapes.
 
-mod idle;
 mod kafka_names;
 mod out;
 mod state;
@@ -22,19 +21,19 @@ use vltava_broker::replica_manager::LogDirStatus;
 use vltava_host::{clock, fs, output};
 
 use super::view::NodeView;
-pub(super) use kafka_names::KafkaNames;
 use out::Out;
 use state::{ClusterState, ReplicaState};
 
-/// Everything there is to publish at this moment; of a node that is still starting, what its process tells.
+/// Encodes all metrics. Without a view, while the node starts or stops, only those of the process are published.
 #[must_use]
 pub fn encode(view: Option<&NodeView>) -> String {
     let mut registry = Registry::default();
-    registry.register("vltava_build", "The release that runs", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+    registry.register("vltava_build", "The running release", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+    registry.register("vltava_commit", "The commit of the running build", Info::new([("commit", crate::COMMIT)]));
     if let Some(broker) = view.and_then(|view| view.broker.as_ref()) {
         registry.register(
             "vltava_request_duration_seconds",
-            "From the last byte of a request to its answer, waiting that the client asked for included",
+            "Time from the last byte of a request to its response, including waits that the client asked for",
             broker.broker.metrics.request_duration.clone(),
         );
         broker.broker.register_request_metrics(&mut registry);
@@ -46,13 +45,13 @@ pub fn encode(view: Option<&NodeView>) -> String {
         );
         registry.register(
             "vltava_log_flush_duration_seconds",
-            "How long it took to have on disk what one log had appended",
+            "Time to flush the appends of one log to disk",
             broker.broker.replicas.flush_durations().clone(),
         );
     }
     registry.register_collector(Box::new(Scrape(view.cloned())));
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &registry).expect("a string takes everything");
+    prometheus_client::encoding::text::encode(&mut text, &registry).expect("writing to a string does not fail");
     text
 }
 
@@ -84,24 +83,20 @@ impl Collector for Scrape {
             group_lags(out, broker)?;
             transactions(out, broker)?;
         }
-        view.kafka_names.as_ref().map_or(Ok(()), |names| names.encode(out, &cluster, broker.as_ref()))
+        view.idle_meter.as_ref().map_or(Ok(()), |meter| kafka_names::encode(out, meter, &cluster, broker.as_ref()))
     }
 }
 
-/// Memory, processor time and files of this process, as Linux tells them.
+/// The memory, CPU time and open files of this process, from Linux's `/proc`.
 fn process(out: &mut Out<'_, '_>) -> fmt::Result {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return Ok(()) };
-    // The command's name, in parentheses, may contain blanks; fields are counted from behind it (proc(5)).
+    // The command name, in parentheses, may contain spaces, so fields are counted from its end (proc(5)).
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse::<u64>().ok()).unwrap_or_default();
     let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
     let resident_bytes = field(24) * rustix::param::page_size() as u64;
     out.gauge("process_resident_memory_bytes", "Resident memory", resident_bytes)?;
-    out.counter(
-        "process_cpu_seconds",
-        "Processor time of user and system",
-        (field(14) + field(15)) as f64 / ticks_per_second,
-    )?;
+    out.counter("process_cpu_seconds", "User and system CPU time", (field(14) + field(15)) as f64 / ticks_per_second)?;
     let open_files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     out.gauge("process_open_fds", "Open files and sockets", open_files as u64)
 }
@@ -125,7 +120,7 @@ fn quorum(out: &mut Out<'_, '_>, view: &NodeView, cluster: &ClusterState) -> fmt
     )?;
     out.gauge_of(
         "vltava_quorum_contact_age_seconds",
-        "Since this node last knew that a majority of the voters followed a leader",
+        "Time since this node last confirmed that a majority of the voters followed a leader",
         view.quorum_contact.silence().as_secs_f64(),
     )?;
     out.gauge("vltava_active_controller", "1 on the leader of the metadata quorum", u64::from(cluster.is_controller))?;
@@ -143,7 +138,7 @@ fn quorum(out: &mut Out<'_, '_>, view: &NodeView, cluster: &ClusterState) -> fmt
     )?;
     out.gauge_signed(
         "vltava_metadata_applied_offset",
-        "The metadata that this node has applied",
+        "The offset of the metadata that this node has applied",
         image.offset.value(),
     )?;
     let live = cluster.live_brokers;
@@ -214,7 +209,7 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
     )?;
     out.gauge(
         "vltava_at_min_isr_partitions",
-        "Partitions led here that refuse acks=all if one more replica goes",
+        "Partitions led here whose ISR has exactly min.insync.replicas members",
         replicas.at_min_isr,
     )?;
     out.gauge(
@@ -224,8 +219,8 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
     )?;
     out.gauge("vltava_replicas_out_of_sync", "Replicas on this broker that are not in sync", replicas.out_of_sync)?;
     let changes = broker.replicas.isr_changes();
-    out.counter("vltava_isr_shrinks", "Replicas that this broker took out of an ISR", changes.shrinks)?;
-    out.counter("vltava_isr_expansions", "Replicas that this broker took into an ISR", changes.expansions)?;
+    out.counter("vltava_isr_shrinks", "Replicas that this broker removed from an ISR", changes.shrinks)?;
+    out.counter("vltava_isr_expansions", "Replicas that this broker added to an ISR", changes.expansions)?;
 
     let of = |partition: &vltava_broker::partition::Partition| PartitionLabels {
         topic: partition.name().topic.clone(),
@@ -238,7 +233,7 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
     out.family("vltava_log_end_offset", "The next offset of a replica", hosted, |p| {
         (of(p), p.log_end_offset().value())
     })?;
-    out.family("vltava_high_watermark", "Up to where a replica is committed", hosted, |p| {
+    out.family("vltava_high_watermark", "The high watermark of a replica", hosted, |p| {
         (of(p), p.high_watermark().value())
     })?;
     let follower_lags: Vec<_> = led_here
@@ -250,10 +245,10 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
             })
         })
         .collect();
-    out.family("vltava_follower_lag_offsets", "What a follower has yet to store", &follower_lags, Clone::clone)
+    out.family("vltava_follower_lag_offsets", "Offsets that a follower has yet to store", &follower_lags, Clone::clone)
 }
 
-/// How far the groups whose coordinator is here are behind, as of the last look; time goes on in between.
+/// The lag of the groups that this broker coordinates. Offsets are those of the last refresh; ages are computed now.
 fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     let lags = broker.group_lags.latest();
     let now = clock::now();
@@ -262,7 +257,7 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
         topic: lag.committed.topic.clone(),
         partition: lag.committed.partition.value(),
     };
-    out.family("vltava_group_committed_offset", "Where a group goes on", &lags.partitions, |lag| {
+    out.family("vltava_group_committed_offset", "A group's committed offset", &lags.partitions, |lag| {
         (of(lag), lag.committed.offset.value())
     })?;
     out.family("vltava_group_lag_records", "Records that a group has yet to consume", &lags.partitions, |lag| {
@@ -332,7 +327,7 @@ fn log_directories(out: &mut Out<'_, '_>, directories: &[LogDirStatus]) -> fmt::
     out.family("vltava_log_dir_online", "0 once a log directory has failed", directories, |d| {
         (of(&d.path), i64::from(d.online))
     })?;
-    out.family("vltava_log_dir_usable_bytes", "What may still be written to its file system", directories, |d| {
+    out.family("vltava_log_dir_usable_bytes", "Usable free space on a log directory's file system", directories, |d| {
         (of(&d.path), d.usable_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1))
     })
 }
@@ -352,7 +347,7 @@ fn cleaner(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     )?;
     out.gauge_of(
         "vltava_cleaner_time_since_last_run_seconds",
-        "Since the cleaner last looked for a log to clean",
+        "Time since the cleaner last looked for a log to clean",
         status.last_run.elapsed().as_secs_f64(),
     )?;
     out.gauge_of(
@@ -361,8 +356,8 @@ fn cleaner(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
         status.buffer_utilization,
     )?;
     out.counter("vltava_cleaner_passes", "Logs that were cleaned", status.passes)?;
-    out.counter("vltava_cleaner_read_bytes", "What these passes read", status.bytes_read)?;
-    out.counter("vltava_cleaner_written_bytes", "What these passes wrote", status.bytes_written)
+    out.counter("vltava_cleaner_read_bytes", "Bytes that the cleaner read", status.bytes_read)?;
+    out.counter("vltava_cleaner_written_bytes", "Bytes that the cleaner wrote", status.bytes_written)
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]

@@ -1,13 +1,13 @@
-//! Whether this node is in contact with a working metadata quorum.
+//! Tracks whether this node is in contact with a working metadata quorum.
 //!
-//! Raft's own state does not tell. A follower remembers a dead leader until another is elected, and a leader without a
-//! majority goes on leading and sending heartbeats. So each node asks the leader when a majority last answered it.
+//! The local Raft state does not show this. A follower remembers a dead leader until another is elected, and a leader
+//! without a majority continues to send heartbeats. So each node asks the leader when a majority last responded to it.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use vltava_host::task::vital;
+use vltava_host::task::critical;
 use vltava_quorum::{Handle, QuorumStatus};
 
 /// The quorum counts as lost after this long without a confirmation, or after [`ELECTION_TIMEOUTS`] if that is longer.
@@ -36,7 +36,7 @@ impl QuorumContact {
     pub fn new(quorum: Handle, election_timeout: Duration) -> (Self, impl Future<Output = ()>) {
         let timeout = MIN_TIMEOUT.max(election_timeout * ELECTION_TIMEOUTS);
         let (confirmations, confirmed_at) = watch::channel(None);
-        let task = vital("quorum contact", check_regularly(quorum.clone(), timeout, confirmations));
+        let task = critical("quorum contact", check_regularly(quorum.clone(), timeout, confirmations));
         (Self { quorum, timeout, started_at: Instant::now(), confirmed_at }, task)
     }
 
@@ -53,10 +53,10 @@ impl QuorumContact {
         self.confirmed_at.borrow().is_some()
     }
 
-    /// What a leader with a majority says of the quorum. Waits for an election, but not for a quorum that is lost.
+    /// Fetches the quorum's status from a leader that has a majority. Waits for an election, but not for a lost quorum.
     pub async fn leader_status(&self, deadline: Instant) -> Option<QuorumStatus> {
-        let patience = self.timeout.saturating_sub(self.silence()).max(LOST_ATTEMPT_TIMEOUT);
-        let (status, _) = ask(&self.quorum, self.timeout, deadline.min(Instant::now() + patience)).await?;
+        let max_wait = self.timeout.saturating_sub(self.silence()).max(LOST_ATTEMPT_TIMEOUT);
+        let (status, _) = ask(&self.quorum, self.timeout, deadline.min(Instant::now() + max_wait)).await?;
         Some(status)
     }
 }
@@ -101,9 +101,9 @@ async fn ask(quorum: &Handle, timeout: Duration, deadline: Instant) -> Option<(Q
     }
 }
 
-/// How long ago a majority of the voters last answered the leader. `None` if none has in its term.
+/// How long ago a majority of the voters last responded to the leader. `None` if no majority has in this term.
 ///
-/// All times are by the leader's clock, and the leader's own is that of the status.
+/// All times come from the leader's clock. The latest one, the leader's own, is the time of the status.
 fn majority_silence(status: &QuorumStatus) -> Option<Duration> {
     let now = status.voters.iter().chain(&status.observers).filter_map(|member| member.last_fetch).max()?;
     let ages = status.voters.iter().filter_map(|voter| Some(now.value().abs_diff(voter.last_fetch?.value())));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn observers_make_no_majority_even_if_one_is_the_leader() {
+    fn observers_do_not_count_towards_a_majority_even_as_leader() {
         check(&[100, 10, 20], &[99, 99], Some(80));
         check(&[30, 20], &[100], Some(80));
     }

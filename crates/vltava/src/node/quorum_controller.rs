@@ -1,4 +1,4 @@
-//! The quorum as the broker sees it.
+//! Implements the broker's [`Controller`] interface with the metadata quorum.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Replicas of this broker that will not get in sync by themselves: which, why, and what an operator can do.
+//! Finds the replicas of this broker that cannot rejoin the ISR without an operator, and gives the cause and the
+//! remedy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -9,31 +10,31 @@ use vltava_broker::replica_manager::ReplicaManager;
 use vltava_metadata::{ClusterImage, PartitionImage};
 use vltava_types::{BrokerId, TopicPartition};
 
-/// The partitions that one warning names.
+/// The maximum number of partitions that one warning names.
 const MAX_NAMED: usize = 5;
 
-/// A warning is logged once it has held for this long, which a restart or an election does not take.
+/// A warning is logged only if it persists this long, so that a restart or an election causes none.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
-    /// The partition has no leader, and every replica that had all its records was on a disk that is gone.
+    /// The partition has no leader, and every replica that had all committed records has lost its disk.
     CopiesLost,
-    /// The partition has no leader, and the replica here is one that the controller would elect, but it does not work.
-    /// Not even an unclean election chooses such a replica, so that helps only if there are others.
+    /// The partition has no leader, and this broker's replica is a candidate but is offline. Even an unclean election
+    /// does not choose an offline replica, so it helps only if there are other replicas.
     LastCopyOffline { has_other_replicas: bool },
     /// The partition has no leader, and the controller waits for these brokers.
     AwaitsBrokers(BTreeSet<BrokerId>),
-    /// The partition has a leader, but the replica here does not work.
+    /// The partition has a leader, but this broker's replica is offline.
     Offline,
 }
 
-/// Whether only an unclean election can give the partition a leader. Waiting for its replicas would be in vain.
+/// Whether only an unclean election can give the partition a leader, because no candidate is left to wait for.
 pub(super) fn has_lost_its_copies(partition: &PartitionImage) -> bool {
     partition.leader.is_none() && candidates(partition).next().is_none()
 }
 
-/// One line for each cause. `offline` are the replicas that do not work on this broker.
+/// One warning for each cause. `offline` lists this broker's offline replicas.
 pub(super) fn warnings(image: &ClusterImage, node_id: BrokerId, offline: Vec<TopicPartition>) -> Vec<String> {
     let offline = BTreeSet::from_iter(offline);
     let mut stuck: BTreeMap<Cause, Vec<(&str, i32)>> = BTreeMap::new();
@@ -44,9 +45,9 @@ pub(super) fn warnings(image: &ClusterImage, node_id: BrokerId, offline: Vec<Top
         } else if has_lost_its_copies(partition) {
             Some(Cause::CopiesLost)
         } else {
-            let away: BTreeSet<_> = candidates(partition).filter(|id| *id != node_id && !image.is_live(*id)).collect();
-            if !away.is_empty() {
-                Some(Cause::AwaitsBrokers(away))
+            let down: BTreeSet<_> = candidates(partition).filter(|id| *id != node_id && !image.is_live(*id)).collect();
+            if !down.is_empty() {
+                Some(Cause::AwaitsBrokers(down))
             } else if is_offline && candidates(partition).any(|id| id == node_id) {
                 Some(Cause::LastCopyOffline { has_other_replicas: partition.replicas.len() > 1 })
             } else {
@@ -62,7 +63,7 @@ pub(super) fn warnings(image: &ClusterImage, node_id: BrokerId, offline: Vec<Top
     stuck.into_iter().map(|(cause, partitions)| explain(&cause, partitions)).collect()
 }
 
-/// Logs each new warning, until the quorum or the replicas are gone.
+/// Logs each new warning, until the quorum member or the replica manager stops.
 pub(super) async fn log_warnings(
     mut images: watch::Receiver<Arc<ClusterImage>>,
     node_id: BrokerId,
@@ -118,7 +119,7 @@ fn explain(cause: &Cause, mut partitions: Vec<(&str, i32)>) -> String {
             brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
         ),
         Cause::Offline => format!(
-            "this broker's replica of {names} is offline: its log directory has failed, hangs or is full, or its log is damaged. \
+            "this broker's replica of {names} is offline: its log directory has failed, hangs or is full, or its log is corrupt. \
              Check `vltava log-dirs` and the broker's log"
         ),
     }

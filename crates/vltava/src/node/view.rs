@@ -10,11 +10,11 @@ use vltava_metadata::ClusterImage;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
-use super::metrics::KafkaNames;
+use super::idle::IdleMeter;
 use super::quorum_contact::QuorumContact;
 use super::stuck_replicas;
 
-/// A running node, to look at. Cheap to clone.
+/// A read-only view of a running node. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeView {
     pub(super) node_id: BrokerId,
@@ -22,17 +22,18 @@ pub struct NodeView {
     pub(super) quorum_contact: QuorumContact,
     pub(super) broker: Option<BrokerView>,
     pub(super) security: Arc<Security>,
-    pub(super) kafka_names: Option<Arc<KafkaNames>>,
+    /// `None` if the metrics under Kafka's names are disabled.
+    pub(super) idle_meter: Option<Arc<IdleMeter>>,
 }
 
-/// What a node with the broker role shows besides.
+/// The part of the view that only a node with the broker role has.
 #[derive(Clone)]
 pub(super) struct BrokerView {
     pub(super) broker: Arc<Broker>,
     pub(super) state: watch::Receiver<BrokerState>,
 }
 
-/// Why a node should not be sent clients, nor the next one be restarted.
+/// Why a node is not ready. Clients should avoid it, and a rolling restart should wait for it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unready {
     #[error(
@@ -41,7 +42,7 @@ pub enum Unready {
     NoQuorum,
     #[error("the broker is not registered with the controller yet")]
     Starting,
-    #[error("the controller has fenced the broker or has not let it in yet, or the broker's session has expired")]
+    #[error("the controller has fenced the broker or has not unfenced it yet, or the broker's session has expired")]
     Fenced,
     #[error("the broker is shutting down")]
     ShuttingDown,
@@ -60,7 +61,7 @@ pub struct Health {
 }
 
 impl NodeView {
-    /// For the simulator, which looks into its brokers.
+    /// The broker, for the simulator's invariant checks.
     #[cfg(vltava_sim)]
     #[must_use]
     pub fn broker(&self) -> Option<&Arc<Broker>> {
@@ -105,7 +106,7 @@ impl NodeView {
             Health { problem: self.readiness().err().map(|unready| unready.to_string()), warnings: vec![] };
         if let Some(leader) = self.quorum.refused_leader() {
             health.problem = Some(format!(
-                "the metadata log of leader {leader} contradicts this node's, so its metadata is stale; its log has the remedy"
+                "the metadata log of leader {leader} contradicts this node's, so this node's metadata is stale; see its log for the remedy"
             ));
         }
         // Advice from stale metadata could be wrong, and no election is possible anyway.
@@ -120,7 +121,8 @@ impl NodeView {
         health
     }
 
-    /// Whether no leader with a majority of the voters has been heard of for some seconds. The metadata is then stale.
+    /// Whether this node has had no contact with a leader that has a majority for several seconds. Its metadata is then
+    /// stale.
     #[must_use]
     pub fn is_quorum_lost(&self) -> bool {
         self.quorum_contact.is_lost()
@@ -134,8 +136,9 @@ fn broker_readiness(state: BrokerState, image: &ClusterImage, node_id: BrokerId)
         BrokerState::ShuttingDown | BrokerState::Stopped => return Err(Unready::ShuttingDown),
         BrokerState::Running => {}
     }
-    // A replica that a reassignment is adding may take hours to catch up, and the partition does not depend on it yet.
-    // One with nothing to catch up from would keep the broker unready for ever, and stop every rolling restart.
+    // Two kinds of replica do not count. One that a reassignment is adding may take hours to catch up, and the
+    // partition does not depend on it yet. One with no replica to catch up from would keep the broker unready forever,
+    // and block every rolling restart.
     let mut behind = image.partitions_hosted_by(node_id).filter(|(_, partition)| {
         !partition.isr.contains(&node_id)
             && !partition.adding_replicas.contains(&node_id)

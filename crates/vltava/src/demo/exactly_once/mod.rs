@@ -15,7 +15,7 @@ use vltava_client::{Admin, Options};
 
 use super::sandbox::{self, SandboxArguments};
 use super::timeline::Timeline;
-use super::{BROKERS, PATIENCE, load};
+use super::{BROKERS, STEP_TIMEOUT, load};
 use crate::cluster::Broker;
 use accounts::{Audit, Transfer};
 use processor::Processor;
@@ -47,7 +47,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
     ];
     sandbox::run(&arguments.sandbox, &overrides, async |brokers, bootstrap| {
         for topic in [TRANSFERS, LEDGER] {
-            load::create_topic(bootstrap, topic, PARTITIONS, PATIENCE).await?;
+            load::create_topic(bootstrap, topic, PARTITIONS, STEP_TIMEOUT).await?;
         }
         let (transfers, is_done) = (RefCell::default(), Cell::new(false));
         let mut demo = Demo { brokers, bootstrap, timeline, transfers: &transfers };
@@ -149,7 +149,7 @@ impl Demo<'_> {
     }
 
     async fn admin(&self) -> anyhow::Result<Admin> {
-        let mut admin = Admin::new(self.bootstrap, Options::default(), PATIENCE);
+        let mut admin = Admin::new(self.bootstrap, Options::default(), STEP_TIMEOUT);
         admin.reach(|_| ()).await?;
         Ok(admin)
     }
@@ -161,5 +161,7 @@ impl Demo<'_> {
 }
 
 async fn within_limit<T>(what: &str, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    tokio::time::timeout(PATIENCE, work).await.with_context(|| format!("waited {} s for {what}", PATIENCE.as_secs()))?
+    tokio::time::timeout(STEP_TIMEOUT, work)
+        .await
+        .with_context(|| format!("waited {} s for {what}", STEP_TIMEOUT.as_secs()))?
 }

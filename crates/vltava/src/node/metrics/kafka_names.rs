@@ -8,42 +8,30 @@ use std::sync::atomic::Ordering;
 
 use prometheus_client::encoding::NoLabelSet;
 use vltava_broker::Broker;
-use vltava_broker::config::BrokerConfig;
 use vltava_broker::metrics::TopicCounter;
 use vltava_broker::partition::Partition;
 use vltava_host::fs;
 
-use super::idle::{Idle, IdleMeter};
 use super::out::Out;
 use super::state::{ClusterState, ReplicaState};
+use crate::node::idle::{Idle, IdleMeter};
 
 /// Publishes the `kafka_*` metrics of one node.
-pub(in crate::node) struct KafkaNames {
-    idle: IdleMeter,
-}
-
-impl KafkaNames {
-    /// `None` if they are switched off. Must be called on the runtime that serves requests.
-    pub(in crate::node) fn start(config: &BrokerConfig) -> Option<Self> {
-        config.values().boolean("vltava.metrics.kafka.names.enable").then(|| Self { idle: IdleMeter::start() })
-    }
-
-    pub(super) fn encode(
-        &self,
-        out: &mut Out<'_, '_>,
-        cluster: &ClusterState,
-        broker: Option<&(&Broker, ReplicaState)>,
-    ) -> fmt::Result {
-        controller(out, cluster)?;
-        raft(out, cluster)?;
-        disk_io(out)?;
-        let Some((broker, replicas)) = broker else { return Ok(()) };
-        threads(out, &self.idle.read())?;
-        replica_manager(out, broker, replicas)?;
-        partitions(out, cluster, replicas)?;
-        topics(out, broker, cluster)?;
-        network(out, broker)
-    }
+pub(super) fn encode(
+    out: &mut Out<'_, '_>,
+    idle_meter: &IdleMeter,
+    cluster: &ClusterState,
+    broker: Option<&(&Broker, ReplicaState)>,
+) -> fmt::Result {
+    controller(out, cluster)?;
+    raft(out, cluster)?;
+    disk_io(out)?;
+    let Some((broker, replicas)) = broker else { return Ok(()) };
+    threads(out, &idle_meter.read())?;
+    replica_manager(out, broker, replicas)?;
+    partitions(out, cluster, replicas)?;
+    topics(out, broker, cluster)?;
+    network(out, broker)
 }
 
 fn controller(out: &mut Out<'_, '_>, cluster: &ClusterState) -> fmt::Result {

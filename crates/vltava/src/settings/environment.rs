@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use vltava_cli::{properties, text_file};
 use vltava_metadata::configs::broker_config;
 
-use crate::settings::bitnami;
+use super::bitnami;
 
-/// Variables that steer Kafka's scripts and its JVM, and are no properties.
+/// Variables that configure Kafka's scripts and its JVM, and are not properties.
 const NOT_PROPERTIES: [&str; 16] = [
     "KAFKA_CLUSTERS_DIR",
     "KAFKA_DEBUG",
@@ -93,9 +93,8 @@ fn property_value(value: String) -> String {
     properties::parse(&line).ok().and_then(|mut parsed| parsed.remove("value")).unwrap_or(value)
 }
 
-/// Kubernetes tells every pod of a service called `kafka` by variables such as `KAFKA_PORT=tcp://10.0.0.1:9092`,
-/// which famously stopped brokers from starting.
-/// The same holds for any service whose name starts with `kafka-`.
+/// Kubernetes announces a service called `kafka` or `kafka-*` to every pod with variables such as
+/// `KAFKA_PORT=tcp://10.0.0.1:9092`. Read as properties, they would keep the broker from starting.
 fn is_service_link(name: &str, value: &str) -> bool {
     name == "PORT"
         || (name.ends_with("_PORT") && value.starts_with("tcp://"))
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn underscores_become_dots_and_their_doubles_stay() {
+    fn single_underscores_become_dots_and_double_ones_stay() {
         check(
             &[
                 ("KAFKA_NODE_ID", "1"),
@@ -171,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn script_variables_and_service_links_are_no_properties() {
+    fn script_variables_and_service_links_are_not_properties() {
         check(
             &[
                 ("KAFKA_HEAP_OPTS", "-Xmx1g"),

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::runtime::RuntimeMetrics;
 use tokio::time::Instant;
 
-/// The ratio covers at least this long, once the node has run as long.
+/// The minimum period that the ratio covers, once the node has run that long.
 const WINDOW: Duration = Duration::from_secs(30);
 
 /// Reads the busy time of a Tokio runtime's workers at each scrape.
@@ -27,7 +27,7 @@ pub(super) struct Idle {
 #[derive(Clone, Copy)]
 struct Sample {
     at: Instant,
-    /// Of an average worker.
+    /// The busy time of an average worker.
     busy: Duration,
 }
 
@@ -39,7 +39,7 @@ struct Samples {
 }
 
 impl IdleMeter {
-    /// For the runtime of the calling task.
+    /// Measures the runtime of the calling task, which must be the one that serves requests.
     pub(super) fn start() -> Self {
         let runtime = tokio::runtime::Handle::current().metrics();
         let first = Sample::take(&runtime);
