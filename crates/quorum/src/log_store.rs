@@ -513,7 +513,12 @@ impl Disk {
         }
         waits |= self.flush().is_err_and(|error| is_full(&error));
         if waits != std::mem::replace(&mut self.waits_for_space, waits) {
-            tracing::warn!(directory = %self.directory.display(), waits, "the metadata log waits for free disk space");
+            let directory = self.directory.display();
+            if waits {
+                tracing::warn!(%directory, "the metadata log waits for free disk space");
+            } else {
+                tracing::info!(%directory, "the metadata log can be written again");
+            }
         }
         if self.is_committed_behind() && self.committed_written_at.elapsed() >= COMMITTED_WRITE_INTERVAL {
             // A failure is stored, and the next write reports it.
