@@ -1,35 +1,35 @@
-//! What the operating system's clock shows to the thread of a simulation: simulated time.
+//! Makes the operating system's clocks return simulated time on the simulation's thread.
 //!
-//! Brokers take the time from `vltava_host::clock` and from tokio, which the simulator drives. Libraries below them ask the
-//! operating system (h2 for how long it remembers a stream, tokio outside of a runtime), and a run would depend on how fast
-//! the machine is.
+//! Brokers read the time from `vltava_host::clock` and from tokio, which the simulator drives. Some libraries call the
+//! operating system instead: h2 to expire closed streams, and tokio outside a runtime. Without this override, a run
+//! would depend on the speed of the machine.
 
 use std::cell::Cell;
 use std::ffi::c_int;
 use std::time::Duration;
 
-/// An `Instant` has room below it for whoever subtracts.
+/// Far enough from zero that subtracting from an `Instant` cannot underflow.
 const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 
 thread_local! {
-    /// Since the simulation's beginning, while this thread runs one.
+    /// The simulated time since the start, while this thread runs a simulation.
     static ELAPSED: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// From now on this thread's clocks show so much time since the simulation's beginning; without it, the real time.
+/// Sets the simulated time since the start for this thread's clocks. `None` restores real time.
 pub(crate) fn set(elapsed: Option<Duration>) {
     ELAPSED.set(elapsed);
 }
 
-/// Takes the C library's place for all that is linked into this program.
+/// Overrides the C library's function for the whole program.
 ///
 /// # Safety
-/// `time` points to a `timespec` that may be written, as POSIX asks of every caller.
+/// `time` must point to a writable `timespec`, as POSIX requires of every caller.
 #[allow(unsafe_code, reason = "the standard library has no other seam for its clocks")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let Some(elapsed) = ELAPSED.get() else {
-        // SAFETY: the arguments are the caller's, who has promised the same to us.
+        // SAFETY: the arguments are passed through unchanged, and the caller guarantees that `time` is writable.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as c_int;
     };
     let start = match clock {
@@ -37,13 +37,13 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
         _ => MONOTONIC_START,
     };
     let now = start + elapsed;
-    // SAFETY: see above.
+    // SAFETY: the caller guarantees that `time` is writable.
     unsafe { time.write(libc::timespec { tv_sec: now.as_secs() as i64, tv_nsec: i64::from(now.subsec_nanos()) }) };
     0
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "what they show here is what is tested")]
+#[allow(clippy::disallowed_methods, reason = "these clocks are under test")]
 mod tests {
     use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
-//! Simulated brokers, and the hands that crash and cut them off.
+//! A simulated cluster, and the operations that crash, restart and partition its brokers.
 
-mod damage;
+mod corruption;
 mod links;
 
 use std::cell::{Cell, RefCell};
@@ -19,19 +19,19 @@ use vltava_host::disk::{Faults, SimDisk};
 use vltava_host::machine::{Machine, Pausable};
 use vltava_host::random::Generator;
 
-pub use damage::is_noticeable;
-pub use links::Meanwhile;
+pub use corruption::is_detectable;
+pub use links::InFlight;
 
 use crate::clock;
-use crate::network::{NetworkState, Passage};
+use crate::network::{LinkState, NetworkState};
 
-/// Where simulated time begins: 2026-01-01T00:00:00Z, since 1970.
+/// The start of simulated time, 2026-01-01T00:00:00Z, as a duration since the Unix epoch.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// One turmoil step, unless another is asked for.
+/// The default simulated time per turmoil step.
 const TICK: Duration = Duration::from_millis(1);
 
-/// How long a message is under way at most, on a network at rest.
+/// The maximum message latency of a healthy link.
 const MAX_LATENCY: Duration = Duration::from_millis(5);
 
 pub(crate) const CLIENT_PORT: u16 = 9092;
@@ -42,17 +42,17 @@ const CONTROLLER_PORT: u16 = 9093;
 pub struct ClusterOptions {
     pub seed: u64,
     pub brokers: u16,
-    /// The first so many brokers vote, too. The others follow the quorum, and serve their gRPC where clients come.
+    /// Brokers `1..=voters` are also voters. The others are learners and serve gRPC on their client port.
     pub voters: u16,
     /// How much simulated time may pass before the run counts as stuck.
     pub duration: Duration,
-    /// Kafka's property names, over the simulation's defaults, for every broker.
+    /// Broker properties that override the simulation's defaults.
     pub properties: BTreeMap<String, String>,
-    /// One step. Larger ones cost less real time, and messages take at least one.
+    /// The simulated time per step. A larger tick runs faster, but every message takes at least one tick.
     pub tick: Duration,
-    /// A broker's process that ends by itself does not end the simulation: see [`Cluster::ended`].
-    pub outlives_brokers: bool,
-    /// So many disks of each broker are for partitions alone, one log directory each. Without any, everything is on one.
+    /// Whether the simulation continues after a broker fails: see [`Cluster::exit_status`].
+    pub allows_broker_failures: bool,
+    /// The number of data disks per broker, each with one log directory. With 0, partitions share the metadata disk.
     pub data_disks: usize,
 }
 
@@ -66,7 +66,7 @@ impl ClusterOptions {
             duration: Duration::from_secs(120),
             properties: BTreeMap::new(),
             tick: TICK,
-            outlives_brokers: false,
+            allows_broker_failures: false,
             data_disks: 0,
         }
     }
@@ -77,51 +77,51 @@ pub struct Cluster {
     sim: turmoil::Sim<'static>,
     brokers: u16,
     clients: Vec<String>,
-    /// By broker: first the one with the metadata, which has everything if there are no others, then those for partitions.
+    /// Each broker's metadata disk, followed by its data disks.
     disks: BTreeMap<i32, Vec<SimDisk>>,
     processes: BTreeMap<i32, Rc<Process>>,
     machines: BTreeMap<i32, Machine>,
     /// Brokers whose machines have no power.
-    dark: BTreeSet<i32>,
+    powered_off: BTreeSet<i32>,
     network: NetworkState,
     held: BTreeSet<(String, String)>,
-    /// Of the held links, by the addresses of their ends: what passes from the first to the second, and back.
-    passages: BTreeMap<(IpAddr, IpAddr), (Passage, Passage)>,
+    /// For each held link, keyed by the addresses of its ends: its state in the forward and the reverse direction.
+    link_states: BTreeMap<(IpAddr, IpAddr), (LinkState, LinkState)>,
     random: Generator,
-    /// Of a link at rest.
+    /// The maximum latency of a healthy link.
     max_latency: Duration,
-    /// Of all hosts, by their addresses.
+    /// The names of all hosts.
     names: BTreeMap<IpAddr, String>,
 }
 
-/// What is known of a broker's process from outside.
+/// The state of a broker's process that the simulator can see and control.
 #[derive(Default)]
 struct Process {
-    /// For its next start.
+    /// The properties for the next start.
     properties: RefCell<BTreeMap<String, String>>,
     view: RefCell<Option<NodeView>>,
-    /// There is none at the moment.
-    is_gone: Cell<bool>,
-    /// Why it ended, once it has.
-    ended: RefCell<Option<Ending>>,
-    /// Asks it to stop in order.
-    is_to_stop: Cell<bool>,
+    /// The process is not running.
+    is_down: Cell<bool>,
+    /// Set once the process has exited.
+    exit: RefCell<Option<Exit>>,
+    /// Requests a graceful shutdown.
+    is_shutdown_requested: Cell<bool>,
     stop: Notify,
 }
 
 impl Process {
-    async fn asked_to_stop(&self) {
-        while !self.is_to_stop.get() {
+    async fn shutdown_requested(&self) {
+        while !self.is_shutdown_requested.get() {
             self.stop.notified().await;
         }
     }
 }
 
-/// How a broker's process ended by itself.
+/// How a broker's process exited, other than by a crash or a kill.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// It was asked to.
-    InOrder,
+pub enum Exit {
+    /// After a requested shutdown.
+    Clean,
     Failed(String),
 }
 
@@ -140,9 +140,9 @@ impl Cluster {
             .tick_duration(options.tick)
             .min_message_latency(options.tick)
             .max_message_latency(max_latency)
-            // A segment is one write of a sender: HTTP/2 sends many small ones before it reads.
+            // Each write is one segment, and HTTP/2 sends many small ones before it reads.
             .tcp_capacity(65_536)
-            // See `turn_clients_away`.
+            // See `close_client_connections`.
             .ephemeral_ports(10_000..=u16::MAX)
             .build();
         let mut disks = BTreeMap::new();
@@ -158,23 +158,22 @@ impl Cluster {
             processes.insert(i32::from(id), Rc::clone(&process));
             let machine = Machine::default();
             machines.insert(i32::from(id), machine.clone());
-            let (outlives_brokers, is_voter) = (options.outlives_brokers, id <= options.voters);
+            let (allows_broker_failures, is_voter) = (options.allows_broker_failures, id <= options.voters);
             sim.host(host_name(id), move || {
                 let run = run_broker(host_name(id), mounted.clone(), Rc::clone(&process));
                 let (process, machine) = (Rc::clone(&process), machine.clone());
                 async move {
-                    if process.is_gone.get() {
-                        return turn_clients_away(is_voter).await;
+                    if process.is_down.get() {
+                        return close_client_connections(is_voter).await;
                     }
                     machine.boot();
-                    let ending = Pausable::new(run).await;
-                    match (ending, outlives_brokers) {
+                    let exit = Pausable::new(run).await;
+                    match (exit, allows_broker_failures) {
                         (Err(failure), false) => Err(failure.into()),
-                        (ending, _) => {
-                            let ending =
-                                ending.map_or_else(|failure| Ending::Failed(failure.to_string()), |()| Ending::InOrder);
+                        (exit, _) => {
+                            let exit = exit.map_or_else(|failure| Exit::Failed(failure.to_string()), |()| Exit::Clean);
                             process.view.take();
-                            process.ended.replace(Some(ending));
+                            process.exit.replace(Some(exit));
                             std::future::pending().await
                         }
                     }
@@ -189,10 +188,10 @@ impl Cluster {
             disks,
             processes,
             machines,
-            dark: BTreeSet::new(),
+            powered_off: BTreeSet::new(),
             network: NetworkState::default(),
             held: BTreeSet::new(),
-            passages: BTreeMap::new(),
+            link_states: BTreeMap::new(),
             random: Generator::new(options.seed),
             max_latency,
             names,
@@ -206,29 +205,29 @@ impl Cluster {
         self.names.insert(self.sim.lookup(name), name.to_owned());
     }
 
-    /// Where clients reach each broker.
+    /// The client address of each broker.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         (1..=self.brokers).map(|id| format!("{}:{CLIENT_PORT}", host_name(id))).collect()
     }
 
-    /// The addresses that clients start from.
+    /// The value of `bootstrap.servers`.
     #[must_use]
     pub fn bootstrap(&self) -> String {
         self.addresses().join(",")
     }
 
-    /// Lets one tick pass. True when all clients have ended.
+    /// Advances the simulation by one tick. Returns true when all clients have finished.
     pub fn step(&mut self) -> turmoil::Result<bool> {
         clock::set(Some(self.sim.elapsed()));
         self.deliver_some();
         self.sim.step()
     }
 
-    /// Whether the broker has a process.
+    /// Whether the broker's process is running.
     #[must_use]
     pub fn is_up(&self, broker: i32) -> bool {
-        !self.processes[&broker].is_gone.get()
+        !self.processes[&broker].is_down.get()
     }
 
     /// The hosts of brokers and clients.
@@ -255,16 +254,16 @@ impl Cluster {
         &self.machines[&broker]
     }
 
-    /// The disk holds no more than so many bytes beyond what is on it; without a number there is room.
-    pub fn limit_disk(&self, broker: i32, disk: usize, room: Option<u64>) {
-        let capacity = match (room, vltava_host::fs::space(Path::new(&mount_point(broker, disk)))) {
-            (Some(room), Ok(space)) => space.total_bytes - space.available_bytes + room,
+    /// Limits a disk to its current usage plus `free_bytes` bytes. `None` removes the limit.
+    pub fn limit_disk(&self, broker: i32, disk: usize, free_bytes: Option<u64>) {
+        let capacity = match (free_bytes, vltava_host::fs::space(Path::new(&mount_point(broker, disk)))) {
+            (Some(free_bytes), Ok(space)) => space.total_bytes - space.available_bytes + free_bytes,
             _ => SimDisk::UNLIMITED,
         };
         self.disk(broker, disk).set_capacity(capacity);
     }
 
-    /// The broker's disks: the one with the metadata, which has everything if there are no others, and those for partitions.
+    /// The broker's metadata disk, followed by its data disks.
     #[must_use]
     pub fn disks(&self, broker: i32) -> &[SimDisk] {
         &self.disks[&broker]
@@ -276,39 +275,39 @@ impl Cluster {
         &self.disks(broker)[disk]
     }
 
-    /// Whether a disk of the broker has lost its power, and so has the machine.
+    /// Whether any disk of the broker, and therefore its machine, has lost power.
     #[must_use]
     pub fn is_without_power(&self, broker: i32) -> bool {
         self.disks(broker).iter().any(SimDisk::is_without_power)
     }
 
-    /// Whether a disk of the broker has failed a flush since its process began.
+    /// Whether a sync has failed on any disk of the broker since its process started.
     #[must_use]
     pub fn has_failed_a_sync(&self, broker: i32) -> bool {
         self.disks(broker).iter().any(SimDisk::has_failed_a_sync)
     }
 
-    /// Has the machine lose its power in the middle of the disk's n-th change from now on. Whoever steps the cluster then
-    /// has to [`Cluster::crash`] the broker.
+    /// Schedules a power loss during the disk's n-th change from now. When it happens, the caller must
+    /// [`Cluster::crash`] the broker.
     pub fn fail_power_at(&mut self, broker: i32, disk: usize, change: u64) {
         self.disk(broker, disk).set_faults(Faults { power_fails_at: Some(change), ..Faults::default() });
     }
 
-    /// Power loss: the broker is gone at once, and so is some of what it had not synced, or all. It says goodbye to nobody,
-    /// and whoever connects waits for ever.
+    /// Simulates a power loss. The broker stops at once and loses some or all of its unsynced data. Peers see no
+    /// connection close, and new connection attempts hang.
     pub fn crash(&mut self, broker: i32) {
-        // First, so that what the dying process does on its way finds no disk.
+        // Cut the power first, so that destructors cannot write to the disks.
         self.disks(broker).iter().for_each(SimDisk::lose_power);
         self.end_process(broker);
-        // What the dying process would send on closing its sockets is dropped.
+        // Drop the segments that the process sends when its sockets close.
         self.drop_all(broker);
         self.sim.crash(broker_name(broker));
         self.disconnect(broker);
-        self.dark.insert(broker);
+        self.powered_off.insert(broker);
     }
 
-    /// The process is killed and the machine goes on: what was written stays, synced or not. Its connections are closed and new
-    /// ones refused, by which the others learn of it long before any session runs out.
+    /// Simulates SIGKILL. All written data survives, synced or not. Connections are closed and new ones refused, so
+    /// peers detect the failure long before any session expires.
     pub fn kill(&mut self, broker: i32) {
         self.disks(broker).iter().for_each(SimDisk::end_process);
         self.end_process(broker);
@@ -318,26 +317,27 @@ impl Cluster {
     fn end_process(&mut self, broker: i32) {
         let process = &self.processes[&broker];
         process.view.take();
-        process.ended.take();
-        process.is_to_stop.set(false);
-        process.is_gone.set(true);
+        process.exit.take();
+        process.is_shutdown_requested.set(false);
+        process.is_down.set(true);
         self.machines[&broker].resume();
     }
 
-    /// Asks a broker to stop as SIGTERM does. Done when [`Cluster::ended`] says so; then kill it and start it again.
-    pub fn ask_to_stop(&self, broker: i32) {
+    /// Requests a graceful shutdown, as SIGTERM does. Once [`Cluster::exit_status`] reports the exit, call
+    /// [`Cluster::kill`] and [`Cluster::restart`].
+    pub fn request_shutdown(&self, broker: i32) {
         let process = &self.processes[&broker];
-        process.is_to_stop.set(true);
+        process.is_shutdown_requested.set(true);
         process.stop.notify_waiters();
     }
 
-    /// How the broker's process ended, if it did so by itself since it was started.
+    /// How the broker's process exited, if it has since its last start.
     #[must_use]
-    pub fn ended(&self, broker: i32) -> Option<Ending> {
-        self.processes[&broker].ended.borrow().clone()
+    pub fn exit_status(&self, broker: i32) -> Option<Exit> {
+        self.processes[&broker].exit.borrow().clone()
     }
 
-    /// What goes on within a broker that runs.
+    /// A view of a running broker's internal state.
     #[must_use]
     pub fn view(&self, broker: i32) -> Option<NodeView> {
         self.processes[&broker].view.borrow().clone()
@@ -348,12 +348,12 @@ impl Cluster {
         self.processes[&broker].properties.borrow_mut().extend(properties);
     }
 
-    /// Starts a crashed broker on what is left of its disk.
+    /// Starts a crashed or killed broker on its existing disks.
     pub fn restart(&mut self, broker: i32) {
         self.disks(broker).iter().for_each(SimDisk::restore_power);
-        self.processes[&broker].is_gone.set(false);
-        if self.dark.remove(&broker) {
-            self.heal(broker, Meanwhile::Lost);
+        self.processes[&broker].is_down.set(false);
+        if self.powered_off.remove(&broker) {
+            self.heal(broker, InFlight::Lost);
             self.apply_network();
         }
         self.sim.bounce(broker_name(broker));
@@ -366,12 +366,16 @@ impl Drop for Cluster {
     }
 }
 
-/// A runtime that ends drops its tasks, and so closes their sockets, in an order that depends on the last bits of their ids. Tokio
-/// counts those for the whole process: a run that follows another one has to begin with the same last bits.
+/// Makes a run independent of earlier runs in the same process.
+///
+/// A runtime that shuts down drops its tasks, and so closes their sockets, in an order that depends on the low bits of
+/// the task ids. Tokio assigns ids from a process-wide counter, so every run must start with the same low bits.
 fn align_task_ids() {
     const ALIGNMENT: u64 = 64;
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("it needs nothing of the machine");
-    let next_id = || runtime.spawn(async {}).id().to_string().parse::<u64>().expect("an id is shown as a number");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().build().expect("a runtime without drivers always builds");
+    let next_id =
+        || runtime.spawn(async {}).id().to_string().parse::<u64>().expect("a task id is formatted as a number");
     while !next_id().is_multiple_of(ALIGNMENT) {}
 }
 
@@ -379,7 +383,7 @@ fn host_name(id: u16) -> String {
     format!("broker-{id}")
 }
 
-/// Where a broker finds a disk.
+/// The mount point of one of a broker's disks.
 fn mount_point(broker: i32, disk: usize) -> String {
     match disk {
         0 => format!("/{}", broker_name(broker)),
@@ -387,15 +391,15 @@ fn mount_point(broker: i32, disk: usize) -> String {
     }
 }
 
-/// The log directory of a broker that is on this one of its disks.
+/// The path of the log directory on one of a broker's disks.
 #[must_use]
 pub fn log_dir(broker: i32, disk: usize) -> String {
     format!("{}/data", mount_point(broker, disk))
 }
 
-/// The disks of each broker that have log directories, of so many for partitions alone.
+/// The indexes of the disks that have a log directory: the data disks, or the metadata disk if there are none.
 #[must_use]
-pub fn with_log_dirs(data_disks: usize) -> RangeInclusive<usize> {
+pub fn log_dir_disks(data_disks: usize) -> RangeInclusive<usize> {
     data_disks.min(1)..=data_disks
 }
 
@@ -407,7 +411,7 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
     let voters: Vec<String> =
         (1..=options.voters).map(|voter| format!("{voter}@{}:{CONTROLLER_PORT}", host_name(voter))).collect();
     let name = host_name(id);
-    let log_dirs: Vec<String> = with_log_dirs(options.data_disks).map(|disk| log_dir(i32::from(id), disk)).collect();
+    let log_dirs: Vec<String> = log_dir_disks(options.data_disks).map(|disk| log_dir(i32::from(id), disk)).collect();
     let client_listener = format!("PLAINTEXT://0.0.0.0:{CLIENT_PORT}");
     let (roles, listeners) = match id <= options.voters {
         true => ("broker,controller", format!("{client_listener},CONTROLLER://0.0.0.0:{CONTROLLER_PORT}")),
@@ -431,9 +435,12 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
     properties
 }
 
-/// A machine without a process. Turmoil never frees the port of a connection that was refused, and clients try often enough to run
-/// out of them: theirs are taken and closed, as a proxy before a container does. Where other nodes come, nothing listens.
-async fn turn_clients_away(is_voter: bool) -> turmoil::Result {
+/// Runs on a host whose broker is down. Accepts client connections and closes them at once, as a container's proxy
+/// does.
+///
+/// Refusing them is not an option: turmoil never frees the port of a refused connection, and clients retry often enough
+/// to run out of ports. Nothing listens on a port that other nodes use, which includes a learner's client port.
+async fn close_client_connections(is_voter: bool) -> turmoil::Result {
     if !is_voter {
         return std::future::pending().await;
     }
@@ -450,7 +457,7 @@ async fn run_broker(host: String, disks: Vec<SimDisk>, process: Rc<Process>) -> 
             process.view.replace(Some(node.view()));
             let failure = tokio::select! {
                 biased;
-                () = process.asked_to_stop() => None,
+                () = process.shutdown_requested() => None,
                 failure = node.failed() => Some(failure),
             };
             match failure {
@@ -465,7 +472,7 @@ async fn run_broker(host: String, disks: Vec<SimDisk>, process: Rc<Process>) -> 
         Err(failure) => failure,
     };
     if disks.iter().any(SimDisk::is_without_power) {
-        // Nor is there power for the rest of the machine: it waits for the simulator to notice.
+        // The whole machine has lost power, so this is not a broker failure. Wait for the simulator to crash it.
         std::future::pending::<()>().await;
     }
     Err(failure)

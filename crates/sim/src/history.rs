@@ -1,4 +1,5 @@
-//! What clients were told, held against what the partition holds in the end.
+//! The history and checker of a single-fault scenario. Compares what clients observed with the partition's final
+//! contents.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,20 +20,20 @@ pub struct Acknowledged {
 pub struct History {
     /// In the order of acknowledgement.
     pub acknowledged: Vec<Acknowledged>,
-    /// What a consumer read all the while, as it became visible.
+    /// What a consumer read while the run was in progress.
     pub consumed: Vec<(Offset, String)>,
-    /// What a consumer read in the end, from the first offset to the high watermark.
+    /// The final read, from the first offset to the high watermark.
     pub read: Vec<(Offset, String)>,
 }
 
-/// A broken promise. Names are those of Jepsen's Kafka tests.
+/// A violated guarantee. The names are those of Jepsen's Kafka tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// An acknowledged value is not where it was acknowledged.
+    /// An acknowledged value is missing from its offset.
     LostWrite { value: String, offset: Offset, found: Option<String> },
-    /// A value of an idempotent producer stands at more than one offset.
+    /// An idempotent producer's value appears at more than one offset.
     Duplicate { value: String, offsets: Vec<Offset> },
-    /// A consumer saw a value that is not there in the end.
+    /// A consumed value is missing from the final read.
     LostRead { value: String, offset: Offset, found: Option<String> },
     /// A consumer saw offsets out of order.
     NonmonotonicPoll { earlier: Offset, later: Offset },
@@ -41,7 +42,7 @@ pub enum Violation {
 }
 
 impl History {
-    /// Every broken promise. Empty is what we want.
+    /// Checks the history and returns all violations.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
         let by_offset: BTreeMap<Offset, &String> = self.read.iter().map(|(offset, value)| (*offset, value)).collect();
@@ -67,11 +68,11 @@ impl History {
             .into_iter()
             .filter(|(_, offsets)| offsets.len() > 1)
             .map(|(value, offsets)| Violation::Duplicate { value: value.clone(), offsets });
-        let disorder =
+        let nonmonotonic_sends =
             self.acknowledged.windows(2).filter(|pair| pair[1].offset <= pair[0].offset).map(|pair| {
                 Violation::NonmonotonicSend { earlier: pair[0].value.clone(), later: pair[1].value.clone() }
             });
-        lost.chain(unread).chain(backwards).chain(duplicates).chain(disorder).collect()
+        lost.chain(unread).chain(backwards).chain(duplicates).chain(nonmonotonic_sends).collect()
     }
 
     /// The longest time between two acknowledgements.
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_must_see_what_stays_in_the_order_in_which_it_stays() {
+    fn lost_and_nonmonotonic_reads_are_reported() {
         let consumed = vec![(Offset(1), "b".to_owned()), (Offset(0), "x".to_owned())];
         let read = vec![(Offset(0), "a".to_owned()), (Offset(1), "b".to_owned())];
         assert_eq!(
@@ -134,8 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn a_later_send_at_an_earlier_offset_is_disorder() {
-        let disorder = Violation::NonmonotonicSend { earlier: "b".into(), later: "a".into() };
-        assert_eq!(history(&[("b", 1), ("a", 0)], &["a", "b"]), [disorder]);
+    fn a_later_send_at_an_earlier_offset_is_a_nonmonotonic_send() {
+        let nonmonotonic_sends = Violation::NonmonotonicSend { earlier: "b".into(), later: "a".into() };
+        assert_eq!(history(&[("b", 1), ("a", 0)], &["a", "b"]), [nonmonotonic_sends]);
     }
 }

@@ -1,7 +1,11 @@
-//! Whole clusters in one process, on a simulated clock, network and disk, from a seed.
+//! Deterministic simulation: whole clusters in one process, on a simulated clock, network and disk. A seed determines
+//! the entire run.
 //!
-//! Brokers are the very nodes that the binary runs (`vltava::node`); `vltava_host` gives them turmoil's sockets and
-//! files. A [`Cluster`] is stepped from outside, where faults are injected; clients run inside, as hosts of their own.
+//! Brokers are the same nodes that the binary runs (`vltava::node`); `vltava_host` gives them simulated sockets and
+//! disks. Clients run as simulated hosts. The test steps a [`Cluster`] from outside and injects faults between steps.
+//!
+//! There are three kinds of run: a [`Scenario`] has a single fault, a [`long_run`] has minutes of overlapping faults
+//! under many workloads, and [`quorum_changes`] changes the membership of the metadata quorum.
 
 #[cfg(not(all(vltava_sim, tokio_unstable)))]
 compile_error!(
@@ -18,7 +22,7 @@ mod scenario;
 mod trace;
 mod workload;
 
-pub use cluster::{Cluster, ClusterOptions, Ending, Meanwhile, is_noticeable};
+pub use cluster::{Cluster, ClusterOptions, Exit, InFlight, is_detectable};
 pub use history::{Acknowledged, History, Violation};
 pub use network::{NetworkState, ordered};
 pub use scenario::{Fault, Outcome, Scenario, Victim};

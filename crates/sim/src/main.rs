@@ -1,5 +1,5 @@
-//! Runs long runs: many seeds, each in a process of its own, or one to look at.
-#![allow(clippy::disallowed_methods, reason = "this is the real machine around the simulated ones")]
+//! The simulator's command line. Runs many seeds, each in its own process, or replays one seed.
+#![allow(clippy::disallowed_methods, reason = "the driver runs on the real machine")]
 
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,39 +15,40 @@ use vltava_sim::{quorum_changes, show_events};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Minutes of whole clusters' lives, from seeds.
+/// Simulates whole clusters under faults, deterministically from a seed.
 #[derive(Parser)]
 struct Arguments {
-    /// So many seeds, from `--first` on.
+    /// The number of seeds to run, starting at `--first`.
     #[arg(long, conflicts_with = "seed")]
     seeds: Option<u64>,
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// This seed only, in this process.
+    /// Run only this seed, in this process.
     #[arg(long)]
     seed: Option<u64>,
     /// Simulated minutes under faults.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// Processes at once: one for each core.
+    /// The number of parallel processes. Defaults to the number of cores.
     #[arg(long, default_value_t = std::thread::available_parallelism().map_or(1, usize::from))]
     jobs: usize,
-    /// Show the plan, what happened, and what RUST_LOG asks for.
+    /// Print the plan, the history, and the log events that RUST_LOG selects.
     #[arg(long)]
     trace: bool,
-    /// Switch this rule off in the brokers, or several, joined with `+`: runs have to fail.
+    /// Disable this rule in the brokers, or several joined with `+`. Runs are then expected to fail.
     #[arg(long, conflicts_with = "mutations")]
     without: Option<String>,
     /// Leave out the transactional workload of odd seeds. The faults and the other clients stay the same.
     #[arg(long, requires = "seed")]
     no_transactions: bool,
-    /// Draw changes of the quorum instead of long runs: voters, lost disks, new addresses and stale settings.
+    /// Simulate quorum changes instead of long runs: voter changes, lost disks, new addresses and stale settings.
     #[arg(long, conflicts_with = "mutations")]
     quorum_changes: bool,
-    /// Switch each rule off in turn, and tell how many seeds it took to notice. `--seeds` says how many are tried.
+    /// Disable each rule in turn, and report how many seeds it takes to detect that. `--seeds` sets the maximum.
     #[arg(long)]
     mutations: bool,
-    /// Runs that may be spent on finding the shortest plan that fails: 20, or none where it is traced or meant to fail.
+    /// The maximum number of runs for shrinking a failing plan. Defaults to 20, or to 0 with `--trace`, `--without` or
+    /// `--mutations`.
     #[arg(long)]
     shorten: Option<usize>,
 }
@@ -58,35 +59,37 @@ impl Arguments {
     }
 }
 
-/// Rules that can be switched off, by their number in `replication-traps.md` where they have one.
+/// The rules that mutation testing can disable: each one's name for `--without`, and what it requires.
+/// docs/replication-rules.md explains the replication rules.
 const RULES: &[(&str, &str)] = &[
-    ("flush", "a replica acknowledges what is on its disk"),
-    ("trap-1", "a follower never cuts its log at its own high watermark"),
-    // In one thread the second one alone does it: a subscription ends before a message of another epoch can be looked at.
-    ("trap-3+subscription", "a follower takes nothing from another leader epoch, and subscribes anew in each"),
+    ("flush", "a replica acknowledges only flushed records"),
+    ("trap-1", "a follower never truncates its log to its own high watermark"),
+    // Disabled together, because on one thread the second rule covers for the first: a subscription ends before a
+    // message from another epoch can be processed.
+    ("trap-3+subscription", "a follower rejects other leader epochs, and resubscribes in each new one"),
     ("trap-4", "a leader compares the follower's last epoch with its own log before it sends"),
-    ("trap-5", "a new leader tells no latest offset before it has reached the start of its epoch"),
-    ("trap-6", "the high watermark waits for whoever is proposed for the ISR or about to join"),
-    ("trap-6-strict", "the high watermark stands still below min.insync.replicas"),
-    ("trap-7", "whom the leader proposed to remove counts until the controller has agreed"),
-    ("trap-8", "a follower joins the ISR only with everything committed"),
+    ("trap-5", "a new leader returns no latest offset until its high watermark reaches the start of its epoch"),
+    ("trap-6", "the high watermark waits for replicas that are proposed for the ISR or about to join"),
+    ("trap-6-strict", "the high watermark does not advance below min.insync.replicas"),
+    ("trap-7", "a replica proposed for removal stays in the maximal ISR until the controller agrees"),
+    ("trap-8", "a follower joins the ISR only with all committed records"),
     ("trap-13", "Raft's log is on disk before it is acknowledged"),
-    ("trap-15", "a leader without a session with the controller serves nobody"),
+    ("trap-15", "a leader whose controller session has expired serves no requests"),
     ("trap-16", "acks=all waits for all in-sync replicas"),
     ("trap-19", "a follower's log starts where its leader's does"),
-    ("trap-20", "a new leader knows the producers' last batches"),
-    ("trap-21", "a producer's batch of an earlier epoch is refused"),
-    ("trap-24", "a coordinator answers a commit when it is committed"),
-    ("trap-26", "nobody takes a batch whose CRC is wrong"),
-    ("trap-27", "a flush that failed was none"),
-    ("trap-28", "recovery ends a log at the first batch whose CRC is wrong"),
-    ("trap-31", "a log belongs to a topic's identity, not to its name"),
-    ("trap-32", "nobody is elected who may lack what was committed"),
-    ("high-watermark", "clients see what is committed only"),
-    ("completeness", "a follower that has lost its first records, or tombstones, begins anew"),
-    ("retention", "a record stays for retention.ms"),
-    ("tombstone-time", "a tombstone stays for delete.retention.ms"),
-    ("tombstone-replicas", "a tombstone stays until every replica has it"),
+    ("trap-20", "a new leader knows each producer's last batches"),
+    ("trap-21", "a batch from an earlier producer epoch is rejected"),
+    ("trap-24", "a coordinator acknowledges an offset commit only after it is replicated"),
+    ("trap-26", "a batch with a wrong CRC is rejected"),
+    ("trap-27", "a failed flush does not count as a flush"),
+    ("trap-28", "recovery truncates a log at the first batch with a wrong CRC"),
+    ("trap-31", "a log belongs to a topic id, not to a topic name"),
+    ("trap-32", "a replica that may lack committed records is not elected"),
+    ("high-watermark", "clients read only committed records"),
+    ("completeness", "a follower that has lost its first records or missed tombstones resets its log"),
+    ("retention", "a record is kept for retention.ms"),
+    ("tombstone-time", "a tombstone is kept for delete.retention.ms"),
+    ("tombstone-replicas", "a tombstone is kept until every replica has it"),
     ("trap-23", "a partition is in the transaction before its first append"),
     ("txn-stable-offset", "read_committed stops at the last stable offset"),
     ("txn-aborted-list", "a fetch lists the aborted transactions in its range"),
@@ -163,11 +166,11 @@ fn run_one(seed: u64, duration: Duration, arguments: &Arguments) -> ExitCode {
     print_violations(&report.violations);
     if arguments.shorten() > 0 {
         let kind = report.violations[0].kind;
-        let shortest = long_run::shorten(&plan, arguments.shorten(), |plan| {
+        let smallest = long_run::shrink(&plan, arguments.shorten(), |plan| {
             run(plan).violations.iter().any(|violation| violation.kind == kind)
         });
-        println!("the shortest plan found that fails so:\n{shortest}");
-        let report = run(&shortest);
+        println!("the smallest plan found with the same kind of violation:\n{smallest}");
+        let report = run(&smallest);
         print_violations(&report.violations);
         print_history(&report);
     } else if !arguments.trace {
@@ -177,7 +180,7 @@ fn run_one(seed: u64, duration: Duration, arguments: &Arguments) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// A panic within the cluster is a violation like others.
+/// Runs a plan, and reports a panic as a violation.
 fn run(plan: &Plan) -> Report {
     catch_unwind(AssertUnwindSafe(|| long_run::run(plan))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -213,16 +216,16 @@ fn run_many(arguments: &Arguments) -> ExitCode {
                     if seed >= end {
                         return;
                     }
-                    if let Err(told) = run_in_a_process(seed, arguments, arguments.without.as_deref()) {
-                        failed.lock().expect("no holder panics").push(seed);
-                        print!("{told}");
+                    if let Err(output) = run_in_a_process(seed, arguments, arguments.without.as_deref()) {
+                        failed.lock().expect("the lock is not poisoned").push(seed);
+                        print!("{output}");
                         let _ = std::io::stdout().flush();
                     }
                 }
             });
         }
     });
-    let mut failed = failed.into_inner().expect("no holder panics");
+    let mut failed = failed.into_inner().expect("the lock is not poisoned");
     failed.sort_unstable();
     let (hours, minutes) = (count as f64 * arguments.minutes / 60.0, started.elapsed().as_secs_f64() / 60.0);
     let work = match arguments.quorum_changes {
@@ -236,30 +239,33 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// For each rule the first seeds without it, until one fails.
+/// Disables each rule in turn and runs seeds until one fails.
 fn run_mutations(arguments: &Arguments) -> ExitCode {
-    let most = arguments.seeds.unwrap_or(50);
+    let max_seeds = arguments.seeds.unwrap_or(50);
     let next = AtomicU64::new(0);
     let missed = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..arguments.jobs.max(1) {
             scope.spawn(|| {
-                while let Some((rule, says)) = RULES.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                    let mut seeds = arguments.first..arguments.first + most;
+                while let Some((rule, description)) = RULES.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
+                    let mut seeds = arguments.first..arguments.first + max_seeds;
                     let caught = seeds.find_map(|seed| {
-                        let told = run_in_a_process(seed, arguments, Some(rule)).err()?;
-                        // One that fails with the rule in force as well says nothing of the rule.
-                        run_in_a_process(seed, arguments, None).ok().map(|()| (seed, told))
+                        let output = run_in_a_process(seed, arguments, Some(rule)).err()?;
+                        // A seed that also fails with the rule enabled proves nothing about the rule.
+                        run_in_a_process(seed, arguments, None).ok().map(|()| (seed, output))
                     });
                     match caught {
-                        Some((seed, told)) => {
-                            let kind = told.lines().find(|line| line.starts_with("  ")).unwrap_or("it ended").trim();
+                        Some((seed, output)) => {
+                            let kind = output.lines().find(|line| line.starts_with("  ")).unwrap_or("no output").trim();
                             let count = seed - arguments.first + 1;
-                            println!("| {rule} | {says} | {count} | {} |", kind.chars().take(120).collect::<String>());
+                            println!(
+                                "| {rule} | {description} | {count} | {} |",
+                                kind.chars().take(120).collect::<String>()
+                            );
                         }
                         None => {
                             missed.fetch_add(1, Ordering::Relaxed);
-                            println!("| {rule} | {says} | not within {most} | |");
+                            println!("| {rule} | {description} | not within {max_seeds} | |");
                         }
                     }
                 }
@@ -269,7 +275,7 @@ fn run_mutations(arguments: &Arguments) -> ExitCode {
     if missed.into_inner() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What the run told, if it failed.
+/// Runs one seed in a child process. Returns its output if it fails.
 fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = Command::new("timeout");
@@ -277,7 +283,7 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     command.args(["--seed", &seed.to_string(), "--minutes", &arguments.minutes.to_string()]);
     command.args(["--shorten", &arguments.shorten().to_string()]);
     command.args(arguments.quorum_changes.then_some("--quorum-changes"));
-    // Memory that is free now is needed again at once. To give it back and ask for it costs a tenth of a run.
+    // Freed memory is reused at once. Returning it to the operating system would cost a tenth of the run time.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     if let Some(rule) = without {
         command.args(["--without", rule]);
@@ -286,6 +292,6 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     if output.status.success() {
         return Ok(());
     }
-    let (told, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    Err(format!("seed {seed}: {}\n{told}{errors}", output.status))
+    let (stdout, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    Err(format!("seed {seed}: {}\n{stdout}{errors}", output.status))
 }

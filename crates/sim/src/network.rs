@@ -1,26 +1,26 @@
-//! What the network does to messages between two hosts.
+//! The state of the links between hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vltava_host::random::Generator;
 
-/// Of 100 messages that wait on a shaky link, so many pass in one step.
-const SHAKY_PERCENT: u64 = 5;
+/// The percentage of a flaky link's held messages that are delivered in each step.
+const FLAKY_PERCENT: u64 = 5;
 
-/// Every disturbance of the network at one moment.
+/// All network faults that are active at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkState {
-    /// Nothing passes from the one to the other. Nobody is told: TCP goes on trying.
+    /// Directed links that deliver nothing. The sender sees no error, as if TCP kept retransmitting.
     pub closed: BTreeSet<(String, String)>,
-    /// Messages between the two are lost and sent again by TCP: they come late and out of order.
-    pub shaky: BTreeSet<(String, String)>,
-    /// Messages between the two take up to so long.
+    /// Links with packet loss. TCP retransmits, so messages arrive late and out of order.
+    pub flaky: BTreeSet<(String, String)>,
+    /// Slow links, with their maximum latency.
     pub slow: BTreeMap<(String, String), Duration>,
 }
 
 impl NetworkState {
-    /// Nothing passes between the two, in either direction.
+    /// Closes the link in both directions.
     pub fn close(&mut self, one: &str, other: &str) {
         self.close_one_way(one, other);
         self.close_one_way(other, one);
@@ -30,46 +30,46 @@ impl NetworkState {
         self.closed.insert((from.to_owned(), to.to_owned()));
     }
 
-    pub(crate) fn is_disturbed(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn is_faulty(&self, one: &str, other: &str) -> bool {
         let pair = ordered(one, other);
         let back = (pair.1.clone(), pair.0.clone());
-        self.closed.contains(&pair) || self.closed.contains(&back) || self.shaky.contains(&pair)
+        self.closed.contains(&pair) || self.closed.contains(&back) || self.flaky.contains(&pair)
     }
 
     pub(crate) fn latency(&self, one: &str, other: &str) -> Option<Duration> {
         self.slow.get(&ordered(one, other)).copied()
     }
 
-    pub(crate) fn passage(&self, from: &str, to: &str) -> Passage {
+    pub(crate) fn link_state(&self, from: &str, to: &str) -> LinkState {
         if self.closed.contains(&(from.to_owned(), to.to_owned())) {
-            Passage::Closed
-        } else if self.shaky.contains(&ordered(from, to)) {
-            Passage::Shaky
+            LinkState::Closed
+        } else if self.flaky.contains(&ordered(from, to)) {
+            LinkState::Flaky
         } else {
-            Passage::Open
+            LinkState::Open
         }
     }
 }
 
-/// What becomes of a message that waits on its way from one host to another.
+/// The state of a link in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Passage {
+pub(crate) enum LinkState {
     Open,
     Closed,
-    Shaky,
+    Flaky,
 }
 
-impl Passage {
+impl LinkState {
     pub fn lets_through(self, random: &mut Generator) -> bool {
         match self {
             Self::Open => true,
             Self::Closed => false,
-            Self::Shaky => random.below(100) < SHAKY_PERCENT,
+            Self::Flaky => random.below(100) < FLAKY_PERCENT,
         }
     }
 }
 
-/// A pair of hosts, whichever is named first.
+/// The two hosts in sorted order, as the key of an undirected link.
 #[must_use]
 pub fn ordered(one: &str, other: &str) -> (String, String) {
     if one < other { (one.to_owned(), other.to_owned()) } else { (other.to_owned(), one.to_owned()) }

@@ -1,9 +1,9 @@
-//! One fault in a cluster's life, and what must hold through it.
+//! Single-fault scenarios: three brokers, one partition, one producer and one consumer.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::cluster::{Cluster, ClusterOptions, Meanwhile};
+use crate::cluster::{Cluster, ClusterOptions, InFlight};
 use crate::history::History;
 use crate::workload::{Producer, acts_as_leader, find_controller, find_leader, read_to_end, tail, wait_until_in_sync};
 
@@ -11,15 +11,15 @@ const TOPIC: &str = "events";
 
 const BROKERS: i32 = 3;
 
-/// How long a disk has for the changes that are left to it before its power fails.
-const LONGEST_DYING: Duration = Duration::from_millis(50);
+/// How long to wait for a disk's scheduled power failure before cutting the power anyway.
+const POWER_FAILURE_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// What clients wait between two values: so few that a run is short, so many that a fault finds some under way.
+/// The pause between two writes: long enough to keep a run cheap, and short enough that a fault hits writes in flight.
 const PACE: Duration = Duration::from_millis(5);
 
-/// After so long without the other brokers nobody may act as leader: its session has run out, and before it a lease of
-/// the quorum if it led that.
-const LONGEST_ZOMBIE: Duration = Duration::from_millis(2500);
+/// An isolated broker must stop acting as leader within this time. It covers the broker's session, and before that its
+/// quorum lease if it was also the controller.
+const MAX_ZOMBIE_TIME: Duration = Duration::from_millis(2500);
 
 /// Values that must be acknowledged once the fault is over.
 const VALUES_AFTER_HEALING: usize = 30;
@@ -28,15 +28,15 @@ const VALUES_AFTER_HEALING: usize = 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     None,
-    /// It is gone at once, with some of what it had not synced or all, and starts again later.
+    /// The broker stops at once, loses some or all of its unsynced data, and restarts later.
     PowerLoss,
-    /// Other brokers do not reach it any more; clients do.
-    Isolation(Meanwhile),
-    /// Nobody reaches it any more.
-    Disconnection(Meanwhile),
+    /// The broker is partitioned from the other brokers. Clients still reach it.
+    Isolation(InFlight),
+    /// The broker is partitioned from all brokers and clients.
+    Disconnection(InFlight),
 }
 
-/// Whom it happens to.
+/// The brokers that the fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
     PartitionLeader,
@@ -59,83 +59,92 @@ impl Victim {
     }
 }
 
-/// One run.
+/// The parameters of one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     pub seed: u64,
     pub fault: Fault,
     pub victim: Victim,
-    /// The fault strikes so long after so many values have been acknowledged.
+    /// The fault begins `delay` after this many values have been acknowledged.
     pub values_before: usize,
     pub delay: Duration,
-    /// And lasts so long.
-    pub lasts: Duration,
+    /// The duration of the fault.
+    pub duration: Duration,
     /// `vltava.durability`: `flush` or `page-cache`.
     pub durability: &'static str,
-    /// The power fails in the middle of this change of the victim's disk, counted from when the fault strikes.
-    pub dies_at_change: Option<u64>,
+    /// The power fails during this change to the victim's disk, counting from the start of the fault.
+    pub power_fails_at_change: Option<u64>,
 }
 
-/// What a run showed.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub history: History,
-    /// Whether partition and metadata quorum had the same leader when the fault struck.
+    /// Whether the partition leader was also the controller when the fault began.
     pub led_both: bool,
-    /// From healing until all replicas were in sync again, to the knowledge of all brokers.
+    /// The time from healing until every broker reported all replicas in sync.
     pub recovery: Duration,
 }
 
 impl Scenario {
-    /// A fault after a third of a second or so that lasts until everybody must have noticed.
+    /// A fault that begins after 20 values and lasts long enough for every broker to detect it.
     #[must_use]
     pub fn new(seed: u64, fault: Fault, victim: Victim) -> Self {
         let delay = Duration::from_millis(7);
-        let lasts = Duration::from_secs(8);
-        Self { seed, fault, victim, values_before: 20, delay, lasts, durability: "flush", dies_at_change: None }
+        let duration = Duration::from_secs(8);
+        Self {
+            seed,
+            fault,
+            victim,
+            values_before: 20,
+            delay,
+            duration,
+            durability: "flush",
+            power_fails_at_change: None,
+        }
     }
 
-    /// A fault whose kind, victim, moment and length follow from the seed.
+    /// A fault whose kind, victim, start and duration are derived from the seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         vltava_host::random::seed(seed);
         let draw = |below: u64| vltava_host::random::u64() % below;
         let fault = [
             Fault::PowerLoss,
-            Fault::Isolation(Meanwhile::Delivered),
-            Fault::Isolation(Meanwhile::Lost),
-            Fault::Disconnection(Meanwhile::Delivered),
-            Fault::Disconnection(Meanwhile::Lost),
+            Fault::Isolation(InFlight::Delivered),
+            Fault::Isolation(InFlight::Lost),
+            Fault::Disconnection(InFlight::Delivered),
+            Fault::Disconnection(InFlight::Lost),
         ][draw(5) as usize];
         let victim = [Victim::PartitionLeader, Victim::Controller][draw(2) as usize];
-        let dies_at_change = (draw(2) == 0).then(|| 1 + draw(20));
-        Self { fault, victim, dies_at_change, ..Self::at_any_moment(seed) }
+        let power_fails_at_change = (draw(2) == 0).then(|| 1 + draw(20));
+        Self { fault, victim, power_fails_at_change, ..Self::random_timing(seed) }
     }
 
-    /// Several brokers lose power at once, at a moment that follows from the seed: all of them in `flush` mode, or all but
-    /// one in `page-cache` mode.
+    /// A simultaneous power loss at a time derived from the seed. It hits all brokers in `flush` mode, or all but one
+    /// in `page-cache` mode.
     #[must_use]
     pub fn power_loss_from_seed(seed: u64) -> Self {
-        let moment = Self::at_any_moment(seed);
+        let timing = Self::random_timing(seed);
         let draw = |below: u64| vltava_host::random::u64() % below;
         let (victim, durability) =
             [(Victim::Everyone, "flush"), (Victim::LeaderAndAnother, "page-cache")][draw(2) as usize];
-        let dies_at_change = (draw(2) == 0).then(|| 1 + draw(20));
-        Self { fault: Fault::PowerLoss, victim, durability, dies_at_change, ..moment }
+        let power_fails_at_change = (draw(2) == 0).then(|| 1 + draw(20));
+        Self { fault: Fault::PowerLoss, victim, durability, power_fails_at_change, ..timing }
     }
 
-    fn at_any_moment(seed: u64) -> Self {
+    fn random_timing(seed: u64) -> Self {
         vltava_host::random::seed(!seed);
         let draw = |below: u64| vltava_host::random::u64() % below;
         let values_before = 5 + draw(40) as usize;
         let delay = Duration::from_millis(draw(60));
-        // Some are over before anybody is sure that they happened.
-        let lasts = Duration::from_millis([draw(1000), 1000 + draw(3000), 4000 + draw(4000)][draw(3) as usize]);
-        Self { values_before, delay, lasts, ..Self::new(seed, Fault::None, Victim::PartitionLeader) }
+        // Some faults end before any timeout detects them.
+        let duration = Duration::from_millis([draw(1000), 1000 + draw(3000), 4000 + draw(4000)][draw(3) as usize]);
+        Self { values_before, delay, duration, ..Self::new(seed, Fault::None, Victim::PartitionLeader) }
     }
 
-    /// Produces and consumes through the fault, waits until all replicas are in sync again, and reads everything back.
-    /// Panics if something promised does not hold.
+    /// Produces and consumes throughout the fault, waits until all replicas are in sync again, and reads everything
+    /// back. Panics on a violation.
     #[must_use]
     pub fn run(self) -> Outcome {
         let history = Arc::new(Mutex::new(History::default()));
@@ -151,59 +160,59 @@ impl Scenario {
         let mut recovery = Duration::ZERO;
         loop {
             let is_over = cluster.step().unwrap_or_else(|error| {
-                let count = history.lock().expect("no holder panics").acknowledged.len();
-                let stage = *stage.lock().expect("no holder panics");
+                let count = history.lock().expect("the lock is not poisoned").acknowledged.len();
+                let stage = *stage.lock().expect("the lock is not poisoned");
                 panic!("{self:?} is stuck at {stage:?} with {count} values acknowledged: {error}")
             });
             if is_over {
                 break;
             }
             let now = cluster.elapsed();
-            let mut stage = stage.lock().expect("no holder panics");
+            let mut stage = stage.lock().expect("the lock is not poisoned");
             match *stage {
                 Stage::Chosen { leader, controller, at } if now >= at + self.delay => {
                     led_both = leader == controller;
                     victims = self.victim.brokers(leader, controller);
-                    tracing::info!(?now, ?victims, fault = ?self.fault, led_both, "the fault strikes");
-                    *stage = match self.dies_at_change {
+                    tracing::info!(?now, ?victims, fault = ?self.fault, led_both, "injecting the fault");
+                    *stage = match self.power_fails_at_change {
                         Some(change) if self.fault == Fault::PowerLoss => {
                             cluster.fail_power_at(victims[0], 0, change);
-                            Stage::Dying { until: now + LONGEST_DYING }
+                            Stage::PowerFailing { until: now + POWER_FAILURE_TIMEOUT }
                         }
-                        _ => self.strike(&mut cluster, &victims),
+                        _ => self.inject(&mut cluster, &victims),
                     };
                 }
-                Stage::Dying { until } if now >= until || cluster.is_without_power(victims[0]) => {
-                    *stage = self.strike(&mut cluster, &victims);
+                Stage::PowerFailing { until } if now >= until || cluster.is_without_power(victims[0]) => {
+                    *stage = self.inject(&mut cluster, &victims);
                 }
-                Stage::Struck { at, .. } if now >= at + self.lasts => {
+                Stage::Injected { at, .. } if now >= at + self.duration => {
                     for victim in &victims {
                         self.fault.heal(&mut cluster, *victim);
                     }
-                    tracing::info!(?now, ?victims, "the fault is over");
+                    tracing::info!(?now, ?victims, "healed the fault");
                     *stage = Stage::Healed { at: now };
                 }
                 Stage::InSync { healed_at, at } => recovery = at - healed_at,
                 _ => {}
             }
         }
-        let history = history.lock().expect("no holder panics").clone();
+        let history = history.lock().expect("the lock is not poisoned").clone();
         let violations = history.violations();
         let shown = &violations[..violations.len().min(5)];
         assert!(violations.is_empty(), "{self:?}: {} violations, first {shown:?}", violations.len());
         Outcome { history, led_both, recovery }
     }
 
-    fn strike(self, cluster: &mut Cluster, victims: &[i32]) -> Stage {
+    fn inject(self, cluster: &mut Cluster, victims: &[i32]) -> Stage {
         for victim in victims {
-            self.fault.strike(cluster, *victim);
+            self.fault.inject(cluster, *victim);
         }
-        Stage::Struck { victim: victims[0], at: cluster.elapsed() }
+        Stage::Injected { victim: victims[0], at: cluster.elapsed() }
     }
 }
 
 impl Fault {
-    fn strike(self, cluster: &mut Cluster, victim: i32) {
+    fn inject(self, cluster: &mut Cluster, victim: i32) {
         match self {
             Self::None => {}
             Self::PowerLoss => cluster.crash(victim),
@@ -216,12 +225,12 @@ impl Fault {
         match self {
             Self::None => {}
             Self::PowerLoss => cluster.restart(victim),
-            Self::Isolation(meanwhile) | Self::Disconnection(meanwhile) => cluster.heal(victim, meanwhile),
+            Self::Isolation(in_flight) | Self::Disconnection(in_flight) => cluster.heal(victim, in_flight),
         }
     }
 }
 
-/// How far a run has come. Times are simulated ones since the start.
+/// The progress of a run. Times are simulated time since the start.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     Before,
@@ -231,11 +240,11 @@ enum Stage {
         at: Duration,
     },
     /// The power of the first victim's disk is about to fail.
-    Dying {
+    PowerFailing {
         until: Duration,
     },
-    /// The first victim.
-    Struck {
+    /// The fault is active. `victim` is its first victim.
+    Injected {
         victim: i32,
         at: Duration,
     },
@@ -255,8 +264,8 @@ async fn client(
     history: Arc<Mutex<History>>,
     stage: Arc<Mutex<Stage>>,
 ) -> turmoil::Result {
-    let set = |next| *stage.lock().expect("no holder panics") = next;
-    let get = || *stage.lock().expect("no holder panics");
+    let set = |next| *stage.lock().expect("the lock is not poisoned") = next;
+    let get = || *stage.lock().expect("the lock is not poisoned");
     let mut producer = Producer::open(&bootstrap, TOPIC, Arc::clone(&history)).await?;
     wait_until_in_sync(&bootstrap, TOPIC).await?;
     for _ in 0..scenario.values_before {
@@ -281,14 +290,14 @@ async fn client(
     set(Stage::InSync { healed_at, at: now() });
     producer.send().await?;
     let read = read_to_end(&bootstrap, TOPIC).await?;
-    history.lock().expect("no holder panics").read = read;
+    history.lock().expect("the lock is not poisoned").read = read;
     set(Stage::Over);
     Ok(())
 }
 
 async fn consume(bootstrap: String, history: Arc<Mutex<History>>, stage: Arc<Mutex<Stage>>) -> turmoil::Result {
     let is_over = async {
-        while !matches!(*stage.lock().expect("no holder panics"), Stage::Over) {
+        while !matches!(*stage.lock().expect("the lock is not poisoned"), Stage::Over) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -299,20 +308,20 @@ async fn consume(bootstrap: String, history: Arc<Mutex<History>>, stage: Arc<Mut
     }
 }
 
-/// Asks a broker that is cut off from the others whether it still leads (trap 15).
+/// Checks that an isolated broker stops acting as leader once its session has expired.
 async fn probe(scenario: Scenario, addresses: Vec<String>, stage: Arc<Mutex<Stage>>) -> turmoil::Result {
     loop {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let current = *stage.lock().expect("no holder panics");
+        let current = *stage.lock().expect("the lock is not poisoned");
         match current {
             Stage::Over => return Ok(()),
-            Stage::Struck { victim, at } if matches!(scenario.fault, Fault::Isolation(_)) => {
-                if now() < at + LONGEST_ZOMBIE || now() + Duration::from_millis(100) > at + scenario.lasts {
+            Stage::Injected { victim, at } if matches!(scenario.fault, Fault::Isolation(_)) => {
+                if now() < at + MAX_ZOMBIE_TIME || now() + Duration::from_millis(100) > at + scenario.duration {
                     continue;
                 }
-                let address = &addresses[usize::try_from(victim - 1).expect("brokers count from one")];
+                let address = &addresses[usize::try_from(victim - 1).expect("broker ids start at 1")];
                 if acts_as_leader(address, TOPIC).await? {
-                    return Err(format!("broker {victim} acts as leader {:?} after it was cut off", now() - at).into());
+                    return Err(format!("broker {victim} still leads {:?} after its isolation", now() - at).into());
                 }
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! What a run did, event by event, so that two runs of one seed can be held against each other.
+//! Records every event of a run, so that two runs of one seed can be compared.
 
 use std::fmt;
 use std::fmt::Write as _;
@@ -14,27 +14,27 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Lines around the first difference that are shown.
+/// The number of context lines around the first difference.
 const SHOWN: usize = 8;
 
-/// Every log event of a run in order, with the host it happened on. Time is turmoil's own events: one a step.
+/// Every log event of a run in order, with its host. Turmoil logs one event per step, which marks the time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     lines: Vec<String>,
 }
 
 impl Trace {
-    /// Runs `work`, which must stay on this thread, and records what it logs and what its network carries.
+    /// Runs `work`, which must stay on this thread, and records its log events and network traffic.
     pub fn record<T>(work: impl FnOnce() -> T) -> (T, Self) {
         let lines = Arc::default();
         let recorder = Recorder { lines: Arc::clone(&lines) };
         let subscriber = tracing_subscriber::registry().with(recorder.with_filter(filter_fn(is_recorded)));
         let result = tracing::subscriber::with_default(subscriber, work);
-        let lines = std::mem::take(&mut *lines.lock().expect("no holder panics"));
+        let lines = std::mem::take(&mut *lines.lock().expect("the lock is not poisoned"));
         (result, Self { lines })
     }
 
-    /// Equal for equal runs.
+    /// Identical runs have the same hash.
     #[must_use]
     pub fn hash(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -52,14 +52,14 @@ impl Trace {
         self.lines.is_empty()
     }
 
-    /// The first lines in which the runs differ, after the last ones in which they agree. `None` if they are equal.
+    /// A diff around the first differing event. `None` if the traces are equal.
     #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<String> {
         if self == other {
             return None;
         }
         let at = self.lines.iter().zip(&other.lines).take_while(|(a, b)| a == b).count();
-        let mut shown = format!("the runs part at event {at}\n");
+        let mut shown = format!("the runs diverge at event {at}\n");
         for line in &self.lines[at.saturating_sub(SHOWN)..at] {
             let _ = writeln!(shown, "  {line}");
         }
@@ -72,10 +72,10 @@ impl Trace {
     }
 }
 
-/// Shows events as the variable `RUST_LOG` asks, with the simulated time and the host.
+/// Prints the log events that `RUST_LOG` selects, with the simulated time and the host.
 pub fn show_events() {
     let filter = EnvFilter::builder().with_default_directive(LevelFilter::OFF.into()).from_env_lossy();
-    // An error means that it was done before.
+    // This fails only if a subscriber is already installed.
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_timer(SimulatedTime).with_ansi(false).try_init();
 }
 
@@ -87,7 +87,7 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Our own events, and every segment on the simulated network. Others' events tell real times.
+/// Selects Vltava's events and every segment on the simulated network. Other libraries' events contain real times.
 fn is_recorded(metadata: &Metadata<'_>) -> bool {
     let target = metadata.target();
     metadata.is_span() || target == "turmoil" || (target.starts_with("vltava") && *metadata.level() <= Level::DEBUG)
@@ -120,7 +120,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
         }
         let _ = write!(line.0, "{}", event.metadata().target());
         event.record(&mut line);
-        self.lines.lock().expect("no holder panics").push(line.0);
+        self.lines.lock().expect("the lock is not poisoned").push(line.0);
     }
 }
 
@@ -129,7 +129,7 @@ struct Line(String);
 
 impl Visit for Line {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // A segment in hexadecimal digits: long, and HTTP servers put the real date into it.
+        // Skip the segment's hex dump. It is long, and HTTP servers put the real date into it.
         if field.name() == "protocol" {
             return;
         }
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn the_first_difference_is_shown() {
         let difference = trace(&[1, 2]).first_difference(&trace(&[1, 3])).expect("they differ");
-        let expected = "the runs part at event 1\n  vltava_sim::trace::tests number=1\n\
+        let expected = "the runs diverge at event 1\n  vltava_sim::trace::tests number=1\n\
                         - vltava_sim::trace::tests number=2\n+ vltava_sim::trace::tests number=3\n";
         assert_eq!(difference, expected);
     }

@@ -1,4 +1,4 @@
-//! What clients do.
+//! The clients of the single-fault scenarios.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,11 +14,11 @@ use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, Times
 
 use crate::history::{Acknowledged, History};
 
-/// Pause before a request is tried again.
-const RETRY: Duration = Duration::from_millis(50);
+/// The backoff before a retry.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// How long connecting and one request may take before the client gives up and tries again. A client learns of a host
-/// that vanished silently only by these, so that they stand for part of every pause that it sees.
+/// The timeouts of a connection attempt and of a request. They are a client's only way to detect a silently vanished
+/// host, so they are part of every pause that it measures.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -37,13 +37,13 @@ fn client(bootstrap: &str, name: &str) -> Client {
     Client::new(bootstrap, options)
 }
 
-/// Tries `$request` until it succeeds; fails on an error that trying again cannot mend.
-macro_rules! until_it_succeeds {
+/// Retries `$request` until it succeeds. Returns from the caller on an error that is not retriable.
+macro_rules! retry {
     ($request:expr) => {
         loop {
             match $request.await {
                 Ok(value) => break value,
-                Err(error) if error.is_retriable() => tokio::time::sleep(RETRY).await,
+                Err(error) if error.is_retriable() => tokio::time::sleep(RETRY_BACKOFF).await,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -72,9 +72,9 @@ impl Producer {
                 Err(error) if error.is_retriable() => {}
                 Err(error) => return Err(error.into()),
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        let (producer_id, producer_epoch) = until_it_succeeds!(client.init_producer_id());
+        let (producer_id, producer_epoch) = retry!(client.init_producer_id());
         Ok(Self { client, topic, producer_id, producer_epoch, next: 0, history })
     }
 
@@ -82,11 +82,11 @@ impl Producer {
     pub async fn send(&mut self) -> turmoil::Result {
         let value = format!("value-{}", self.next);
         let batch = self.batch(&value);
-        let produced = until_it_succeeds!(self.client.produce(self.topic, 0, batch.clone(), -1, REQUEST_TIMEOUT));
+        let produced = retry!(self.client.produce(self.topic, 0, batch.clone(), -1, REQUEST_TIMEOUT));
         self.next += 1;
         let at = turmoil::sim_elapsed().expect("clients run on simulated hosts");
         let acknowledged = Acknowledged { value, offset: produced.base_offset, at };
-        self.history.lock().expect("no holder panics").acknowledged.push(acknowledged);
+        self.history.lock().expect("the lock is not poisoned").acknowledged.push(acknowledged);
         Ok(())
     }
 
@@ -101,11 +101,11 @@ impl Producer {
 /// Reads partition 0 of the topic from its first offset to the high watermark.
 pub async fn read_to_end(bootstrap: &str, topic: &str) -> Result<Vec<(Offset, String)>, Failure> {
     let mut client = client(bootstrap, "reader");
-    let end = until_it_succeeds!(client.list_offset(topic, 0, -1));
+    let end = retry!(client.list_offset(topic, 0, -1));
     let mut offset = Offset(0);
     let mut read = Vec::new();
     while offset < end {
-        let fetched = until_it_succeeds!(client.fetch(topic, 0, offset, Duration::from_millis(100)));
+        let fetched = retry!(client.fetch(topic, 0, offset, Duration::from_millis(100)));
         for record in fetched.records {
             read.push((record.offset, String::from_utf8(record.value.unwrap_or_default().to_vec())?));
         }
@@ -114,35 +114,35 @@ pub async fn read_to_end(bootstrap: &str, topic: &str) -> Result<Vec<(Offset, St
     Ok(read)
 }
 
-/// Reads what partition 0 of the topic gets, for ever; what was read is in the history at once.
+/// Consumes partition 0 of the topic forever, and records each value in the history.
 pub async fn tail(bootstrap: &str, topic: &str, history: Arc<Mutex<History>>) -> turmoil::Result {
     let mut client = client(bootstrap, "consumer");
     let mut offset = Offset(0);
     loop {
         match client.fetch(topic, 0, offset, Duration::from_millis(100)).await {
             Ok(fetched) => {
-                let mut history = history.lock().expect("no holder panics");
+                let mut history = history.lock().expect("the lock is not poisoned");
                 for record in fetched.records {
                     let value = String::from_utf8(record.value.unwrap_or_default().to_vec())?;
                     history.consumed.push((record.offset, value));
                 }
                 offset = fetched.next_offset;
             }
-            // The topic does not exist yet, or its leader has changed. A leader that does not know yet how far its
-            // log is committed may find the offset out of range only if it lost what it had shown.
-            Err(error) if error.is_retriable() => tokio::time::sleep(RETRY).await,
+            // The topic does not exist yet, or its leader has changed. An offset out of range is not retried: even a
+            // new leader with a stale high watermark may return it only if it has lost consumed records.
+            Err(error) if error.is_retriable() => tokio::time::sleep(RETRY_BACKOFF).await,
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// The leader of partition 0 as the cluster tells it.
+/// The leader of partition 0, according to the cluster's metadata.
 pub async fn find_leader(bootstrap: &str, topic: &str) -> Result<i32, Failure> {
     let mut client = client(bootstrap, "observer");
-    Ok(until_it_succeeds!(client.leader(topic, 0)))
+    Ok(retry!(client.leader(topic, 0)))
 }
 
-/// Whether the broker at this address acts as leader of partition 0. It is asked itself, whatever others say.
+/// Whether the broker at this address serves partition 0 as its leader, regardless of the cluster's metadata.
 pub async fn acts_as_leader(address: &str, topic: &str) -> Result<bool, Failure> {
     let mut client = client(address, "prober");
     let latest = make!(ListOffsetsPartition { partition_index: 0, timestamp: -1 });
@@ -150,7 +150,7 @@ pub async fn acts_as_leader(address: &str, topic: &str) -> Result<bool, Failure>
         replica_id: -1,
         topics: vec![make!(ListOffsetsTopic { name: topic.into(), partitions: vec![latest] })],
     });
-    let response = until_it_succeeds!(client.call_any(LIST_OFFSETS_VERSION, &request));
+    let response = retry!(client.call_any(LIST_OFFSETS_VERSION, &request));
     let code = response.topics.first().and_then(|topic| topic.partitions.first()).map(|p| p.error_code);
     Ok(code == Some(ErrorCode::None.code()))
 }
@@ -164,28 +164,28 @@ pub async fn find_controller(bootstrap: &str) -> Result<i32, Failure> {
     });
     let request = make!(DescribeQuorumRequest { topics: vec![metadata_log] });
     loop {
-        let response = until_it_succeeds!(client.call_any(DESCRIBE_QUORUM_VERSION, &request));
+        let response = retry!(client.call_any(DESCRIBE_QUORUM_VERSION, &request));
         let leader = response.topics.first().and_then(|t| t.partitions.first()).map(|p| p.leader_id);
         match leader {
             Some(leader) if leader >= 0 => return Ok(leader),
-            _ => tokio::time::sleep(RETRY).await,
+            _ => tokio::time::sleep(RETRY_BACKOFF).await,
         }
     }
 }
 
-/// Waits until all replicas of partition 0 are in sync, as every broker tells it.
+/// Waits until every broker reports all replicas of partition 0 in sync.
 pub async fn wait_until_in_sync(bootstrap: &str, topic: &str) -> turmoil::Result {
     for address in bootstrap.split(',') {
         let mut client = client(address, "observer");
         loop {
-            // The next request goes to this broker again, and not to those that it named.
-            let response = until_it_succeeds!(client.metadata(Some(&[topic]), false));
+            // A new client sends the next request to this broker again, not to one from the response.
+            let response = retry!(client.metadata(Some(&[topic]), false));
             client = self::client(address, "observer");
             let partition = response.topics.first().and_then(|topic| topic.partitions.first());
             if partition.is_some_and(|p| p.isr_nodes.len() == p.replica_nodes.len() && p.leader_id >= 0) {
                 break;
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! A few long runs that every change has to survive. `cargo xtask sim --seeds 200` runs more, and longer ones.
+//! A few short seeds of the long run. `cargo xtask sim --seeds 200` runs more and longer ones.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ fn check(seed: u64, duration: Duration) {
     let report = long_run::run(&plan);
     println!("seed {seed}: {report}");
     assert!(report.violations.is_empty(), "{:#?}\n{plan}", report.violations);
-    assert!(report.acknowledged > 0, "a run without an acknowledgement tells nothing");
+    assert!(report.acknowledged > 0, "no write was acknowledged");
 }
 
 #[test]
-fn a_minute_under_faults_keeps_every_promise() {
+fn a_minute_of_faults_causes_no_violation() {
     for seed in 100..103 {
         check(seed, Duration::from_secs(60));
     }

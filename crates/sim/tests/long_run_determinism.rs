@@ -1,16 +1,16 @@
-//! A seed tells everything of a long run too, down to each segment on the network. A process of its own, as for
+//! A long run is deterministic too, down to each network segment. This is a separate test binary for the same reason as
 //! `determinism.rs`.
 
 use std::time::Duration;
 
 use vltava_sim::Trace;
-use vltava_sim::long_run::{self, Action, Aim, Fault, Plan, Step};
+use vltava_sim::long_run::{self, Action, Fault, Plan, Step, Target};
 
 #[test]
 fn the_same_seed_gives_the_same_long_run() {
     let mut plan = Plan::draw(11, Duration::from_secs(30));
-    // Others see in which order a process that is killed closes its sockets.
-    let kill = Action::Fault(Fault::Kill(vec![1]), Aim::Controller, Duration::from_secs(1));
+    // Add kills, because peers observe the order in which a killed process closes its sockets.
+    let kill = Action::Fault(Fault::Kill(vec![1]), Target::Controller, Duration::from_secs(1));
     plan.steps.extend([5, 15, 25].map(|second| Step { at: Duration::from_secs(second), action: kill.clone() }));
     plan.steps.sort_by_key(|step| step.at);
     let record = || Trace::record(|| long_run::run(&plan).digest);
@@ -18,6 +18,6 @@ fn the_same_seed_gives_the_same_long_run() {
     if first_trace.hash() != second_trace.hash() {
         panic!("{}", first_trace.first_difference(&second_trace).expect("hashes differ"));
     }
-    assert!(first_trace.len() > 10_000, "{} events tell little", first_trace.len());
-    assert_eq!(first, second, "equal events, equal histories");
+    assert!(first_trace.len() > 10_000, "only {} events were recorded", first_trace.len());
+    assert_eq!(first, second, "the traces are equal, but the histories differ");
 }

@@ -1,4 +1,4 @@
-//! Raft's log, vote and snapshots on a disk whose power fails (trap 13).
+//! Crash tests for Raft's log, vote and snapshots. Raft must persist each change before it acknowledges it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -18,20 +18,20 @@ const SEEDS: u64 = 1000;
 
 const STEPS: usize = 25;
 
-/// Runs on a simulated host: what Raft stores carries the time.
+/// Runs `work` on a simulated host, because Raft's storage reads the clock.
 fn simulate(work: impl Future<Output = turmoil::Result> + 'static) {
     let mut sim = turmoil::Builder::new().simulation_duration(Duration::from_secs(3600)).build();
     sim.client("raft", work);
     sim.run().expect("the run ends");
 }
 
-/// A random change: what the state is after it, and what it answered.
+/// Applies a random change. Returns the expected state after it, and the storage's result.
 async fn step(random: &mut Generator, storage: &mut RaftStorage, before: &RaftState) -> (RaftState, io::Result<()>) {
     let mut after = before.clone();
     let last = before.entries.last().copied().or(before.snapshot);
     let (term, next) = (last.map_or(1, |(term, _)| term), last.map_or(0, |(_, index)| index + 1));
-    let answer = match random.below(10) {
-        // Raft takes no entry of a term before it has the vote of that term.
+    let result = match random.below(10) {
+        // Raft stores its vote for a term before it appends entries of that term.
         choice if choice < 3 || before.vote.is_none() => {
             let term = before.vote.map_or(1, |(term, _)| term + 1);
             let candidate = 1 + random.below(3);
@@ -58,20 +58,21 @@ async fn step(random: &mut Generator, storage: &mut RaftStorage, before: &RaftSt
         }
         _ => Ok(()),
     };
-    (after, answer)
+    (after, result)
 }
 
-/// After a crash: everything answered is there. What was under way is there in part, from its beginning on, or not.
+/// Checks the state after a crash. Every acknowledged change must be present. The change in progress may be absent,
+/// complete, or applied up to some point.
 fn check(seed: u64, found: &RaftState, before: &RaftState, after: &RaftState) {
-    let told = format!("seed {seed}: found {found:?}\nbefore {before:?}\nafter {after:?}");
-    assert!(found.vote == before.vote || found.vote == after.vote, "the vote is forgotten: {told}");
-    assert!(found.snapshot == before.snapshot || found.snapshot == after.snapshot, "the snapshot is lost: {told}");
+    let context = format!("seed {seed}: found {found:?}\nbefore {before:?}\nafter {after:?}");
+    assert!(found.vote == before.vote || found.vote == after.vote, "the vote is lost: {context}");
+    assert!(found.snapshot == before.snapshot || found.snapshot == after.snapshot, "the snapshot is lost: {context}");
     let covered = found.snapshot.map_or(0, |(_, index)| index + 1);
     let [before, after] = [&before.entries, &after.entries]
         .map(|entries| -> Vec<_> { entries.iter().copied().filter(|(_, index)| *index >= covered).collect() });
     let entries: Vec<_> = found.entries.iter().copied().filter(|(_, index)| *index >= covered).collect();
     let (shorter, longer) = if before.len() < after.len() { (&before, &after) } else { (&after, &before) };
-    assert!(entries.len() >= shorter.len() && longer.starts_with(&entries), "entries are lost: {told}");
+    assert!(entries.len() >= shorter.len() && longer.starts_with(&entries), "entries are lost: {context}");
 }
 
 async fn run(seed: u64) -> turmoil::Result {
@@ -90,11 +91,11 @@ async fn run_with(seed: u64, prepare: impl FnOnce(&SimDisk)) -> turmoil::Result 
             disk.set_faults(Faults { power_fails_at: Some(1 + random.below(15)), ..Faults::default() });
         }
         let before = state.clone();
-        let (after, answer) = step(&mut random, &mut storage, &before).await;
-        assert_eq!(answer.is_err(), disk.is_without_power(), "seed {seed}: {answer:?}");
+        let (after, result) = step(&mut random, &mut storage, &before).await;
+        assert_eq!(result.is_err(), disk.is_without_power(), "seed {seed}: {result:?}");
         state = after.clone();
-        if answer.is_err() || random.below(8) == 0 {
-            let before = if answer.is_err() { &before } else { &after };
+        if result.is_err() || random.below(8) == 0 {
+            let before = if result.is_err() { &before } else { &after };
             disk.lose_power();
             storage = loop {
                 disk.restore_power();
@@ -108,7 +109,7 @@ async fn run_with(seed: u64, prepare: impl FnOnce(&SimDisk)) -> turmoil::Result 
             };
             state = storage.state().await?;
             check(seed, &state, before, &after);
-            // A purge that did not come to its end.
+            // An interrupted purge may leave entries that the snapshot covers.
             state.entries.retain(|position| Some(*position) > state.snapshot);
         }
     }
@@ -116,45 +117,46 @@ async fn run_with(seed: u64, prepare: impl FnOnce(&SimDisk)) -> turmoil::Result 
 }
 
 #[test]
-fn trap_13_what_raft_has_answered_survives_power_loss() {
+fn acknowledged_raft_state_survives_power_loss() {
     for seed in 0..SEEDS {
         simulate(run(seed));
     }
 }
 
-/// A test that cannot fail shows nothing: each sync of Raft's storage is left out, and some seed misses it.
+/// A mutation test: disables each sync of Raft's storage in turn, and expects some seed to fail.
 #[test]
-fn trap_13_every_sync_of_raft_is_missed_when_it_is_left_out() {
+fn disabling_any_raft_sync_is_detected() {
     let seen = Rc::new(RefCell::new(BTreeSet::new()));
     for seed in 0..30 {
         let seen = Rc::clone(&seen);
         simulate(async move {
             let mut disk = None;
-            run_with(seed, |mounted| disk.insert(mounted.clone()).watch_syncs()).await?;
+            run_with(seed, |mounted| disk.insert(mounted.clone()).record_sync_sites()).await?;
             seen.borrow_mut().extend(disk.iter().flat_map(SimDisk::sync_sites));
             Ok(())
         });
     }
-    let mut unmissed = vec![];
-    // What else the log syncs is the storage's, whose own test asks for each.
-    let is_of_raft = |site: &SyncSite| site.path().starts_with("quorum") || site.what == "log";
-    for site in seen.take().into_iter().filter(is_of_raft) {
-        let leaving_out = |seed| {
+    let mut undetected = vec![];
+    // The log's other syncs belong to the storage crate, and `storage/syncs.rs` covers them.
+    let is_raft_site = |site: &SyncSite| site.path().starts_with("quorum") || site.what == "log";
+    for site in seen.take().into_iter().filter(is_raft_site) {
+        let run_without = |seed| {
             let site = site.clone();
-            run_with(seed, move |disk| disk.leave_out_syncs_of(site))
+            run_with(seed, move |disk| disk.disable_sync_site(site))
         };
-        let misses = |seed: &u64| std::panic::catch_unwind(AssertUnwindSafe(|| simulate(leaving_out(*seed)))).is_err();
-        match (0..SEEDS).find(misses) {
+        let fails_without =
+            |seed: &u64| std::panic::catch_unwind(AssertUnwindSafe(|| simulate(run_without(*seed)))).is_err();
+        match (0..SEEDS).find(fails_without) {
             Some(seed) => println!("{site}: seed {seed}"),
-            None => unmissed.push(site.to_string()),
+            None => undetected.push(site.to_string()),
         }
     }
-    assert!(unmissed.is_empty(), "nobody misses {unmissed:#?}");
+    assert!(undetected.is_empty(), "no seed fails without these syncs: {undetected:#?}");
 }
 
-/// Where the disk cannot put anything on the platter, nothing is answered as if it were there.
+/// When every sync fails, no change is acknowledged.
 #[test]
-fn trap_13_raft_answers_nothing_that_was_not_flushed() {
+fn raft_acknowledges_only_flushed_state() {
     for seed in 0..SEEDS {
         simulate(async move {
             let mut random = Generator::new(seed);
@@ -162,21 +164,24 @@ fn trap_13_raft_answers_nothing_that_was_not_flushed() {
             let mut storage = RaftStorage::open(&Path::new(MOUNT).join("data")).await?;
             let mut state = RaftState::default();
             for _ in 0..random.below(8) {
-                let (after, answer) = step(&mut random, &mut storage, &state).await;
-                answer?;
+                let (after, result) = step(&mut random, &mut storage, &state).await;
+                result?;
                 state = after;
             }
             disk.set_faults(Faults { syncs_fail_from: Some(1), ..Faults::default() });
-            let (after, answer) = step(&mut random, &mut storage, &state).await;
-            assert!(answer.is_err() || after == state, "seed {seed}: answered from {state:?} to {after:?}");
+            let (after, result) = step(&mut random, &mut storage, &state).await;
+            assert!(
+                result.is_err() || after == state,
+                "seed {seed}: acknowledged a change from {state:?} to {after:?}"
+            );
             Ok(())
         });
     }
 }
 
-/// A full disk holds Raft back until there is room again. Nothing fails meanwhile, and nothing is forgotten.
+/// On a full disk, Raft's writes wait until space is free. None fails and none is lost.
 #[test]
-fn raft_waits_for_room_on_a_full_disk() {
+fn raft_waits_for_free_space_on_a_full_disk() {
     const FULL_FOR: Duration = Duration::from_secs(5);
     let waited = Rc::new(Cell::new(0));
     for seed in 0..100 {
@@ -195,8 +200,8 @@ fn raft_waits_for_room_on_a_full_disk() {
                 full.set_capacity(SimDisk::UNLIMITED);
             });
             for _ in 0..STEPS {
-                let (after, answer) = step(&mut random, &mut storage, &state).await;
-                answer.map_err(|error| format!("seed {seed}: {error}"))?;
+                let (after, result) = step(&mut random, &mut storage, &state).await;
+                result.map_err(|error| format!("seed {seed}: {error}"))?;
                 state = after;
             }
             waited.set(waited.get() + usize::from(turmoil::elapsed() >= FULL_FOR));
@@ -207,5 +212,5 @@ fn raft_waits_for_room_on_a_full_disk() {
             Ok(())
         });
     }
-    assert!(waited.get() > 50, "{} of 100 found the disk full", waited.get());
+    assert!(waited.get() > 50, "only {} of 100 seeds filled the disk", waited.get());
 }

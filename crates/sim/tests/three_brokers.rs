@@ -1,13 +1,13 @@
-//! Three whole brokers in one process, on a simulated clock and network.
+//! Single-fault scenarios on three simulated brokers.
 
 use std::time::Duration;
 
-use vltava_sim::{Fault, Meanwhile, Outcome, Scenario, Victim, show_events};
+use vltava_sim::{Fault, InFlight, Outcome, Scenario, Victim, show_events};
 
-/// Seeds that every change has to survive. `VLTAVA_SEEDS` asks for others.
+/// The default seeds. `VLTAVA_SEEDS` overrides them.
 const SEEDS: std::ops::Range<u64> = 100..120;
 
-/// The limit in docs/durability.md for a silent cut with default settings.
+/// The limit that docs/durability.md gives for a silent network partition with default settings.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 fn run(seed: u64, fault: Fault, victim: Victim) -> Outcome {
@@ -24,7 +24,7 @@ fn a_healthy_cluster_acknowledges_and_keeps_everything() {
     assert!(history.longest_pause() < Duration::from_secs(1), "{:?}", history.longest_pause());
 }
 
-/// Whichever leader it is; often one broker is both.
+/// Applies the fault to the partition leader and to the controller, which are often the same broker.
 fn check(fault: Fault) {
     for seed in [1, 7] {
         for victim in [Victim::PartitionLeader, Victim::Controller] {
@@ -40,20 +40,20 @@ fn nothing_acknowledged_is_lost_when_a_leader_loses_power() {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_when_a_leader_is_cut_off_from_brokers() {
-    check(Fault::Isolation(Meanwhile::Delivered));
-    check(Fault::Isolation(Meanwhile::Lost));
+fn nothing_acknowledged_is_lost_when_a_leader_is_isolated_from_brokers() {
+    check(Fault::Isolation(InFlight::Delivered));
+    check(Fault::Isolation(InFlight::Lost));
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_when_a_leader_is_cut_off_from_everybody() {
-    check(Fault::Disconnection(Meanwhile::Delivered));
-    check(Fault::Disconnection(Meanwhile::Lost));
+fn nothing_acknowledged_is_lost_when_a_leader_is_isolated_from_brokers_and_clients() {
+    check(Fault::Disconnection(InFlight::Delivered));
+    check(Fault::Disconnection(InFlight::Lost));
 }
 
 /// All brokers at once in `flush` mode, all but one in `page-cache` mode.
 #[test]
-fn trap_13_nothing_acknowledged_is_lost_when_several_brokers_lose_power_at_once() {
+fn a_simultaneous_power_loss_loses_no_acknowledged_record() {
     show_events();
     for seed in seeds() {
         let scenario = Scenario::power_loss_from_seed(seed);
@@ -67,7 +67,8 @@ fn any_fault_at_any_moment_loses_nothing() {
     seeds().for_each(check_seed);
 }
 
-/// The timers of both followers run out in the same millisecond. Each encouraged the other, and neither was elected.
+/// Both followers' election timers expire in the same millisecond. In a past bug, each granted the other's pre-vote and
+/// neither was elected.
 #[test]
 fn writes_resume_in_time_when_both_followers_time_out_together() {
     check_seed(266);
@@ -82,10 +83,10 @@ fn check_seed(seed: u64) {
     assert!(pause < LONGEST_PAUSE, "seed {seed}: {pause:?}");
 }
 
-/// `VLTAVA_SEEDS=500..1000`, or what every change has to survive.
+/// The seeds from a variable such as `VLTAVA_SEEDS=500..1000`, or the default ones.
 fn seeds() -> std::ops::Range<u64> {
-    let Ok(asked) = std::env::var("VLTAVA_SEEDS") else { return SEEDS };
-    let (from, to) = asked.split_once("..").expect("VLTAVA_SEEDS is written from..to");
+    let Ok(range) = std::env::var("VLTAVA_SEEDS") else { return SEEDS };
+    let (from, to) = range.split_once("..").expect("VLTAVA_SEEDS has the form from..to");
     let number = |text: &str| text.parse().expect("a seed is a number");
     number(from)..number(to)
 }

@@ -47,7 +47,7 @@ impl Slots {
         Self { free: Arc::new(Semaphore::new(max_connections)), table: Arc::new(Mutex::new(table)) }
     }
 
-    /// A slot for a connection that was just accepted. If none is free, evicts a connection and waits until it is closed.
+    /// A slot for a connection that was just accepted. If none is free, evicts one and waits until it is closed.
     pub async fn take(&mut self) -> Slot {
         if self.free.available_permits() == 0 {
             let connections = &mut lock(&self.table).connections;

@@ -1,4 +1,4 @@
-//! What passes between hosts, and what does not.
+//! Applies network faults to the links between hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,21 +8,21 @@ use turmoil::{Protocol, Segment};
 use super::{Cluster, broker_name, host_name};
 use crate::network::{NetworkState, ordered};
 
-/// What becomes of that which was sent through a cut.
+/// What happens to the messages that were sent across a network partition, once it heals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meanwhile {
-    /// It arrives late, as TCP's retransmission has it; connections from before go on.
+pub enum InFlight {
+    /// They arrive late, as after TCP retransmission. Existing connections continue.
     Delivered,
-    /// It is gone, and connections from before never work again, though nobody says so.
+    /// They are dropped. Existing connections never work again, but neither end sees an error.
     Lost,
 }
 
 impl Cluster {
-    /// From now on the network is in this state, between all hosts that run. What was sent through a link that opens
-    /// again arrives late, but for links in `lost`: what was sent through them is gone, and their connections are dead.
+    /// Applies `state` to the links between all running hosts. Messages held on a link that reopens are delivered late,
+    /// except on the links in `lost`, whose messages are dropped and whose connections die.
     pub fn set_network(&mut self, state: NetworkState, lost: &BTreeSet<(String, String)>) {
         let connecting = self.connecting();
-        // To lose somebody's first segment is to refuse the connection, and that would say that the process is dead.
+        // Turmoil reports a dropped SYN as a refused connection, which would signal that the process is dead.
         for (one, other) in lost.difference(&connecting) {
             self.sim.partition(one.as_str(), other.as_str());
             self.held.insert((one.clone(), other.clone()));
@@ -31,7 +31,7 @@ impl Cluster {
         self.apply_network();
     }
 
-    /// The pairs of hosts between which somebody waits for a connection.
+    /// The pairs of hosts with a SYN in flight.
     fn connecting(&self) -> BTreeSet<(String, String)> {
         let names = &self.names;
         let mut connecting = BTreeSet::new();
@@ -49,11 +49,11 @@ impl Cluster {
 
     pub(super) fn apply_network(&mut self) {
         let hosts = self.hosts();
-        let is_dark = |host: &str| self.dark.iter().any(|broker| broker_name(*broker) == host);
+        let is_powered_off = |host: &str| self.powered_off.iter().any(|broker| broker_name(*broker) == host);
         for (index, one) in hosts.iter().enumerate() {
-            for other in hosts[index + 1..].iter().filter(|other| !is_dark(one) && !is_dark(other)) {
+            for other in hosts[index + 1..].iter().filter(|other| !is_powered_off(one) && !is_powered_off(other)) {
                 let pair = ordered(one, other);
-                if self.network.is_disturbed(one, other) {
+                if self.network.is_faulty(one, other) {
                     self.sim.hold(one.as_str(), other.as_str());
                     self.held.insert(pair);
                 } else if self.held.remove(&pair) {
@@ -65,28 +65,28 @@ impl Cluster {
         }
         let addresses: BTreeMap<&str, IpAddr> = self.names.iter().map(|(ip, name)| (name.as_str(), *ip)).collect();
         let held = self.held.iter().flat_map(|(one, other)| [(one, other), (other, one)]);
-        self.passages = held
+        self.link_states = held
             .map(|(one, other)| {
                 let ends = (addresses[one.as_str()], addresses[other.as_str()]);
-                (ends, (self.network.passage(one, other), self.network.passage(other, one)))
+                (ends, (self.network.link_state(one, other), self.network.link_state(other, one)))
             })
             .collect();
     }
 
-    /// On a disturbed link every message waits until it is let through.
+    /// Delivers the held messages that their link's state lets through in this step.
     pub(super) fn deliver_some(&mut self) {
         if self.held.is_empty() {
             return;
         }
-        let (passages, random) = (&self.passages, &mut self.random);
+        let (link_states, random) = (&self.link_states, &mut self.random);
         self.sim.links(|links| {
             for link in links {
                 let ends = link.pair();
-                let Some((there, back)) = passages.get(&ends) else { continue };
+                let Some((forward, reverse)) = link_states.get(&ends) else { continue };
                 for message in link {
                     let (from, _) = message.pair();
-                    let passage = if from.ip() == ends.0 { there } else { back };
-                    if passage.lets_through(random) {
+                    let link_state = if from.ip() == ends.0 { forward } else { reverse };
+                    if link_state.lets_through(random) {
                         message.deliver();
                     }
                 }
@@ -94,16 +94,17 @@ impl Cluster {
         });
     }
 
-    /// Cuts a broker off from the other brokers; clients still reach it. Nothing tells of a cut: what is sent just does
-    /// not arrive, and connecting takes for ever. (A partition in turmoil's sense refuses connections at once, as if the
-    /// process were dead.)
+    /// Partitions a broker from the other brokers. Clients still reach it.
+    ///
+    /// The partition is silent: messages do not arrive, and connection attempts hang. This uses turmoil's `hold`,
+    /// because its `partition` refuses connections at once, as if the process were dead.
     pub fn isolate(&mut self, broker: i32) {
         for other in self.others(&broker_name(broker)) {
             self.sim.hold(broker_name(broker), other.as_str());
         }
     }
 
-    /// Cuts a broker off from everybody.
+    /// Partitions a broker from all brokers and clients.
     pub fn disconnect(&mut self, broker: i32) {
         self.isolate(broker);
         for client in &self.clients {
@@ -112,8 +113,8 @@ impl Cluster {
     }
 
     /// Undoes [`Cluster::isolate`] and [`Cluster::disconnect`].
-    pub fn heal(&mut self, broker: i32, meanwhile: Meanwhile) {
-        if meanwhile == Meanwhile::Lost {
+    pub fn heal(&mut self, broker: i32, in_flight: InFlight) {
+        if in_flight == InFlight::Lost {
             self.drop_all(broker);
         }
         let broker = broker_name(broker);

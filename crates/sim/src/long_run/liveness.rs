@@ -1,15 +1,15 @@
-//! What must come true again after everything was healed.
+//! The liveness checks: what must work again after all faults are healed.
 
 use std::time::Duration;
 
-use super::inspector::Inspector;
-use super::ledger::{Key, Ledger, Outcome};
+use super::history::{History, Outcome, PartitionKey};
+use super::invariants::InvariantChecker;
 use super::plan::{AdminOp, Plan, TopicKind};
 use super::workload::Context;
 use crate::cluster::Cluster;
 
-/// Operations that have not succeeded yet are asked for again so long after.
-pub const ASK_AGAIN: Duration = Duration::from_secs(10);
+/// The interval at which admin operations are retried until they succeed.
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One operation of each kind.
 fn operations(plan: &Plan) -> Vec<AdminOp> {
@@ -27,39 +27,44 @@ fn operations(plan: &Plan) -> Vec<AdminOp> {
     let trimmed = plan.topics.iter().position(|topic| topic.kind == TopicKind::Trimmed);
     all.extend(trimmed.map(|topic| AdminOp::DeleteRecords { topic }));
     if plan.data_disks > 1 {
-        // It has a replica there when the reassignment is done.
+        // Broker 1 hosts this partition once the reassignment above completes.
         all.push(AdminOp::MoveReplica { topic: 0, partition: 0, broker: 1, disk: 1 });
     }
     all
 }
 
-/// Asks for each operation that has not succeeded since healing.
-pub fn ask(context: &Context) {
+/// Requests each admin operation that has not succeeded since the faults were healed.
+pub fn request_operations(context: &Context) {
     for op in operations(&context.plan) {
-        let done = context.ledger().operations.get(op.kind()).map_or(0, |done| done.succeeded_after_healing);
+        let done = context.history().operations.get(op.kind()).map_or(0, |done| done.succeeded_after_healing);
         if done == 0 {
             context.request(op);
         }
     }
 }
 
-/// What does not work yet.
-pub fn missing(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &Ledger) -> Vec<String> {
+/// Describes each liveness condition that is not met yet.
+pub fn unmet_conditions(
+    cluster: &Cluster,
+    invariants: &InvariantChecker,
+    plan: &Plan,
+    history: &History,
+) -> Vec<String> {
     let mut missing = vec![];
     for broker in 1..=i32::from(plan.brokers) {
         match cluster.view(broker) {
-            None => missing.push(format!("broker {broker} does not run")),
+            None => missing.push(format!("broker {broker} is not running")),
             Some(view) => {
                 if let Err(reason) = view.readiness() {
                     missing.push(format!("broker {broker}: {reason}"));
                 }
-                if view.image().offset != inspector.newest().offset {
-                    missing.push(format!("broker {broker} lags behind with metadata"));
+                if view.image().offset != invariants.newest().offset {
+                    missing.push(format!("broker {broker} has stale metadata"));
                 }
             }
         }
     }
-    let image = inspector.newest();
+    let image = invariants.newest();
     for (id, partition) in image.partitions() {
         let name = image.topic_name(id.topic_id).unwrap_or_default();
         if partition.leader.is_none() || partition.isr.len() < partition.replicas.len() {
@@ -69,7 +74,7 @@ pub fn missing(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &L
             missing.push(format!("{name}-{} is being moved: {partition:?}", id.partition));
         }
     }
-    let silent = (0..plan.producers.len()).filter(|producer| !ledger.has_produced_after_healing(*producer));
+    let silent = (0..plan.producers.len()).filter(|producer| !history.has_produced_after_healing(*producer));
     missing.extend(silent.map(|producer| format!("producer {producer} has no acknowledgement")));
     let mut kinds: Vec<&str> = operations(plan).iter().map(AdminOp::kind).collect();
     kinds.extend(["ListOffsets", "OffsetCommit", "OffsetFetch"]);
@@ -80,28 +85,28 @@ pub fn missing(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &L
         kinds.push("EndTxn");
     }
     for kind in kinds {
-        if ledger.operations.get(kind).is_none_or(|done| done.succeeded_after_healing == 0) {
+        if history.operations.get(kind).is_none_or(|done| done.succeeded_after_healing == 0) {
             missing.push(format!("no {kind} has succeeded"));
         }
     }
     missing
 }
 
-/// What readers and groups have not read, and producers have not ended.
-pub fn unread(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &Ledger) -> Vec<String> {
-    let pending = ledger.writes.iter().filter(|write| write.outcome == Outcome::Pending).count();
+/// Describes the writes that are still pending, and the readers and groups that have not caught up.
+pub fn remaining_lag(cluster: &Cluster, invariants: &InvariantChecker, plan: &Plan, history: &History) -> Vec<String> {
+    let pending = history.writes.iter().filter(|write| write.outcome == Outcome::Pending).count();
     let mut missing = vec![];
-    if ledger.transactional_writers > 0 {
-        missing.push(format!("{} transactional writers have not stopped", ledger.transactional_writers));
+    if history.transactional_writers > 0 {
+        missing.push(format!("{} transactional writers have not stopped", history.transactional_writers));
     }
     if pending > 0 {
         missing.push(format!("{pending} writes have no outcome"));
     }
-    let image = inspector.newest();
+    let image = invariants.newest();
     for (topic, planned) in plan.topics.iter().enumerate() {
         let Some(topic_image) = image.topic_by_name(&planned.name) else { continue };
         for (index, partition) in topic_image.indexed_partitions() {
-            let key: Key = (planned.name.clone(), index.value());
+            let key: PartitionKey = (planned.name.clone(), index.value());
             let Some(end) = partition.leader.and_then(|leader| {
                 let view = cluster.view(leader.value())?;
                 let id = vltava_types::TopicPartition { topic_id: topic_image.topic_id, partition: index };
@@ -111,13 +116,13 @@ pub fn unread(cluster: &Cluster, inspector: &Inspector, plan: &Plan, ledger: &Le
                 continue;
             };
             for reader in (0..plan.readers.len()).filter(|reader| plan.readers[*reader].topic == topic) {
-                let position = ledger.readings.get(&(reader, key.clone())).map_or(0, |readings| readings.position);
+                let position = history.reads.get(&(reader, key.clone())).map_or(0, |reads| reads.position);
                 if position < end {
                     missing.push(format!("reader {reader} is at {position} of {end} in {}-{index}", planned.name));
                 }
             }
             for group in (0..plan.groups.len()).filter(|group| plan.groups[*group].topics.contains(&topic)) {
-                let committed = ledger.committed.get(&(group, key.clone())).copied().unwrap_or(0);
+                let committed = history.committed.get(&(group, key.clone())).copied().unwrap_or(0);
                 if committed < end {
                     missing.push(format!("group {group} is at {committed} of {end} in {}-{index}", planned.name));
                 }

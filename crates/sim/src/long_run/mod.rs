@@ -1,20 +1,22 @@
-//! Minutes of a cluster's life under everything that a plan brings, and what must hold all the while and in the end.
+//! Jepsen-style runs: minutes of overlapping faults under many workloads, with safety and liveness checks.
 //!
-//! A [`Plan`] is drawn from a seed. [`run`] steps the cluster: the [`nemesis`] carries out faults between two steps, clients
-//! ([`workload`]) run inside and tell the [`ledger`] what they were told, the [`inspector`] looks into the brokers. Then
-//! everything is healed, and within [`LIVENESS_LIMIT`] all must work again; [`verdict`] judges the history. What a failed
-//! plan does not need for its failure is found by [`shorten`].
+//! A [`Plan`] is generated from a seed, and [`run`] executes it:
+//! 1. The [`nemesis`] injects faults between simulation steps. Clients ([`workload`]) record their operations in the
+//!    [`history`], and the [`invariants`] module checks the brokers' internal state.
+//! 2. The nemesis heals all faults. Everything must work again within [`LIVENESS_LIMIT`].
+//! 3. Every partition is read a final time, and the [`checker`] compares the history with the result.
+//!
+//! [`shrink()`] reduces a failing plan to the parts that its failure needs.
 
-mod cuts;
-mod inspector;
-mod ledger;
+mod checker;
+mod history;
+mod invariants;
 mod liveness;
 mod nemesis;
+mod network_faults;
 mod plan;
-mod shape;
-mod shorten;
+mod shrink;
 mod transaction_history;
-mod verdict;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -23,48 +25,48 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterOptions};
-use inspector::Inspector;
-use ledger::{Ledger, Operations, Stage};
+use history::{History, Operations, Stage};
+use invariants::InvariantChecker;
 use nemesis::{Nemesis, World};
 use workload::{Context, Pace, Requests};
 
-pub use ledger::Violation;
-pub use plan::{Action, AdminOp, Aim, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, TransactionPlan};
-pub use shorten::shorten;
+pub use history::Violation;
+pub use plan::{Action, AdminOp, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target, TransactionPlan};
+pub use shrink::shrink;
 
-/// Between two looks into the brokers while nothing happens.
-const INSPECTION_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between invariant checks while no fault begins or ends.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// So long after a fault has begun or ended the brokers are looked into after each step.
-const ALERT: Duration = Duration::from_millis(1500);
+/// For this long after a fault begins or ends, the invariants are checked after every step.
+const CLOSE_CHECK_PERIOD: Duration = Duration::from_millis(1500);
 
-/// A new cluster has served its first client by then.
-const FORMING_LIMIT: Duration = Duration::from_secs(60);
+/// The time that a new cluster has to create its topics.
+const SETUP_LIMIT: Duration = Duration::from_secs(60);
 
-/// After everything was healed each kind of operation has succeeded by then, and all replicas are in sync; after as long
-/// again everything was read.
+/// The time after healing within which all replicas must be in sync and each kind of operation must succeed. Consumers
+/// then get the same time to catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(60);
 
-/// Reading everything once more takes no longer.
+/// The time limit for the final read.
 const AUDIT_LIMIT: Duration = Duration::from_secs(300);
 
-/// What a run showed.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub violations: Vec<Violation>,
-    /// Equal for equal runs: of everything that clients were told, and of every fault.
+    /// A hash of all faults and of everything that clients observed. Identical runs have the same digest.
     pub digest: u64,
     pub simulated: Duration,
     pub writes: usize,
     pub acknowledged: usize,
     pub operations: BTreeMap<&'static str, Operations>,
     pub notes: Vec<(Duration, String)>,
-    /// From healing until everything worked again.
+    /// The time from healing until all liveness conditions were met.
     pub recovery: Option<Duration>,
 }
 
 impl Report {
-    /// A run that ended in a panic, of a broker or of a client.
+    /// The report of a run in which a broker or client panicked.
     #[must_use]
     pub fn of_panic(text: String) -> Self {
         Self {
@@ -90,12 +92,12 @@ impl fmt::Display for Report {
     }
 }
 
-/// The host that some of the clients run on.
+/// The name of a host that runs clients.
 fn client_host(index: usize) -> String {
     format!("clients-{index}")
 }
 
-/// Runs a plan to its end, or to the first moment at which something does not hold.
+/// Runs a plan to its end or to the first violation.
 #[must_use]
 pub fn run(plan: &Plan) -> Report {
     let plan = Arc::new(plan.clone());
@@ -103,16 +105,16 @@ pub fn run(plan: &Plan) -> Report {
     options.brokers = plan.brokers;
     options.voters = plan.voters;
     options.tick = plan.tick;
-    options.outlives_brokers = true;
+    options.allows_broker_failures = true;
     options.data_disks = plan.data_disks;
-    options.duration = plan.duration + FORMING_LIMIT + LIVENESS_LIMIT * 2 + AUDIT_LIMIT * 2;
+    options.duration = plan.duration + SETUP_LIMIT + LIVENESS_LIMIT * 2 + AUDIT_LIMIT * 2;
     options.properties = plan.properties.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     let transactional = plan.transactions.iter().flat_map(TransactionPlan::broker_properties);
     options.properties.extend(transactional.map(|(name, value)| (name.to_owned(), value)));
     let mut cluster = Cluster::new(&options);
     let context = Context {
         plan: Arc::clone(&plan),
-        ledger: Arc::new(Mutex::new(Ledger::default())),
+        history: Arc::new(Mutex::new(History::default())),
         requests: Requests::default(),
         pace: Pace::default(),
         bootstrap: cluster.bootstrap(),
@@ -123,44 +125,44 @@ pub fn run(plan: &Plan) -> Report {
     let mut run = Run {
         cluster,
         context,
-        inspector: Inspector::default(),
+        invariants: InvariantChecker::default(),
         nemesis: Nemesis::default(),
-        phase: Phase::Forming,
+        phase: Phase::Setup,
         next_step: 0,
-        next_inspection: Duration::ZERO,
-        alert_until: Duration::ZERO,
+        next_check: Duration::ZERO,
+        check_closely_until: Duration::ZERO,
         recovery: None,
     };
-    run.go();
+    run.execute();
     run.report()
 }
 
 struct Run {
     cluster: Cluster,
     context: Context,
-    inspector: Inspector,
+    invariants: InvariantChecker,
     nemesis: Nemesis,
     phase: Phase,
     next_step: usize,
-    next_inspection: Duration,
-    alert_until: Duration,
+    next_check: Duration,
+    check_closely_until: Duration,
     recovery: Option<Duration>,
 }
 
-/// How far a run has come, and since when.
+/// The phase of a run, and when it began.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    Forming,
+    Setup,
     /// Faults and workloads.
-    Working {
+    Running {
         since: Duration,
     },
-    /// All is healed, and clients go on.
+    /// All faults are healed, and the workloads continue.
     Recovering {
         since: Duration,
-        asked_at: Duration,
+        requested_at: Duration,
     },
-    /// Producers have stopped, and readers come to the end.
+    /// Producers have stopped, and consumers catch up.
     Draining {
         since: Duration,
     },
@@ -170,13 +172,13 @@ enum Phase {
 }
 
 impl Run {
-    fn go(&mut self) {
+    fn execute(&mut self) {
         loop {
             let is_over = match self.cluster.step() {
                 Ok(is_over) => is_over,
                 Err(error) => {
                     let now = self.cluster.elapsed();
-                    self.context.ledger().violate(now, "host-failed", error.to_string());
+                    self.context.history().violate(now, "host-failed", error.to_string());
                     return;
                 }
             };
@@ -185,37 +187,37 @@ impl Run {
                 break;
             }
             if self.with_world(now, |nemesis, world| nemesis.tick(world)) {
-                self.stir(now);
+                self.on_transition(now);
             }
-            if self.next_inspection <= now || now < self.alert_until {
-                self.next_inspection = now + INSPECTION_INTERVAL;
-                let violations = self.inspector.check(&self.cluster, &self.context.plan, now);
-                self.context.ledger().violations.extend(violations);
+            if self.next_check <= now || now < self.check_closely_until {
+                self.next_check = now + CHECK_INTERVAL;
+                let violations = self.invariants.check(&self.cluster, &self.context.plan, now);
+                self.context.history().violations.extend(violations);
                 self.advance(now);
             }
-            if !self.context.ledger().violations.is_empty() {
+            if !self.context.history().violations.is_empty() {
                 return;
             }
         }
         let plan = Arc::clone(&self.context.plan);
-        let mut ledger = self.context.ledger();
-        let verdict = verdict::judge(&plan, &ledger);
-        ledger.violations.extend(verdict);
+        let mut history = self.context.history();
+        let violations = checker::check(&plan, &history);
+        history.violations.extend(violations);
     }
 
-    /// Something begins or ends at this moment.
-    fn stir(&mut self, now: Duration) {
-        self.alert_until = now + ALERT;
-        self.context.pace.stir(now);
+    /// A fault or phase begins or ends: check the invariants after every step, and speed up the clients.
+    fn on_transition(&mut self, now: Duration) {
+        self.check_closely_until = now + CLOSE_CHECK_PERIOD;
+        self.context.pace.speed_up(now);
     }
 
     fn with_world<T>(&mut self, now: Duration, act: impl FnOnce(&mut Nemesis, &mut World<'_>) -> T) -> T {
-        let mut ledger = self.context.ledger.lock().expect("no holder panics");
+        let mut history = self.context.history.lock().expect("the lock is not poisoned");
         let brokers = self.context.plan.brokers;
         let mut world = World {
             cluster: &mut self.cluster,
-            inspector: &mut self.inspector,
-            ledger: &mut ledger,
+            invariants: &mut self.invariants,
+            history: &mut history,
             request: &|op| self.context.request(op),
             brokers,
             now,
@@ -223,92 +225,92 @@ impl Run {
         act(&mut self.nemesis, &mut world)
     }
 
-    /// Begins the plan's steps that are due, and goes on to the next phase when it is time.
+    /// Starts the plan's steps that are due, and enters the next phase when the current one is complete.
     fn advance(&mut self, now: Duration) {
         match self.phase {
-            Phase::Forming => {
-                if self.context.ledger().stage == Stage::Working {
-                    self.phase = Phase::Working { since: now };
-                } else if FORMING_LIMIT <= now {
-                    let detail = format!("no topics after {FORMING_LIMIT:?}");
-                    self.context.ledger().violate(now, "not-live", detail);
+            Phase::Setup => {
+                if self.context.history().stage == Stage::Running {
+                    self.phase = Phase::Running { since: now };
+                } else if SETUP_LIMIT <= now {
+                    let detail = format!("no topics after {SETUP_LIMIT:?}");
+                    self.context.history().violate(now, "not-live", detail);
                 }
             }
-            Phase::Working { since } => {
+            Phase::Running { since } => {
                 let plan = Arc::clone(&self.context.plan);
                 while let Some(step) = plan.steps.get(self.next_step).filter(|step| since + step.at <= now) {
                     self.next_step += 1;
                     match &step.action {
-                        Action::Fault(fault, aim, lasts) => {
-                            self.stir(now);
-                            self.with_world(now, |nemesis, world| nemesis.begin(world, fault, aim, *lasts));
+                        Action::Fault(fault, target, duration) => {
+                            self.on_transition(now);
+                            self.with_world(now, |nemesis, world| nemesis.begin(world, fault, target, *duration));
                         }
                         Action::Admin(op) => self.context.request(op.clone()),
                     }
                 }
                 if since + plan.duration <= now {
-                    self.with_world(now, |nemesis, world| nemesis.heal(world));
-                    self.stir(now);
-                    let mut ledger = self.context.ledger();
-                    ledger.note(now, "everything is healed".to_owned());
-                    ledger.healed_at = Some(now);
-                    drop(ledger);
-                    self.phase = Phase::Recovering { since: now, asked_at: Duration::ZERO };
+                    self.with_world(now, |nemesis, world| nemesis.heal_all(world));
+                    self.on_transition(now);
+                    let mut history = self.context.history();
+                    history.note(now, "all faults are healed".to_owned());
+                    history.healed_at = Some(now);
+                    drop(history);
+                    self.phase = Phase::Recovering { since: now, requested_at: Duration::ZERO };
                 }
             }
-            Phase::Recovering { since, asked_at } => {
+            Phase::Recovering { since, requested_at } => {
                 let missing = self.missing_after_healing();
                 if missing.is_empty() {
                     self.recovery = Some(now - since);
                     self.enter(Stage::Draining, Phase::Draining { since: now }, now);
                 } else if since + LIVENESS_LIMIT <= now {
-                    self.context.ledger().violate(now, "not-live", missing.join("; "));
-                } else if asked_at + liveness::ASK_AGAIN <= now {
-                    liveness::ask(&self.context);
-                    self.context.pace.stir(now);
-                    self.phase = Phase::Recovering { since, asked_at: now };
+                    self.context.history().violate(now, "not-live", missing.join("; "));
+                } else if requested_at + liveness::RETRY_INTERVAL <= now {
+                    liveness::request_operations(&self.context);
+                    self.context.pace.speed_up(now);
+                    self.phase = Phase::Recovering { since, requested_at: now };
                 }
             }
             Phase::Draining { since } => {
-                let ledger = self.context.ledger();
-                let missing = liveness::unread(&self.cluster, &self.inspector, &self.context.plan, &ledger);
-                drop(ledger);
+                let history = self.context.history();
+                let missing = liveness::remaining_lag(&self.cluster, &self.invariants, &self.context.plan, &history);
+                drop(history);
                 if missing.is_empty() {
                     self.enter(Stage::Auditing, Phase::Auditing { since: now }, now);
                 } else if since + LIVENESS_LIMIT <= now {
-                    self.context.ledger().violate(now, "lag-remains", missing.join("; "));
+                    self.context.history().violate(now, "lag-remains", missing.join("; "));
                 }
             }
             Phase::Auditing { since } => {
                 if since + AUDIT_LIMIT <= now {
-                    self.context.ledger().violate(now, "not-live", "the audit does not end".to_owned());
+                    self.context.history().violate(now, "not-live", "the final read timed out".to_owned());
                 }
             }
         }
     }
 
     fn enter(&mut self, stage: Stage, phase: Phase, now: Duration) {
-        self.stir(now);
-        self.context.ledger().stage = stage;
+        self.on_transition(now);
+        self.context.history().stage = stage;
         self.phase = phase;
     }
 
     fn missing_after_healing(&self) -> Vec<String> {
-        let ledger = self.context.ledger();
-        liveness::missing(&self.cluster, &self.inspector, &self.context.plan, &ledger)
+        let history = self.context.history();
+        liveness::unmet_conditions(&self.cluster, &self.invariants, &self.context.plan, &history)
     }
 
     fn report(self) -> Report {
-        let ledger = self.context.ledger();
-        let is_acknowledged = |write: &&ledger::Write| matches!(write.outcome, ledger::Outcome::Acknowledged { .. });
+        let history = self.context.history();
+        let is_acknowledged = |write: &&history::Write| matches!(write.outcome, history::Outcome::Acknowledged { .. });
         Report {
-            violations: ledger.violations.clone(),
-            digest: ledger.digest.0,
+            violations: history.violations.clone(),
+            digest: history.digest.0,
             simulated: self.cluster.elapsed(),
-            writes: ledger.writes.len(),
-            acknowledged: ledger.writes.iter().filter(is_acknowledged).count(),
-            operations: ledger.operations.clone(),
-            notes: ledger.notes.clone(),
+            writes: history.writes.len(),
+            acknowledged: history.writes.iter().filter(is_acknowledged).count(),
+            operations: history.operations.clone(),
+            notes: history.notes.clone(),
             recovery: self.recovery,
         }
     }

@@ -1,4 +1,6 @@
-//! Carries out the plan's faults, and undoes them when they are over.
+//! The nemesis: injects the plan's faults and heals them when they expire.
+//!
+//! It skips a fault that, together with the active ones, would exceed the failures that the cluster must tolerate.
 
 mod decommission;
 
@@ -8,31 +10,31 @@ use std::time::Duration;
 use vltava_host::disk::{Faults, SimDisk};
 
 use self::decommission::Decommission;
-use super::cuts::state_of;
-use super::inspector::Inspector;
-use super::ledger::Ledger;
-use super::plan::{AdminOp, Aim, FailedFlushes, Fault, NetworkFault, Restarted};
-use crate::cluster::{Cluster, Ending, log_dir};
+use super::history::History;
+use super::invariants::InvariantChecker;
+use super::network_faults::state_of;
+use super::plan::{AdminOp, FailedFlushes, Fault, NetworkFault, Restarted, Target};
+use crate::cluster::{Cluster, Exit, log_dir};
 use crate::network::{NetworkState, ordered};
 
-/// A supervisor starts a process that ended by itself so long after.
+/// The delay before the simulated supervisor restarts a process that has exited.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// A broker that is asked to stop, or to become ready again, may take so long before the next one is restarted.
-const ROLLING_PATIENCE: Duration = Duration::from_secs(15);
+/// How long a rolling restart waits for a broker to stop, and for it to become ready again.
+const ROLLING_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A fault that is in force.
+/// An active fault.
 struct Active {
     fault: Fault,
     until: Duration,
-    /// Brokers whose processes it ended.
+    /// The brokers that this fault stopped.
     ended: Vec<i32>,
-    /// What it does to the network, once it is known.
+    /// The fault's effect on the network, with its target resolved.
     network: Option<NetworkFault>,
     rolling: Option<Rolling>,
 }
 
-/// A rolling restart under way.
+/// A rolling restart in progress.
 #[derive(Clone, Copy, Debug)]
 struct Rolling {
     broker: i32,
@@ -46,28 +48,28 @@ enum Phase {
     Starting,
 }
 
-/// All faults in force.
+/// Tracks the active faults.
 #[derive(Default)]
 pub struct Nemesis {
     active: Vec<Active>,
-    /// Brokers that a supervisor is about to start.
+    /// The brokers that the supervisor will restart, and when.
     restarts: BTreeMap<i32, Duration>,
-    /// The broker whose disk was tampered with, until everything is in sync again: so long the others have to stay.
-    mending: Option<i32>,
-    /// What is being mended are bits that turned over, at the ends of logs or before.
-    mends_bits: bool,
-    /// One at a time, so that three brokers are left.
+    /// The broker that lost durable data, until all replicas are in sync again. The others must stay up meanwhile.
+    recovering: Option<i32>,
+    /// Whether that broker's fault was bit flips, which may be anywhere in its logs.
+    has_bit_flips: bool,
+    /// At most one at a time, so that three brokers remain.
     decommission: Option<Decommission>,
-    /// Cuts that are over. Each second one has cost the connections their lives.
-    mended: u64,
+    /// The number of healed network faults. Every second one also kills the connections that crossed it.
+    healed_network_faults: u64,
 }
 
 /// What the nemesis acts on.
 pub struct World<'a> {
     pub cluster: &'a mut Cluster,
-    pub inspector: &'a mut Inspector,
-    pub ledger: &'a mut Ledger,
-    /// Asks for an operation.
+    pub invariants: &'a mut InvariantChecker,
+    pub history: &'a mut History,
+    /// Queues an admin operation.
     pub request: &'a dyn Fn(AdminOp),
     pub brokers: u16,
     pub now: Duration,
@@ -79,46 +81,46 @@ impl World<'_> {
     }
 
     fn crash(&mut self, broker: i32) {
-        self.inspector.on_process_ends(self.cluster, broker);
+        self.invariants.on_process_ends(self.cluster, broker);
         self.cluster.crash(broker);
     }
 
     fn kill(&mut self, broker: i32) {
         if self.cluster.disk(broker, 0).has_failed_a_sync() {
-            // What the next process would read of Raft's log may not be on the disk, and nothing tells it so: as operators
-            // are told, the machine is started again.
+            // The next process could read Raft log entries from the page cache that are not on disk, and could not
+            // detect that. Reboot the machine, as the manual tells operators to.
             return self.crash(broker);
         }
-        self.inspector.on_process_ends(self.cluster, broker);
+        self.invariants.on_process_ends(self.cluster, broker);
         self.cluster.kill(broker);
     }
 
-    /// Whether every broker runs and every replica is in sync: then whatever one broker has, others have too.
-    fn is_whole(&self) -> bool {
+    /// Whether every broker is ready and every replica is in sync, so that losing one broker's data loses nothing.
+    fn is_fully_replicated(&self) -> bool {
         let is_in_sync = |broker: i32| self.cluster.view(broker).is_some_and(|view| view.readiness().is_ok());
         self.all().into_iter().all(is_in_sync)
             && self
-                .inspector
+                .invariants
                 .newest()
                 .partitions()
                 .all(|(_, partition)| partition.isr.len() == partition.replicas.len())
     }
 
-    /// The controller as the brokers believe.
+    /// The controller, according to the first broker that knows one.
     fn controller(&self) -> Option<i32> {
         self.all().into_iter().find_map(|id| Some(self.cluster.view(id)?.controller()?.value()))
     }
 }
 
 impl Nemesis {
-    pub fn begin(&mut self, world: &mut World<'_>, fault: &Fault, aim: &Aim, lasts: Duration) {
-        let fault = &aimed(world, fault, aim);
+    pub fn begin(&mut self, world: &mut World<'_>, fault: &Fault, target: &Target, duration: Duration) {
+        let fault = &retarget(world, fault, target);
         if fault.ends_processes() && !self.allows(world, fault) {
             return;
         }
-        world.ledger.note(world.now, format!("{fault:?} for {lasts:?}"));
+        world.history.note(world.now, format!("{fault:?} for {duration:?}"));
         let mut active =
-            Active { fault: fault.clone(), until: world.now + lasts, ended: vec![], network: None, rolling: None };
+            Active { fault: fault.clone(), until: world.now + duration, ended: vec![], network: None, rolling: None };
         match fault {
             Fault::PowerLoss(brokers) => {
                 for broker in up(world, brokers) {
@@ -138,7 +140,7 @@ impl Nemesis {
                 }
             }
             Fault::RollingRestart => {
-                // One at a time is what operators do.
+                // Operators run only one rolling restart at a time.
                 if self.active.iter().any(|active| active.rolling.is_some()) {
                     return;
                 }
@@ -154,17 +156,17 @@ impl Nemesis {
             Fault::SlowDisk(broker, delay) => {
                 world.cluster.machine(*broker).set_disk_delay_ms(delay.as_millis() as u64)
             }
-            Fault::FullDisk(broker, disk, room) => {
-                // A process that starts on a new disk without room for its reserve is right to end.
+            Fault::FullDisk(broker, disk, free_bytes) => {
+                // A broker that starts on a new disk without space for its reserve exits by design.
                 if !world.cluster.is_up(*broker) {
                     return;
                 }
-                world.cluster.limit_disk(*broker, *disk, Some(*room));
+                world.cluster.limit_disk(*broker, *disk, Some(*free_bytes));
             }
             Fault::Decommission(_) if self.decommission.is_some() => return,
             Fault::Decommission(broker) => self.decommission = Some(Decommission::new(*broker)),
             Fault::ClockSkew(broker, offset_ms) => {
-                world.inspector.on_clock_set(*offset_ms);
+                world.invariants.on_clock_set(*offset_ms);
                 world.cluster.machine(*broker).set_clock_offset_ms(*offset_ms);
             }
             Fault::SyncFails(broker, disk, flushes, _) => {
@@ -177,22 +179,22 @@ impl Nemesis {
                 }
             }
             Fault::LyingDisk(broker, disk) => {
-                if !self.may_take_a_copy(world) {
+                if !self.may_lose_data(world) {
                     return;
                 }
-                self.mending = Some(*broker);
-                self.mends_bits = false;
+                self.recovering = Some(*broker);
+                self.has_bit_flips = false;
                 world.cluster.disk(*broker, *disk).set_faults(Faults { syncs_lie: true, ..Faults::default() });
             }
             Fault::PageLoss(broker)
             | Fault::WipedDisk(broker, _)
             | Fault::BitFlips(broker, _)
             | Fault::LostSegments(broker, _) => {
-                if !self.may_take_a_copy(world) {
+                if !self.may_lose_data(world) {
                     return;
                 }
-                self.mending = Some(*broker);
-                self.mends_bits = matches!(fault, Fault::BitFlips(..));
+                self.recovering = Some(*broker);
+                self.has_bit_flips = matches!(fault, Fault::BitFlips(..));
                 active.ended.push(*broker);
                 match fault {
                     Fault::PageLoss(_) => world.crash(*broker),
@@ -206,8 +208,10 @@ impl Nemesis {
                     _ => {}
                 }
                 match fault {
-                    Fault::WipedDisk(_, Some(disk)) => world.inspector.distrust(*broker, Some(log_dir(*broker, *disk))),
-                    _ => world.inspector.distrust(*broker, None),
+                    Fault::WipedDisk(_, Some(disk)) => {
+                        world.invariants.on_data_loss(*broker, Some(log_dir(*broker, *disk)))
+                    }
+                    _ => world.invariants.on_data_loss(*broker, None),
                 }
             }
             Fault::Network(network) => {
@@ -224,51 +228,56 @@ impl Nemesis {
         }
     }
 
-    /// Whether a broker may lose what it has: everybody else has it, and nothing is about to happen to them.
-    fn may_take_a_copy(&self, world: &World<'_>) -> bool {
-        world.is_whole() && !self.active.iter().any(|active| active.fault.ends_processes())
+    /// Whether one broker may lose its data: all other replicas have it, and no active fault can stop them.
+    fn may_lose_data(&self, world: &World<'_>) -> bool {
+        world.is_fully_replicated() && !self.active.iter().any(|active| active.fault.ends_processes())
     }
 
-    /// Whether processes may end by this. While a disk is being mended, whoever else ends has an unclean shutdown too, and
-    /// who of them is asked for how far its log reaches may be that broker alone; not if all end at once.
+    /// Whether a fault that stops processes may begin.
+    ///
+    /// While a broker recovers from data loss, another broker that stops has an unclean shutdown too. The corrupt
+    /// broker could then be the only one whose log the controller considers in an election. That cannot happen if all
+    /// brokers stop at once, which is allowed after bit flips.
     fn allows(&self, world: &World<'_>, fault: &Fault) -> bool {
         let ends_all = |brokers: &[i32]| world.all().iter().all(|broker| brokers.contains(broker));
         match fault {
-            _ if self.mending.is_none() => true,
-            Fault::PowerLoss(brokers) | Fault::Kill(brokers) => self.mends_bits && ends_all(brokers),
+            _ if self.recovering.is_none() => true,
+            Fault::PowerLoss(brokers) | Fault::Kill(brokers) => self.has_bit_flips && ends_all(brokers),
             _ => false,
         }
     }
 
-    /// Time has passed. Returns whether a fault is over.
+    /// Advances all active faults. Returns whether any of them ended.
     pub fn tick(&mut self, world: &mut World<'_>) -> bool {
         self.watch_disks(world);
         self.watch_processes(world);
         self.roll(world);
         if let Some(decommission) = &mut self.decommission {
-            decommission.tick(world, self.mending.is_none());
+            decommission.tick(world, self.recovering.is_none());
         }
         let (over, rest): (Vec<Active>, Vec<Active>) = std::mem::take(&mut self.active)
             .into_iter()
             .partition(|active| active.until <= world.now && !is_rolling(active));
         self.active = rest;
         let is_any_over = !over.is_empty();
-        // First: a disk that has lied loses its power only now.
+        // This must come before the check below, because a lying disk loses its data only when its fault ends.
         self.end(world, over);
-        if self.mending.is_some() && !self.active.iter().any(|active| active.fault.ends_processes()) && world.is_whole()
+        if self.recovering.is_some()
+            && !self.active.iter().any(|active| active.fault.ends_processes())
+            && world.is_fully_replicated()
         {
-            self.mending = None;
+            self.recovering = None;
         }
         is_any_over
     }
 
-    /// Ends everything.
-    pub fn heal(&mut self, world: &mut World<'_>) {
+    /// Heals all faults and restarts all stopped brokers.
+    pub fn heal_all(&mut self, world: &mut World<'_>) {
         let over = std::mem::take(&mut self.active);
         self.end(world, over);
         self.restarts.clear();
         for broker in world.all() {
-            if world.cluster.ended(broker).is_some() {
+            if world.cluster.exit_status(broker).is_some() {
                 world.kill(broker);
             }
             if !world.cluster.is_up(broker) {
@@ -293,7 +302,7 @@ impl Nemesis {
                 Fault::SyncFails(broker, disk, _, restarted) if world.cluster.is_up(broker) => {
                     world.cluster.disk(broker, disk).set_faults(Faults::default());
                     if world.cluster.disk(broker, disk).has_failed_a_sync() {
-                        world.ledger.note(world.now, format!("broker {broker} is restarted after a failed flush"));
+                        world.history.note(world.now, format!("broker {broker} is restarted after a failed flush"));
                         self.restart(world, broker, restarted);
                     }
                 }
@@ -301,10 +310,10 @@ impl Nemesis {
                     if world.cluster.is_up(broker) {
                         world.crash(broker);
                     }
-                    world.inspector.distrust(broker, Some(log_dir(broker, disk)));
+                    world.invariants.on_data_loss(broker, Some(log_dir(broker, disk)));
                     world.cluster.restart(broker);
                 }
-                Fault::Decommission(_) => self.decommission.take().expect("it has begun").end(world),
+                Fault::Decommission(_) => self.decommission.take().expect("a decommission is in progress").end(world),
                 Fault::Pause(broker) => world.cluster.machine(broker).resume(),
                 Fault::SlowDisk(broker, _) => world.cluster.machine(broker).set_disk_delay_ms(0),
                 Fault::FullDisk(broker, disk, _) => world.cluster.limit_disk(broker, disk, None),
@@ -313,9 +322,9 @@ impl Nemesis {
             }
             if let Some(fault) = active.network {
                 has_network = true;
-                // Connections outlive short cuts, and long ones are found dead.
-                self.mended += 1;
-                if self.mended.is_multiple_of(2) && !matches!(active.fault, Fault::Pause(_)) {
+                // Real connections survive a short partition but not a long one, so alternate between the two.
+                self.healed_network_faults += 1;
+                if self.healed_network_faults.is_multiple_of(2) && !matches!(active.fault, Fault::Pause(_)) {
                     lost.extend(state_of(&fault, world.brokers).closed.iter().map(|(one, other)| ordered(one, other)));
                 }
             }
@@ -330,13 +339,13 @@ impl Nemesis {
         for fault in self.active.iter().filter_map(|active| active.network.as_ref()) {
             let more = state_of(fault, world.brokers);
             state.closed.extend(more.closed);
-            state.shaky.extend(more.shaky);
+            state.flaky.extend(more.flaky);
             state.slow.extend(more.slow);
         }
         world.cluster.set_network(state, lost);
     }
 
-    /// A machine whose disk has lost its power is gone.
+    /// Crashes each broker whose disk has lost power.
     fn watch_disks(&mut self, world: &mut World<'_>) {
         for active in &mut self.active {
             if let Fault::PowerLossAtChange(broker, ..) = active.fault
@@ -349,27 +358,27 @@ impl Nemesis {
         }
     }
 
-    /// A process that ended by itself is started again.
+    /// Acts as the supervisor: restarts each process that has exited.
     fn watch_processes(&mut self, world: &mut World<'_>) {
         let rolling = self.active.iter().filter_map(|active| active.rolling);
         let stopping: BTreeSet<i32> =
             rolling.filter(|rolling| rolling.phase == Phase::Stopping).map(|rolling| rolling.broker).collect();
         for broker in world.all() {
-            let Some(ending) = world.cluster.ended(broker) else { continue };
+            let Some(exit) = world.cluster.exit_status(broker) else { continue };
             if world.cluster.is_without_power(broker) || stopping.contains(&broker) {
                 continue;
             }
             if world.cluster.has_failed_a_sync(broker) {
-                // Without a disk that it can trust a broker ends.
-                world.ledger.note(world.now, format!("broker {broker} ends after a failed flush"));
+                // A broker may exit after a disk failure.
+                world.history.note(world.now, format!("broker {broker} exited after a failed flush"));
                 let restarted = self.active.iter().find_map(|active| match active.fault {
                     Fault::SyncFails(of, _, _, restarted) if of == broker => Some(restarted),
                     _ => None,
                 });
                 self.restart(world, broker, restarted.unwrap_or(Restarted::Machine));
             } else {
-                if let Ending::Failed(reason) = &ending {
-                    world.ledger.violate(world.now, "broker-failed", format!("broker {broker}: {reason}"));
+                if let Exit::Failed(reason) = &exit {
+                    world.history.violate(world.now, "broker-failed", format!("broker {broker}: {reason}"));
                 }
                 self.restart(world, broker, Restarted::Process);
             }
@@ -383,11 +392,11 @@ impl Nemesis {
         }
     }
 
-    /// Ends the broker's process, and has a supervisor start it again.
+    /// Stops the broker's process and schedules its restart.
     fn restart(&mut self, world: &mut World<'_>, broker: i32, restarted: Restarted) {
         match restarted {
             Restarted::Process => world.kill(broker),
-            // What the failed flush was to put on the platter is lost.
+            // The data of the failed flush is lost with the page cache.
             Restarted::Machine => world.crash(broker),
         }
         self.restarts.insert(broker, world.now + RESTART_DELAY);
@@ -397,18 +406,24 @@ impl Nemesis {
         let now = world.now;
         for active in &mut self.active {
             let Some(rolling) = &mut active.rolling else { continue };
-            let is_late = rolling.since + ROLLING_PATIENCE <= now;
+            let is_late = rolling.since + ROLLING_TIMEOUT <= now;
             let broker = rolling.broker;
             match rolling.phase {
-                Phase::Stopping if world.cluster.ended(broker).is_some() || is_late || !world.cluster.is_up(broker) => {
-                    if let Some(Ending::Failed(reason)) = world.cluster.ended(broker)
+                Phase::Stopping
+                    if world.cluster.exit_status(broker).is_some() || is_late || !world.cluster.is_up(broker) =>
+                {
+                    if let Some(Exit::Failed(reason)) = world.cluster.exit_status(broker)
                         && !world.cluster.has_failed_a_sync(broker)
                     {
-                        world.ledger.violate(now, "broker-failed", format!("broker {broker} while stopping: {reason}"));
+                        world.history.violate(
+                            now,
+                            "broker-failed",
+                            format!("broker {broker} while stopping: {reason}"),
+                        );
                     }
                     if world.cluster.is_up(broker) {
                         if is_late {
-                            world.ledger.note(now, format!("broker {broker} did not stop in time, and is killed"));
+                            world.history.note(now, format!("broker {broker} did not stop in time and was killed"));
                         }
                         world.kill(broker);
                         world.cluster.restart(broker);
@@ -427,8 +442,8 @@ impl Nemesis {
                         active.rolling = None;
                         active.until = now;
                     } else {
-                        world.ledger.note(now, format!("broker {next} is asked to stop"));
-                        world.cluster.ask_to_stop(next);
+                        world.history.note(now, format!("stopping broker {next}"));
+                        world.cluster.request_shutdown(next);
                         *rolling = Rolling { broker: next, since: now, phase: Phase::Stopping };
                     }
                 }
@@ -445,23 +460,23 @@ fn up(world: &World<'_>, brokers: &[i32]) -> Vec<i32> {
     brokers.iter().copied().filter(|broker| world.cluster.is_up(*broker)).collect()
 }
 
-/// The fault as it hits whom it is aimed at.
-fn aimed(world: &World<'_>, fault: &Fault, aim: &Aim) -> Fault {
-    let image = world.inspector.newest();
+/// Returns the fault with its first broker swapped for the broker that currently has the target's role.
+fn retarget(world: &World<'_>, fault: &Fault, target: &Target) -> Fault {
+    let image = world.invariants.newest();
     let partition = |topic: &str, index: i32| {
         let found = image.topic_by_name(topic)?.indexed_partitions().find(|(found, _)| found.value() == index);
         found.map(|(_, partition)| partition)
     };
-    let target = match aim {
-        Aim::Named => None,
-        Aim::Leader { topic, partition: index } => partition(topic, *index).and_then(|partition| partition.leader),
-        Aim::Follower { topic, partition: index } => partition(topic, *index).and_then(|partition| {
+    let resolved = match target {
+        Target::Named => None,
+        Target::Leader { topic, partition: index } => partition(topic, *index).and_then(|partition| partition.leader),
+        Target::Follower { topic, partition: index } => partition(topic, *index).and_then(|partition| {
             partition.replicas.iter().copied().find(|replica| Some(*replica) != partition.leader)
         }),
-        Aim::Controller => world.controller().map(vltava_types::BrokerId),
+        Target::Controller => world.controller().map(vltava_types::BrokerId),
     };
-    match (target, fault.first_broker()) {
-        (Some(target), Some(named)) => fault.swapped(named, target.value()),
+    match (resolved, fault.first_broker()) {
+        (Some(broker), Some(named)) => fault.swapped(named, broker.value()),
         _ => fault.clone(),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use super::ledger::Key;
+use super::history::PartitionKey;
 
 /// The kind and the description of a violation.
 pub type Check = Result<(), (&'static str, String)>;
@@ -33,7 +33,7 @@ struct Record {
     /// The input record of which this is a copy.
     origin: Option<usize>,
     /// Where a `read_committed` consumer saw it.
-    read_at: Option<(Key, i64)>,
+    read_at: Option<(PartitionKey, i64)>,
 }
 
 /// A fenced member believes for a while that it still owns its partitions. So an ownership counts only from the
@@ -60,7 +60,7 @@ impl TransactionHistory {
     }
 
     /// A `read_committed` consumer received a record.
-    pub fn read(&mut self, number: usize, key: Key, offset: i64) -> Check {
+    pub fn read(&mut self, number: usize, key: PartitionKey, offset: i64) -> Check {
         let record = self.records.get_mut(number).ok_or_else(|| ("unknown-record", format!("{key:?} at {offset}")))?;
         let place = (key, offset);
         let is_duplicate = *record.read_at.get_or_insert(place.clone()) != place;
@@ -74,7 +74,7 @@ impl TransactionHistory {
     }
 
     /// A scan of a partition below `end` must find every record that was ever read there.
-    pub fn check_scan(&self, key: &Key, end: i64, found: &BTreeSet<usize>) -> Check {
+    pub fn check_scan(&self, key: &PartitionKey, end: i64, found: &BTreeSet<usize>) -> Check {
         let is_in_range = |record: &Record| record.read_at.as_ref().is_some_and(|at| at.0 == *key && at.1 < end);
         match self.records.iter().enumerate().find(|(number, record)| is_in_range(record) && !found.contains(number)) {
             Some((number, record)) => Err(("lost-commit", format!("record {number} is no longer visible: {record:?}"))),
@@ -133,7 +133,10 @@ mod tests {
         for (transaction, origin) in [(0, None), (0, None), (1, Some(0)), (2, Some(1)), (3, Some(1))] {
             history.write(transaction, origin);
         }
-        let read = reads.iter().zip(0..).try_for_each(|(number, offset)| history.read(*number, Key::default(), offset));
+        let read = reads
+            .iter()
+            .zip(0..)
+            .try_for_each(|(number, offset)| history.read(*number, PartitionKey::default(), offset));
         read.and_then(|()| history.check_final()).err().map(|(kind, _)| kind)
     }
 

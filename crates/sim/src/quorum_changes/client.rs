@@ -15,7 +15,7 @@ use vltava_types::DirectoryId;
 
 use crate::cluster::broker_name;
 
-/// Longer than a broker works on a change of voters, so that none takes effect after its operation has ended.
+/// Longer than a broker works on a voter change, so that no change takes effect after its operation has ended.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(25);
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ impl Requests {
         self.0.borrow().queue.is_empty()
     }
 
-    /// What the last probe saw, once no operation is in progress.
+    /// The result of the last probe. `None` while an operation is in progress.
     pub fn quorum(&self) -> Option<Quorum> {
         self.0.borrow().quorum.clone().filter(|_| self.is_idle())
     }

@@ -1,4 +1,4 @@
-//! An operator's changes to the metadata quorum and accidents with it, drawn from a seed.
+//! Simulates an operator's changes to the metadata quorum, combined with failures.
 //!
 //! A run has several rounds. In each, a voter may be added or removed while some nodes stop, lose their disks, move to
 //! another port or get new settings. The other nodes keep their old settings. Throughout, no committed entry may be
@@ -15,7 +15,7 @@ use vltava_host::disk::SimDisk;
 use vltava_host::random::Generator;
 use vltava_types::{BrokerId, Uuid};
 
-use crate::cluster::{Cluster, ClusterOptions, Ending, Meanwhile};
+use crate::cluster::{Cluster, ClusterOptions, Exit, InFlight};
 use checker::Checker;
 use client::{Operation, Requests};
 use settings::{FIRST_PORT, QuorumSetting};
@@ -64,7 +64,7 @@ impl Run {
         let mut options = ClusterOptions::new(seed);
         (options.brokers, options.voters) = (NODES as u16, NODES as u16);
         (options.tick, options.duration) = (Duration::from_millis(5), Duration::from_secs(3600));
-        options.outlives_brokers = true;
+        options.allows_broker_failures = true;
         if random.below(4) > 0 {
             options.properties.insert("cluster.id".to_owned(), "4L6g3nShT-eMCtK--X86sw".to_owned());
         }
@@ -89,7 +89,8 @@ impl Run {
         run
     }
 
-    /// Most founders grow to three voters undisturbed, so that they can lose their disks while their settings name only them.
+    /// Usually grows a single-voter quorum to three without faults, so that the founder can later lose its disk while
+    /// its settings name only itself.
     fn grow(&mut self) -> Result<(), String> {
         if self.voters.len() > 1 || self.random.below(3) == 0 {
             return Ok(());
@@ -136,7 +137,7 @@ impl Run {
             self.wait(Duration::from_millis(pause))?;
         }
         if let Some(node) = isolated {
-            self.cluster.heal(node, Meanwhile::Delivered);
+            self.cluster.heal(node, InFlight::Delivered);
         }
         self.recover()
     }
@@ -228,7 +229,8 @@ impl Run {
         Err(format!("the cluster has not recovered: {obstacle}; settings {:?}; ports {:?}", self.settings, self.ports))
     }
 
-    /// Empties the nodes of any second cluster, and updates an empty node whose settings name no node of the original one.
+    /// Wipes the nodes of any second cluster, and reconfigures an empty node whose settings name no node of the
+    /// original one.
     fn repair(&mut self) {
         let formation_of = |node| self.checker.log_of(node).and_then(|log| log.formation_id);
         let is_member = |(node, port): (&i32, &u16)| self.ports[node] == *port && formation_of(*node) == self.original;
@@ -237,7 +239,7 @@ impl Run {
             None => (!self.settings[&node].addresses.iter().any(is_member)).then_some((node, "lost node directed")),
         });
         for (node, repair) in repairs.collect::<Vec<_>>() {
-            if self.cluster.ended(node).is_some() {
+            if self.cluster.exit_status(node).is_some() {
                 self.note("second cluster stopped itself", node);
             }
             self.cluster.kill(node);
@@ -256,7 +258,7 @@ impl Run {
         for node in 1..=NODES {
             let image = self.cluster.view(node).ok_or(format!("node {node} has not started"))?.image();
             if quorum.get(&node).map(|member| member.1) != self.checker.log_of(node).map(|log| log.directory_id) {
-                return Err(format!("node {node} is no member of {quorum:?}"));
+                return Err(format!("node {node} is not a member of {quorum:?}"));
             }
             if let Some(topic) = self.topics.iter().find(|topic| !image.topic_ids.contains_key(*topic)) {
                 return Err(format!("node {node} lacks topic {topic}"));
@@ -287,7 +289,7 @@ impl Run {
                 if formation_id.is_some() && formation_id != self.original {
                     continue;
                 }
-                if let Some(Ending::Failed(failure)) = self.cluster.ended(node) {
+                if let Some(Exit::Failed(failure)) = self.cluster.exit_status(node) {
                     return Err(format!("node {node} has stopped: {failure}"));
                 }
                 if let Some(view) = self.cluster.view(node) {

@@ -1,4 +1,4 @@
-//! Holds a log against its model.
+//! Compares a log with its model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub fn everything() -> ReadLimits {
     ReadLimits { max_bytes: usize::MAX >> 1, end_offset: Offset(i64::MAX), at_least_one_batch: true }
 }
 
-/// All bytes from `offset` to the end. Every CRC is checked on the way.
+/// Reads all bytes from `offset` to the log end. The read verifies every CRC.
 fn read_all(reader: &LogReader, mut offset: Offset) -> Vec<u8> {
     let mut bytes = Vec::new();
     loop {
@@ -25,16 +25,16 @@ fn read_all(reader: &LogReader, mut offset: Offset) -> Vec<u8> {
     }
 }
 
-/// A log that was recovered is one of those allowed. Returns what it turned out to be.
+/// Checks that a recovered log is in one of the allowed states. Returns the model of that state.
 pub fn check_recovered(log: &Log, allowed: &Allowed) -> Model {
     let (start, end) = (log.log_start_offset().value(), log.log_end_offset().value());
     let mut model = allowed.model.clone();
     if allowed.may_be_empty && start == end {
-        // What producers did before may be remembered.
+        // The log may still have the producer state of earlier batches.
         let batches = std::mem::take(&mut model.batches);
         let checkpointed_high_watermark = model.checkpointed_high_watermark;
-        model.start_over(start);
-        // Nobody has given up anything here.
+        model.reset(start);
+        // This was not a deliberate reset, so the checkpoint was not lowered.
         model.checkpointed_high_watermark = checkpointed_high_watermark;
         model.batches = batches.into_iter().filter(|batch| batch.end() <= start).collect();
     } else {
@@ -43,7 +43,7 @@ pub fn check_recovered(log: &Log, allowed: &Allowed) -> Model {
         assert!(start >= allowed.starts.0, "the start {start} is below {:?}", allowed.starts);
         assert!(start <= allowed.starts.1, "the start {start} is beyond {:?}", allowed.starts);
         model.batches.retain(|batch| batch.base() < end);
-        assert!(model.batches.last().is_none_or(|batch| batch.end() <= end), "half a batch is there");
+        assert!(model.batches.last().is_none_or(|batch| batch.end() <= end), "the log ends inside a batch");
         (model.start, model.end) = (start, end);
         model.durable_start = model.durable_start.min(start);
     }
@@ -51,16 +51,16 @@ pub fn check_recovered(log: &Log, allowed: &Allowed) -> Model {
     let sees_cleaned = model.between(start, end).any(|batch| batch.may_be_cleaned);
     if allowed.cleaned_by.is_some() || sees_cleaned {
         let cleaning = allowed.cleaned_by.unwrap_or(Cleaning { end: i64::MAX, now: i64::MAX });
-        take_in_cleaned(log, &mut model, cleaning);
+        apply_compaction(log, &mut model, cleaning);
     }
-    model.note_sequences();
-    assert_eq!(log.recovery_point().value(), end, "everything that was kept is on disk");
+    model.update_sequences();
+    assert_eq!(log.recovery_point().value(), end, "recovery must flush everything that it keeps");
     check(log, &model);
     model
 }
 
-/// What compaction has left is lawful, and is what the log holds from now on.
-pub fn take_in_cleaned(log: &Log, model: &mut Model, cleaning: Cleaning) {
+/// Checks that the result of a compaction is valid, and updates the model to it.
+pub fn apply_compaction(log: &Log, model: &mut Model, cleaning: Cleaning) {
     let (start, end) = (model.start, model.end);
     let read = read_all(&log.reader(), log.log_start_offset());
     let mut found: BTreeMap<i64, Batch> = batches(&read)
@@ -69,16 +69,16 @@ pub fn take_in_cleaned(log: &Log, model: &mut Model, cleaning: Cleaning) {
         .collect();
     let held: Vec<&Batch> = model.between(start, end).collect();
     for batch in found.values() {
-        let before = held.iter().find(|before| before.base() == batch.base()).expect("no batch is begotten");
+        let before = held.iter().find(|before| before.base() == batch.base()).expect("compaction creates no batch");
         check_cleaned_batch(before, batch, cleaning);
     }
-    // Below the start, the records that others were given up for may be gone since.
+    // Skip this if batches below the log start were compacted, because the superseding records may be gone.
     if !held.iter().any(|batch| batch.may_be_cleaned) {
         let after: Vec<&Batch> = found.values().collect();
-        check_what_is_gone(&held, &after, cleaning);
+        check_removed_records(&held, &after, cleaning);
     }
     let ends: Vec<i64> = held.iter().map(|batch| batch.end()).collect();
-    assert_eq!(found.values().next_back().map(Batch::end), ends.last().copied(), "the last batch stays");
+    assert_eq!(found.values().next_back().map(Batch::end), ends.last().copied(), "compaction must keep the last batch");
     model.was_compacted = true;
     model.batches.retain_mut(|batch| {
         if batch.end() <= start {
@@ -93,7 +93,7 @@ pub fn take_in_cleaned(log: &Log, model: &mut Model, cleaning: Cleaning) {
     });
 }
 
-/// Offsets, timestamps and bytes of records that stay are what they were, and so is the place of the batch.
+/// Compaction preserves a batch's offsets, epoch and producer, and leaves the remaining records unchanged.
 fn check_cleaned_batch(before: &Batch, after: &Batch, cleaning: Cleaning) {
     let place = |batch: &Batch| {
         let header = &batch.header;
@@ -101,31 +101,35 @@ fn check_cleaned_batch(before: &Batch, after: &Batch, cleaning: Cleaning) {
         (header.base_offset, header.last_offset(), header.partition_leader_epoch, producer)
     };
     assert_eq!(place(before), place(after));
-    assert!(before.base() < cleaning.end || before.bytes == after.bytes, "{} was not to be touched", before.base());
+    assert!(
+        before.base() < cleaning.end || before.bytes == after.bytes,
+        "batch {} is outside the cleaned range",
+        before.base()
+    );
     for record in &after.records {
         assert!(before.records.contains(record), "{record:?} was never written");
     }
 }
 
-/// Of each key the last record stays, unless it is a tombstone whose time has passed.
-fn check_what_is_gone(before: &[&Batch], after: &[&Batch], cleaning: Cleaning) {
+/// Compaction keeps the last record of each key, unless it is a tombstone past its delete horizon.
+fn check_removed_records(before: &[&Batch], after: &[&Batch], cleaning: Cleaning) {
     let kept: BTreeSet<i64> =
         after.iter().flat_map(|batch| &batch.records).map(|record| record.offset.value()).collect();
     for batch in before {
         let is_past_horizon = batch.header.delete_horizon().is_some_and(|horizon| horizon.value() <= cleaning.now);
         for record in batch.records.iter().filter(|record| !kept.contains(&record.offset.value())) {
             let offset = record.offset.value();
-            assert!(offset < cleaning.end, "offset {offset} was not to be touched");
+            assert!(offset < cleaning.end, "offset {offset} is outside the cleaned range");
             let mut later = before.iter().flat_map(|batch| &batch.records).filter(|later| later.key == record.key);
             let is_superseded = later.any(|later| later.offset > record.offset && later.offset.value() < cleaning.end);
             let is_old_tombstone = record.value.is_none() && is_past_horizon;
             assert!(is_superseded || is_old_tombstone, "the last record of its key is gone: {record:?}");
         }
     }
-    assert_eq!(values(before), values(after), "keys have other values");
+    assert_eq!(values(before), values(after), "compaction changed the value of a key");
 }
 
-/// What a reader of all records takes for the value of each key.
+/// The latest value of each key, as a consumer of the whole log sees it.
 fn values(batches: &[&Batch]) -> BTreeMap<Bytes, Bytes> {
     let mut values = BTreeMap::new();
     for record in batches.iter().flat_map(|batch| &batch.records) {
@@ -138,7 +142,7 @@ fn values(batches: &[&Batch]) -> BTreeMap<Bytes, Bytes> {
     values
 }
 
-/// The log holds what the model does, byte for byte, however it is looked up.
+/// Checks that the log matches the model byte for byte, through every kind of lookup.
 pub fn check(log: &Log, model: &Model) {
     assert_eq!((log.log_start_offset().value(), log.log_end_offset().value()), (model.start, model.end));
     assert!((log.log_start_offset()..=log.log_end_offset()).contains(&log.recovery_point()));
@@ -152,38 +156,42 @@ pub fn check(log: &Log, model: &Model) {
     check_producers(log.producers(), &held, model);
 }
 
-/// After a start with a decayed batch: what was cut off was told, unless an earlier start has done it and lost power then, and
-/// what was not is found when it is read.
-pub fn check_decayed_recovery(
+/// Checks a log that was recovered with a corrupt batch. Recovery must report any truncation, unless an earlier
+/// recovery truncated the log and then lost power. Corruption that remains must be detected on read.
+pub fn check_corrupt_recovery(
     loaded: &LoadedLog,
     allowed: &Allowed,
-    decayed: (i64, i64),
+    corrupt_batch: (i64, i64),
     is_first_start: bool,
 ) -> Result<(), StorageError> {
     let (log, report) = (&loaded.log, &loaded.recovery);
     let (start, end) = (log.log_start_offset().value(), log.log_end_offset().value());
     if end < allowed.min_end {
-        assert!(end <= decayed.0 || start == end, "sound batches up to {} were cut off at {end}", allowed.min_end);
-        assert!(report.bytes_cut > 0 || !is_first_start, "cut off without a word: {report:?}");
+        assert!(
+            end <= corrupt_batch.0 || start == end,
+            "intact batches up to {} were truncated at {end}",
+            allowed.min_end
+        );
+        assert!(report.bytes_cut > 0 || !is_first_start, "the truncation was not reported: {report:?}");
         for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
             let checkpoint = vltava_storage::OffsetCheckpoint::open(loaded.log_dir.path().join(name))?;
             let known = checkpoint.get(&loaded.partition).unwrap_or_default().value();
-            assert!(known <= end || report.lost_below.is_some(), "below {known} nothing was to be missing: {report:?}");
+            assert!(known <= end || report.lost_below.is_some(), "the loss below {known} was not reported: {report:?}");
         }
     }
     let model = Model { start, end, ..allowed.model.clone() };
-    // What is in memory may hide it, until the scrub has it read from the platter.
-    check_decayed(log, &model, decayed, false)?;
-    scrub_decayed(log, end, decayed)
+    // The page cache may hide the corruption until the scrub reads from disk.
+    check_corrupt_reads(log, &model, corrupt_batch, false)?;
+    check_scrub(log, end, corrupt_batch)
 }
 
-/// Every read gives what was written, or says that something is corrupt; where the batch is read from the platter, it does say
-/// so.
-pub fn check_decayed(
+/// Every read must return the written bytes or a corruption error. A read of the corrupt batch from disk must return
+/// the error.
+pub fn check_corrupt_reads(
     log: &Log,
     model: &Model,
-    decayed: (i64, i64),
-    is_on_platter_only: bool,
+    corrupt_batch: (i64, i64),
+    is_read_from_disk: bool,
 ) -> Result<(), StorageError> {
     let reader = log.reader();
     for batch in model.between(model.start, model.end) {
@@ -192,7 +200,7 @@ pub fn check_decayed(
                 Ok(read) => {
                     let is_same = read == batch.bytes || batch.may_be_cleaned;
                     assert!(is_same, "offset {offset} leads to {}", show(&read));
-                    assert!(batch.base() != decayed.0 || !is_on_platter_only, "damage is served");
+                    assert!(batch.base() != corrupt_batch.0 || !is_read_from_disk, "a corrupt batch was served");
                 }
                 Err(StorageError::Corrupt { .. }) => {}
                 Err(error) => return Err(error),
@@ -202,11 +210,12 @@ pub fn check_decayed(
     Ok(())
 }
 
-/// A scrub finds a decayed batch in a closed segment.
-pub fn scrub_decayed(log: &Log, committed: i64, decayed: (i64, i64)) -> Result<(), StorageError> {
+/// A scrub must find the corrupt batch if, and only if, it is in a closed segment.
+pub fn check_scrub(log: &Log, committed: i64, corrupt_batch: (i64, i64)) -> Result<(), StorageError> {
     let segments = log.segments();
-    let is_readable = decayed.0 < log.log_end_offset().value() && segments[0].base_offset.value() <= decayed.0;
-    let next = segments.iter().find(|segment| segment.base_offset.value() > decayed.0);
+    let is_readable =
+        corrupt_batch.0 < log.log_end_offset().value() && segments[0].base_offset.value() <= corrupt_batch.0;
+    let next = segments.iter().find(|segment| segment.base_offset.value() > corrupt_batch.0);
     let is_closed = next.is_some_and(|next| next.base_offset.value() <= committed.min(log.recovery_point().value()));
     let mut is_found = false;
     for mut scrub in log.scrub_closed_segments(Offset(committed)) {
@@ -218,11 +227,11 @@ pub fn scrub_decayed(log: &Log, committed: i64, decayed: (i64, i64)) -> Result<(
             }
         }
     }
-    assert_eq!(is_found, is_closed && is_readable, "the scrub");
+    assert_eq!(is_found, is_closed && is_readable, "whether the scrub found the corruption");
     Ok(())
 }
 
-/// Whatever the indexes say, a lookup finds what a walk through all batches does.
+/// Lookups through the indexes must agree with a linear scan.
 fn check_lookups(reader: &LogReader, held: &[&Batch], model: &Model) {
     for batch in held {
         for offset in [batch.base().max(model.start), batch.end() - 1] {
@@ -256,12 +265,13 @@ fn check_epochs(log: &Log, held: &[&Batch], model: &Model) {
         assert_eq!(log.epochs().epoch_of(offset), Some(batch.header.partition_leader_epoch), "at {offset}");
     }
     for entry in log.epochs().entries() {
-        assert!(entry.start_offset <= log.log_end_offset(), "{entry:?} begins beyond the end");
-        assert!(entry.epoch.value() <= model.epoch, "{entry:?} was never begun");
+        assert!(entry.start_offset <= log.log_end_offset(), "{entry:?} starts after the log end");
+        assert!(entry.epoch.value() <= model.epoch, "{entry:?} has an unknown epoch");
     }
 }
 
-/// A producer of which there is a batch is known as of its last one; others may be known from what is gone.
+/// Each producer with a batch in the log must have the state of its last batch. Other producers may be known from
+/// deleted batches.
 fn check_producers(producers: &ProducerStates, held: &[&Batch], model: &Model) {
     let entries = |producers: &ProducerStates| -> BTreeMap<i64, (i32, i64)> {
         let entries =
@@ -275,7 +285,7 @@ fn check_producers(producers: &ProducerStates, held: &[&Batch], model: &Model) {
     };
     let known = entries(producers);
     if model.was_compacted {
-        // What a truncation brings back may have been compacted away, and be known from a snapshot.
+        // After a truncation, a snapshot may restore a later batch that compaction has removed.
         for (id, (_, last_offset)) in replayed(&mut held.iter().copied()) {
             assert!(known.get(&id).is_some_and(|(_, known)| *known >= last_offset), "producer {id}");
         }
@@ -286,7 +296,7 @@ fn check_producers(producers: &ProducerStates, held: &[&Batch], model: &Model) {
     }
     let ever = replayed(&mut model.batches.iter());
     for (id, last) in known {
-        assert_eq!(ever.get(&id), Some(&last), "producer {id} is known from nowhere");
+        assert_eq!(ever.get(&id), Some(&last), "producer {id} has a state that no batch explains");
     }
 }
 
@@ -304,7 +314,7 @@ fn producer_batch(batch: &Batch) -> ProducerBatch {
     }
 }
 
-/// "first..end" for each batch.
+/// Formats the offsets of each batch as `first..end`.
 fn show(bytes: &[u8]) -> String {
     let words: Vec<_> = batches(bytes)
         .map(|batch| batch.map_or("?".to_owned(), |b| format!("{}..{}", b.header.base_offset, b.header.next_offset())))

@@ -1,4 +1,4 @@
-//! What a log should hold, and what may be left of it after a crash.
+//! The expected contents of a log, and the states that are allowed after a crash.
 
 use bytes::Bytes;
 use vltava_host::random::Generator;
@@ -11,15 +11,15 @@ pub struct Batch {
     pub header: BatchHeader,
     pub bytes: Bytes,
     pub records: Vec<Record>,
-    /// It lay below the log's start when that was compacted, where nobody could see what became of it.
+    /// The batch was below the log start during a compaction, so the test could not observe what happened to it.
     pub may_be_cleaned: bool,
 }
 
 impl Batch {
     pub fn of(bytes: Bytes) -> Self {
         let header = BatchHeader::parse(&bytes).expect("a batch");
-        let records = records(&bytes, 1 << 20).expect("a batch of ours");
-        let records = records.map(|record| record.expect("a record of ours")).collect();
+        let records = records(&bytes, 1 << 20).expect("a valid batch");
+        let records = records.map(|record| record.expect("a valid record")).collect();
         Self { header, bytes, records, may_be_cleaned: false }
     }
 
@@ -33,35 +33,36 @@ impl Batch {
     }
 }
 
-/// What one log should hold.
+/// The expected state of one log.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    /// Everything appended and not truncated, oldest first. Those below the start may be gone, and may come back.
+    /// All batches that were appended and not truncated, oldest first. Those below the log start may have been deleted,
+    /// and may reappear after a crash.
     pub batches: Vec<Batch>,
     pub start: i64,
     pub end: i64,
-    /// The log has said that everything below is on disk.
+    /// The log has reported everything below this offset as durable.
     pub durable_end: i64,
-    /// The start that is in the checkpoint on disk.
+    /// The log start offset in the checkpoint on disk.
     pub durable_start: i64,
     /// The largest high watermark that may be in the checkpoint.
     pub checkpointed_high_watermark: i64,
-    /// The latest leader epoch that ever began.
+    /// The highest leader epoch so far.
     pub epoch: i32,
-    /// By how many epochs what is appended is older, as the next leader sends it.
-    pub behind: i32,
-    /// Records have keys, and some have no value.
+    /// How far the epoch of new batches is behind `epoch`. After a truncation, the new leader may send older epochs.
+    pub epoch_lag: i32,
+    /// Whether records have keys and some are tombstones.
     pub is_compacted: bool,
-    /// A segment was put in the place of others.
+    /// Whether a compacted segment has replaced others.
     pub was_compacted: bool,
-    /// By producer id minus one.
+    /// Indexed by producer id minus one.
     pub next_sequences: [i32; PRODUCERS],
 }
 
 const PRODUCERS: usize = 3;
 
 impl Model {
-    /// Batches to append from `base` on, taken in.
+    /// Generates `count` batches from offset `base`, adds them to the model, and returns their bytes.
     pub fn append(&mut self, random: &mut Generator, base: i64, count: u64) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut base = base;
@@ -76,7 +77,7 @@ impl Model {
     }
 
     fn draw_batch(&mut self, random: &mut Generator, base: i64) -> Batch {
-        let epoch = LeaderEpoch(self.epoch - self.behind);
+        let epoch = LeaderEpoch(self.epoch - self.epoch_lag);
         let mut builder = BatchBuilder::new().base_offset(Offset(base)).leader_epoch(epoch);
         let records = 1 + random.below(6) as i32;
         let producer = random.below(2 * PRODUCERS as u64) as usize;
@@ -86,7 +87,7 @@ impl Model {
             *next += records;
         }
         for offset in base..base + i64::from(records) {
-            // Mostly in order, as clocks are.
+            // Timestamps mostly increase, as with real clocks.
             let timestamp = 1000 + offset * 10 + random.below(60) as i64;
             let value = vec![b'a' + (offset % 26) as u8; random.below(200) as usize];
             if self.is_compacted {
@@ -100,7 +101,7 @@ impl Model {
         Batch::of(builder.build())
     }
 
-    /// `first_base` is where the first segment that there is begins.
+    /// `first_base` is the base offset of the log's first segment.
     pub fn truncate(&mut self, offset: i64, first_base: i64) {
         if offset >= self.end {
             return;
@@ -112,32 +113,32 @@ impl Model {
         self.durable_end = self.durable_end.min(end);
         self.durable_start = self.durable_start.min(end);
         self.checkpointed_high_watermark = self.checkpointed_high_watermark.min(end);
-        self.note_sequences();
+        self.update_sequences();
     }
 
-    /// What is gone from the log may be replaced by what another leader had before.
+    /// Simulates following a new leader, which may replace the truncated records with those of an earlier epoch.
     pub fn follow(&mut self, random: &mut Generator) {
         let last = self.batches.last().map_or(0, |batch| batch.header.partition_leader_epoch.value());
-        self.behind = random.below((self.epoch - last + 1) as u64) as i32;
+        self.epoch_lag = random.below((self.epoch - last + 1) as u64) as i32;
     }
 
-    pub fn start_over(&mut self, offset: i64) {
+    pub fn reset(&mut self, offset: i64) {
         self.batches.clear();
         (self.start, self.end, self.durable_end, self.durable_start) = (offset, offset, offset, offset);
         self.checkpointed_high_watermark = self.checkpointed_high_watermark.min(offset);
-        self.note_sequences();
+        self.update_sequences();
     }
 
-    /// Those of the batches that a reader from `start` on sees, below `end`.
+    /// The batches that a read from `start` to `end` returns.
     pub fn between(&self, start: i64, end: i64) -> impl Iterator<Item = &Batch> + Clone {
         self.batches.iter().filter(move |batch| batch.end() > start && batch.end() <= end)
     }
 
-    /// An offset of the log, its end among them.
+    /// A random offset between the log start and the log end, inclusive.
     pub fn draw_offset(&self, random: &mut Generator) -> i64 {
         match random.below(4) {
             0 => self.end,
-            // The base of a batch, if there is one.
+            // The base offset of a batch, if there is one.
             1 => {
                 let batches: Vec<i64> = self.between(self.start, self.end).map(Batch::base).collect();
                 let drawn = batches.get(random.below(batches.len().max(1) as u64) as usize);
@@ -147,8 +148,8 @@ impl Model {
         }
     }
 
-    /// A producer goes on after its last batch that is there.
-    pub fn note_sequences(&mut self) {
+    /// Sets each producer's next sequence number from its last remaining batch.
+    pub fn update_sequences(&mut self) {
         self.next_sequences = [0; PRODUCERS];
         for batch in &self.batches {
             let producer = usize::try_from(batch.header.producer_id.value() - 1).ok();
@@ -159,27 +160,27 @@ impl Model {
     }
 }
 
-/// What may be left of a log: any of these, if a crash came while an operation was under way.
+/// The states that a log may be in after a crash, including one in the middle of an operation.
 #[derive(Clone, Debug)]
 pub struct Allowed {
-    /// What the log holds is a prefix of these, from its start on.
+    /// From its start offset on, the log holds a prefix of this model's batches.
     pub model: Model,
-    /// The log ends there at the earliest.
+    /// The lowest allowed log end offset.
     pub min_end: i64,
-    /// Lowest and highest start.
+    /// The lowest and highest allowed log start offset.
     pub starts: (i64, i64),
-    /// It may have lost everything, at whatever offset it goes on.
+    /// The log may be empty, at any offset.
     pub may_be_empty: bool,
-    /// It may not exist.
+    /// The log may not exist.
     pub may_be_missing: bool,
-    /// A compacted segment may be in its place, or not.
+    /// This compaction may or may not have replaced segments.
     pub cleaned_by: Option<Cleaning>,
-    /// The disk may say that records are missing: they were given up on purpose.
+    /// Recovery may report lost records, because they were removed on purpose.
     pub may_have_lost: bool,
 }
 
 impl Allowed {
-    /// After the operations that have ended.
+    /// The states that are allowed when no operation is in progress.
     pub fn after(model: &Model) -> Self {
         Self {
             min_end: model.durable_end,
@@ -193,11 +194,11 @@ impl Allowed {
     }
 }
 
-/// A compaction, as far as it tells what may go.
+/// The parameters of a compaction that determine what it may remove.
 #[derive(Clone, Copy, Debug)]
 pub struct Cleaning {
-    /// Nothing from here on is touched.
+    /// The exclusive end of the cleaned range.
     pub end: i64,
-    /// Tombstones whose horizon has passed by then may go.
+    /// Tombstones whose delete horizon has passed at this time may be removed.
     pub now: i64,
 }

@@ -1,9 +1,9 @@
-//! Random histories of the logs of two directories, with crashes in the middle of operations.
+//! Random histories of operations on the logs of two directories, with crashes in the middle of operations.
 
+mod bit_rot;
 mod cleaning;
-mod decay;
+mod concurrent;
 mod journaling;
-mod late;
 mod moving;
 mod operations;
 mod reopening;
@@ -26,71 +26,71 @@ const DIRECTORIES: [&str; 2] = ["data", "more"];
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// What a history goes through.
+/// The kind of faults in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum FaultKind {
     /// The process ends, or the power fails, in the middle of operations.
     Crashes,
-    /// The disk fails writes and syncs too. A log directory is not used after that.
+    /// Crashes, and failed writes and syncs. A log directory is not used after such a failure.
     FailingDisk,
-    /// The disk fills up too, until something is refused.
+    /// Crashes, and a disk that fills up until an operation fails.
     FullDisk,
-    /// Bits change on the platter too, of what lies there.
-    DecayingDisk,
-    /// Syncs do nothing. For the checks' own sake: they must notice.
+    /// Crashes, and bit flips in flushed data.
+    BitRot,
+    /// Syncs do nothing. This tests the checks, which must detect it.
     LyingDisk,
 }
 
-/// One log and what it should be.
-struct Driven {
+/// A log under test and its model.
+struct TestLog {
     name: PartitionName,
     model: Model,
     /// `None` before it was created and after it was deleted.
     log: Option<Log>,
     topics: u8,
-    /// The log directory that it is in.
-    home: usize,
-    /// Its copy on the way to the other directory.
+    /// The index of its log directory.
+    dir_index: usize,
+    /// Its future log, while it is being moved to the other directory.
     future: Option<FutureLog>,
-    /// The offsets of a batch that has decayed on the platter.
-    decayed: Option<(i64, i64)>,
-    /// A compaction under way, and what it may do. It may outlive the log.
+    /// The offsets of a batch that is corrupt on disk.
+    corrupt_batch: Option<(i64, i64)>,
+    /// A compaction in progress, and what it may remove. It may outlive the log.
     pass: Option<(CleaningPass, Cleaning)>,
-    /// A flush under way, likewise.
+    /// A flush in progress. It may outlive the log too.
     flush: Option<Flush>,
-    /// Readers, and what they saw when they began.
+    /// Open readers, each with the bytes that the log held when it was opened.
     readers: Vec<(LogReader, Vec<u8>)>,
     scrubs: Vec<SegmentScrub>,
-    /// Set while an operation is under way, if a crash now allows more than what was before and after it.
-    under_way: Option<Allowed>,
+    /// The states that a crash may leave during the current operation, if they differ from [`Allowed::after`].
+    in_progress: Option<Allowed>,
 }
 
 pub struct Run {
     random: Generator,
-    trouble: Trouble,
+    fault_kind: FaultKind,
     /// Whether appends are committed to the journals too.
     pub is_journaled: bool,
     pub disk: SimDisk,
     log_dirs: [Arc<LogDir>; 2],
-    logs: Vec<Driven>,
+    logs: Vec<TestLog>,
     config: Arc<LogConfig>,
     runtime: tokio::runtime::Runtime,
-    /// Of the cleaner's clock.
+    /// The cleaner's clock.
     now: i64,
-    /// What was done, to be shown if a check fails.
-    story: Story,
+    /// The operations so far.
+    transcript: Transcript,
     pub recoveries: usize,
-    /// Since the process has ended.
+    /// The number of start attempts since the process last ended.
     starts: usize,
 }
 
-/// Tells itself if it ends with a panic.
-struct Story {
+/// A description of each operation, printed if the test panics.
+struct Transcript {
     seed: u64,
     lines: Vec<String>,
 }
 
-impl Drop for Story {
+impl Drop for Transcript {
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var_os("VLTAVA_QUIET").is_none() {
             eprintln!("seed {}:\n{}\n", self.seed, self.lines.join("\n"));
@@ -100,7 +100,7 @@ impl Drop for Story {
 
 type Outcome = Result<(), StorageError>;
 impl Run {
-    pub fn new(seed: u64, trouble: Trouble) -> Self {
+    pub fn new(seed: u64, fault_kind: FaultKind) -> Self {
         let mut random = Generator::new(seed);
         vltava_host::random::seed(random.u64());
         let disk = SimDisk::mount(MOUNT, random.u64());
@@ -116,27 +116,27 @@ impl Run {
             delete_retention_ms: DAY_MS,
             ..LogConfig::default()
         };
-        let logs = (0..1 + random.below(2)).map(|index| Driven {
+        let logs = (0..1 + random.below(2)).map(|index| TestLog {
             name: PartitionName::new("orders", PartitionIndex(index as i32)),
             model: Model::default(),
             log: None,
             topics: 0,
-            home: index as usize % DIRECTORIES.len(),
+            dir_index: index as usize % DIRECTORIES.len(),
             future: None,
-            decayed: None,
+            corrupt_batch: None,
             pass: None,
             flush: None,
             readers: vec![],
             scrubs: vec![],
-            under_way: None,
+            in_progress: None,
         });
         let logs = logs.collect();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
-        let story = Story { seed, lines: vec![format!("{trouble:?} with {config:?}")] };
+        let transcript = Transcript { seed, lines: vec![format!("{fault_kind:?} with {config:?}")] };
         let config = Arc::new(config);
         Self {
             random,
-            trouble,
+            fault_kind,
             is_journaled: false,
             disk,
             log_dirs,
@@ -144,70 +144,71 @@ impl Run {
             config,
             runtime,
             now: DAY_MS,
-            story,
+            transcript,
             recoveries: 0,
             starts: 0,
         }
     }
 
-    /// Runs `steps` operations, and ends with a loss of power.
+    /// Runs `steps` operations, followed by a power loss.
     pub fn run(&mut self, steps: usize) {
         for _ in 0..steps {
             if self.random.below(6) == 0 {
-                self.arm();
+                self.schedule_fault();
             }
             let index = self.random.below(self.logs.len() as u64) as usize;
             let outcome = if self.is_journaled { self.step_with_journal(index) } else { self.step(index) };
             self.finish(outcome);
         }
-        self.tell("the power fails");
+        self.note("the power fails");
         self.disk.lose_power();
         self.reopen(false);
     }
 
-    /// Has one of the next changes of the disk fail.
-    fn arm(&mut self) {
+    /// Schedules a fault for one of the next disk operations.
+    fn schedule_fault(&mut self) {
         let within = [3, 12, 40][self.random.below(3) as usize];
         let soon = Some(1 + self.random.below(within));
-        let mut faults = Faults { syncs_lie: self.trouble == Trouble::LyingDisk, ..Faults::default() };
-        match (self.trouble, self.random.below(3)) {
-            (Trouble::FailingDisk, 0) => faults.write_fails_at = soon,
-            (Trouble::FailingDisk, 1) => faults.sync_fails_at = soon,
+        let mut faults = Faults { syncs_lie: self.fault_kind == FaultKind::LyingDisk, ..Faults::default() };
+        match (self.fault_kind, self.random.below(3)) {
+            (FaultKind::FailingDisk, 0) => faults.write_fails_at = soon,
+            (FaultKind::FailingDisk, 1) => faults.sync_fails_at = soon,
             _ => faults.power_fails_at = soon,
         }
-        self.tell(format!("{faults:?}"));
+        self.note(format!("{faults:?}"));
         self.disk.set_faults(faults);
-        if self.trouble == Trouble::FullDisk {
+        if self.fault_kind == FaultKind::FullDisk {
             self.disk.set_capacity(2000 + self.random.below(20_000));
         }
     }
 
-    /// After an operation: the log is as the model says, or the directory has failed and is opened anew.
+    /// Handles an operation's outcome: compares the logs with their models, or recovers from the failure.
     fn finish(&mut self, outcome: Outcome) {
         match outcome {
             Ok(()) if !self.disk.is_without_power() => {
-                for driven in &mut self.logs {
-                    driven.under_way = None;
-                    if let Some(log) = driven.log.as_ref().filter(|_| driven.decayed.is_none()) {
-                        check(log, &driven.model);
+                for test_log in &mut self.logs {
+                    test_log.in_progress = None;
+                    if let Some(log) = test_log.log.as_ref().filter(|_| test_log.corrupt_batch.is_none()) {
+                        check(log, &test_log.model);
                     }
                 }
             }
-            // An operation that has nothing to say about the disk may have come to its end.
+            // An operation that ignores disk errors may succeed although the power has failed.
             Ok(()) => self.reopen(false),
             Err(error) if error.is_full() && !self.disk.is_without_power() => {
-                self.tell(format!("  {error}"));
-                assert!(self.trouble == Trouble::FullDisk, "{error}");
-                self.finish_refused();
+                self.note(format!("  {error}"));
+                assert!(self.fault_kind == FaultKind::FullDisk, "{error}");
+                self.restart_after_full_disk();
             }
             Err(error) => {
-                self.tell(format!("  {error}"));
-                let is_expected = self.disk.is_without_power() || error.is_io() && self.trouble != Trouble::Crashes;
+                self.note(format!("  {error}"));
+                let is_expected =
+                    self.disk.is_without_power() || error.is_io() && self.fault_kind != FaultKind::Crashes;
                 assert!(is_expected, "{error}");
-                // As the broker does. After a failed sync the page cache holds what the disk does not, and calls it clean.
+                // As the broker does. After a failed sync, the page cache holds clean pages that are not on disk.
                 self.log_dirs.iter().for_each(|log_dir| log_dir.mark_failed());
                 if self.random.below(2) == 0 {
-                    self.tell("  and the power fails");
+                    self.note("  and the power fails");
                     self.disk.lose_power();
                 }
                 self.reopen(false);
@@ -215,16 +216,18 @@ impl Run {
         }
     }
 
-    /// What a full disk refuses has not begun, or is taken back. A crash may bring taken back batches to light again, as it
-    /// may any that were not acknowledged; so that the model need not know them, the process ends first.
-    fn finish_refused(&mut self) {
+    /// Restarts after a full disk rejected an operation, which either had no effect or was rolled back.
+    ///
+    /// A power loss may bring rolled-back batches back, like any unacknowledged ones. Restarting the process first
+    /// spares the model from tracking them.
+    fn restart_after_full_disk(&mut self) {
         self.disk.set_faults(Faults::default());
         self.end_process();
         self.try_reopen(false).expect("the disk works");
     }
 
-    fn tell(&mut self, line: impl Into<String>) {
-        self.story.lines.push(line.into());
+    fn note(&mut self, line: impl Into<String>) {
+        self.transcript.lines.push(line.into());
     }
 
     /// One operation on one log, or on all of them.
@@ -237,27 +240,27 @@ impl Run {
             28..31 => self.append_after_gap(index),
             31..36 if self.config.is_compacted => self.compact(index),
             31..36 => self.append(index),
-            36..40 => self.move_on(index),
-            48..50 if self.trouble == Trouble::DecayingDisk => self.decay(index),
+            36..40 => self.advance_move(index),
+            48..50 if self.fault_kind == FaultKind::BitRot => self.inject_bit_rot(index),
             40..50 => self.flush(index),
-            50..52 => self.hold_on(index),
-            52..54 => self.come_late(index),
+            50..52 => self.start_concurrent_work(index),
+            52..54 => self.finish_concurrent_work(index),
             54..58 => self.flush_while_appending(index),
             58..66 => self.truncate(index),
             66..72 => self.advance_start(index),
             72..78 => self.delete_old_segments(index),
-            78..80 => self.start_over(index),
+            78..80 => self.reset(index),
             80..88 => self.checkpoint(),
             88..90 => self.roll(index),
             90..94 => self.restart(),
             94..96 => self.recreate(index),
             96..98 => {
-                self.tell("the process is killed");
+                self.note("the process is killed");
                 self.reopen(false);
                 Ok(())
             }
             _ => {
-                self.tell("the power fails");
+                self.note("the power fails");
                 self.disk.lose_power();
                 self.reopen(false);
                 Ok(())

@@ -1,6 +1,6 @@
-//! Histories that random ones have found, each on many disks.
+//! Fixed regression histories, derived from failures of the random ones. Each runs on many disk seeds.
 
-mod doubting;
+mod completeness;
 mod journaling;
 
 use std::cell::RefCell;
@@ -20,27 +20,27 @@ use vltava_types::{
     BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
 
-/// Disks that differ in what survives.
+/// The number of disk seeds. Each lets different unsynced changes survive a crash.
 const DISKS: u64 = 200;
 
 const DIRECTORY: &str = "/disk/data";
 
-/// All of them, for who leaves out a sync and wants to see it missed.
+/// The scripts that `syncs.rs` runs with a sync disabled.
 pub const ALL: &[fn()] = &[
-    what_recovery_removed_does_not_come_back_after_a_clean_shutdown,
-    trap_27_what_a_failed_flush_lost_is_not_believed_by_the_next_process,
-    what_a_start_has_found_in_memory_is_on_disk_afterwards,
-    a_clean_shutdown_spares_the_next_start_a_scan,
-    an_index_that_was_torn_misleads_no_lookup,
-    an_index_that_was_rebuilt_and_torn_misleads_no_lookup,
-    damage_that_was_cut_off_leaves_no_hole,
-    a_damaged_log_that_begins_anew_is_damaged_until_it_is_empty,
-    a_swap_of_compaction_keeps_the_last_record_of_each_key,
-    what_was_truncated_does_not_come_back_under_what_was_appended,
+    data_removed_by_recovery_stays_gone_after_a_clean_shutdown,
+    data_lost_by_a_failed_flush_is_not_trusted_after_a_restart,
+    recovery_flushes_records_from_the_page_cache,
+    a_start_after_a_clean_shutdown_scans_nothing,
+    lookups_are_correct_after_a_torn_index,
+    lookups_are_correct_after_a_torn_index_rebuild,
+    truncating_a_corrupt_batch_leaves_no_unreported_gap,
+    a_corrupt_log_stays_corrupt_until_its_reset_completes,
+    an_interrupted_compaction_swap_keeps_the_last_record_of_each_key,
+    truncated_records_never_replace_later_appends,
     a_producer_is_known_after_its_records_are_deleted,
     a_move_leaves_one_log_whenever_the_power_fails,
-    doubting::what_was_acknowledged_in_memory_is_doubted_when_power_was_lost,
-    doubting::a_log_that_was_cut_is_doubted_by_the_next_start_too,
+    completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,
+    completeness::a_truncated_log_stays_possibly_incomplete_across_restarts,
     journaling::a_commit_survives_a_loss_of_power_during_its_replay,
     journaling::a_commit_survives_a_checkpoint_and_a_clean_shutdown,
     journaling::a_truncated_commit_is_not_replayed,
@@ -48,41 +48,41 @@ pub const ALL: &[fn()] = &[
 ];
 
 thread_local! {
-    static WATCHED: RefCell<Watched> = RefCell::default();
+    static RECORDER: RefCell<SyncRecorder> = RefCell::default();
 }
 
-/// What becomes of the syncs of all disks.
+/// The sync sites that this thread's disks have recorded, and the one to disable.
 #[derive(Default)]
-struct Watched {
+struct SyncRecorder {
     last: Option<SimDisk>,
     seen: BTreeSet<SyncSite>,
-    left_out: Option<SyncSite>,
+    disabled: Option<SyncSite>,
 }
 
 fn mount(seed: u64) -> SimDisk {
     let disk = SimDisk::mount("/disk", seed);
-    WATCHED.with_borrow_mut(|watched| {
-        disk.watch_syncs();
-        watched.left_out.iter().for_each(|site| disk.leave_out_syncs_of(site.clone()));
-        let before = watched.last.replace(disk.clone());
-        watched.seen.extend(before.iter().flat_map(SimDisk::sync_sites));
+    RECORDER.with_borrow_mut(|recorder| {
+        disk.record_sync_sites();
+        recorder.disabled.iter().for_each(|site| disk.disable_sync_site(site.clone()));
+        let before = recorder.last.replace(disk.clone());
+        recorder.seen.extend(before.iter().flat_map(SimDisk::sync_sites));
     });
     disk
 }
 
-/// Who syncs in a script.
+/// Runs a script and returns its sync sites.
 pub fn sites(script: fn()) -> BTreeSet<SyncSite> {
-    WATCHED.take();
+    RECORDER.take();
     script();
-    let Watched { last, seen, .. } = WATCHED.take();
+    let SyncRecorder { last, seen, .. } = RECORDER.take();
     seen.into_iter().chain(last.iter().flat_map(SimDisk::sync_sites)).collect()
 }
 
-/// Runs a script without one of the syncs. Returns whether it fails.
-pub fn misses(script: fn(), site: &SyncSite) -> bool {
-    WATCHED.with_borrow_mut(|watched| watched.left_out = Some(site.clone()));
+/// Runs a script with one sync site disabled, and returns whether it fails.
+pub fn fails_without(script: fn(), site: &SyncSite) -> bool {
+    RECORDER.with_borrow_mut(|recorder| recorder.disabled = Some(site.clone()));
     let outcome = std::panic::catch_unwind(script);
-    WATCHED.with_borrow_mut(|watched| watched.left_out = None);
+    RECORDER.with_borrow_mut(|recorder| recorder.disabled = None);
     outcome.is_err()
 }
 
@@ -117,7 +117,7 @@ fn append(log: &mut Log) -> Result<(), StorageError> {
     log.append_as_leader(&batch(log.log_end_offset().value())).map(drop)
 }
 
-/// Opens what is on the disk, as the marker allows.
+/// Restarts the process and loads the log. Recovery runs unless there is a clean shutdown marker.
 fn load(disk: &SimDisk) -> (Arc<LogDir>, LoadedLog) {
     disk.end_process();
     disk.restore_power();
@@ -129,7 +129,7 @@ fn try_load() -> Result<(Arc<LogDir>, LoadedLog), StorageError> {
     let is_clean = log_dir.take_clean_shutdown_marker()?.is_some();
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
     let (mut loaded, failures) = runtime.block_on(log_dir.load(1, is_clean, |_| config()))?;
-    // Without power nothing is there.
+    // A disk without power may appear to have no log.
     match failures.into_iter().next() {
         Some(failure) => Err(failure.error),
         None if loaded.is_empty() => Err(StorageError::Foreign { path: DIRECTORY.into(), reason: "no log".to_owned() }),
@@ -142,10 +142,10 @@ fn close(log_dir: &LogDir, log: &mut Log) {
     log_dir.write_clean_shutdown_marker(BrokerEpoch(1)).expect("written");
 }
 
-/// A clean start believes what it finds. So whatever an unclean start before it did not find, or has removed, must be off
-/// the disk before the marker is written.
+/// A start after a clean shutdown trusts the files that it finds. Everything that an earlier recovery removed or did
+/// not see must therefore be durably gone before the marker is written.
 #[test]
-fn what_recovery_removed_does_not_come_back_after_a_clean_shutdown() {
+fn data_removed_by_recovery_stays_gone_after_a_clean_shutdown() {
     for seed in 0..DISKS {
         let disk = mount(seed);
         let log_dir = open();
@@ -167,7 +167,7 @@ fn what_recovery_removed_does_not_come_back_after_a_clean_shutdown() {
 }
 
 #[test]
-fn what_a_full_disk_took_back_does_not_come_back_after_a_clean_shutdown() {
+fn a_rolled_back_append_stays_gone_after_a_clean_shutdown() {
     for seed in 0..DISKS {
         let disk = mount(seed);
         let log_dir = open();
@@ -176,14 +176,14 @@ fn what_a_full_disk_took_back_does_not_come_back_after_a_clean_shutdown() {
         log.flush().expect("flushed");
         let point = log.recovery_checkpoint().expect("never checkpointed");
         log_dir.checkpoint_recovery_points([(name(), point)].into()).expect("written");
-        // Room for one of two batches.
-        let space = fs::space(Path::new(DIRECTORY)).expect("there is a disk");
+        // Leave space for only one of two batches.
+        let space = fs::space(Path::new(DIRECTORY)).expect("the disk is mounted");
         disk.set_capacity(space.total_bytes - space.available_bytes + batch(0).len() as u64 + 20);
         let two = [batch(1), batch(2)].concat();
-        assert!(log.append_as_leader(&two).expect_err("no room").is_full());
+        assert!(log.append_as_leader(&two).expect_err("the disk is full").is_full());
         drop(log);
         disk.set_capacity(u64::MAX >> 1);
-        // The machine goes on.
+        // Restart only the process, so the page cache survives.
         let (log_dir, mut loaded) = load(&disk);
         assert_eq!(loaded.log.log_end_offset(), Offset(1));
         close(&log_dir, &mut loaded.log);
@@ -194,19 +194,19 @@ fn what_a_full_disk_took_back_does_not_come_back_after_a_clean_shutdown() {
     }
 }
 
-/// What was written and not flushed when the process was killed counts as durable once it was recovered.
+/// Recovery reports the unflushed records of a killed process as durable, so it must flush them.
 #[test]
-fn what_a_start_has_found_in_memory_is_on_disk_afterwards() {
+fn recovery_flushes_records_from_the_page_cache() {
     for seed in 0..DISKS {
         let disk = mount(seed);
         let log_dir = open();
         let mut log = create(&log_dir);
-        // With another log to recover, the file system is flushed as a whole.
-        let neighbour = PartitionName::new("orders", PartitionIndex(1));
-        let mut neighbour = log_dir.create(&neighbour, TopicId::from_random([1; 16]), config()).expect("created");
+        // With a second log to recover, the whole file system is synced at once.
+        let second = PartitionName::new("orders", PartitionIndex(1));
+        let mut second = log_dir.create(&second, TopicId::from_random([1; 16]), config()).expect("created");
         (0..2).for_each(|_| append(&mut log).expect("appended"));
-        append(&mut neighbour).expect("appended");
-        drop((log, neighbour, log_dir));
+        append(&mut second).expect("appended");
+        drop((log, second, log_dir));
         let (_, loaded) = load(&disk);
         assert_eq!(loaded.log.recovery_point(), Offset(2));
         drop(loaded);
@@ -217,7 +217,7 @@ fn what_a_start_has_found_in_memory_is_on_disk_afterwards() {
 }
 
 #[test]
-fn a_clean_shutdown_spares_the_next_start_a_scan() {
+fn a_start_after_a_clean_shutdown_scans_nothing() {
     for seed in 0..DISKS {
         let disk = mount(seed);
         let log_dir = open();
@@ -237,20 +237,22 @@ fn a_clean_shutdown_spares_the_next_start_a_scan() {
     }
 }
 
-/// Where the next start believes index entries, they are on disk.
+/// Every index entry that the next start trusts must be on disk.
 #[test]
-fn an_index_that_was_torn_misleads_no_lookup() {
+fn lookups_are_correct_after_a_torn_index() {
     for seed in 0..DISKS {
-        // Never, in one start.
+        // The power failure is never reached, so a single recovery runs.
         check_torn_rebuild(seed, u64::MAX, None);
     }
 }
 
-/// A batch has decayed, and the power fails while recovery deals with that. Where it was flushed for all that is known, only the
-/// rest of its segment is lost, and told. Elsewhere the log is cut: if the cut stayed and what comes after it came back, nobody
-/// would miss what was in between (seed 2991 of the decaying disk).
+/// A batch is corrupt, and the power fails during the recovery that handles it.
+///
+/// Below the recovery point, only the rest of its segment is lost, and the gap is reported. Above it, the log is
+/// truncated. If that truncation survived but the later segments reappeared, the gap would go unreported (seed 2991
+/// with bit rot).
 #[test]
-fn damage_that_was_cut_off_leaves_no_hole() {
+fn truncating_a_corrupt_batch_leaves_no_unreported_gap() {
     for (seed, power_fails_at) in (0..DISKS).flat_map(|seed| (1..32).map(move |change| (seed, change))) {
         let disk = mount(seed);
         let log_dir = open();
@@ -262,29 +264,29 @@ fn damage_that_was_cut_off_leaves_no_hole() {
         if is_checkpointed {
             checkpoint(&log_dir, &log);
         }
-        // The third batch says that it ends eight offsets later.
+        // Corrupt the third batch's last offset delta, so that it claims eight more offsets.
         let last_offset_delta = 2 * batch(0).len() as u64 + 26;
         let first = log.directory().join(format!("{:020}.log", 0));
         drop(log);
         disk.lose_power();
         disk.restore_power();
-        assert!(disk.decay_bit(&first, last_offset_delta, 3).expect("there"));
+        assert!(disk.flip_bit_on_disk(&first, last_offset_delta, 3).expect("the file exists"));
         disk.lose_power();
         disk.restore_power();
         disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
         drop(try_load());
         disk.lose_power();
         let (_, loaded) = load(&disk);
-        let told = (loaded.log.log_end_offset(), loaded.recovery.hole_from);
+        let found = (loaded.log.log_end_offset(), loaded.recovery.hole_from);
         let expected = if is_checkpointed { (Offset(8), Some(Offset(2))) } else { (Offset(2), None) };
-        assert_eq!(told, expected, "disk {seed}, power failure {power_fails_at}");
+        assert_eq!(found, expected, "disk {seed}, power failure {power_fails_at}");
     }
 }
 
-/// The disk has lost the first segment. That is seen by checkpoints which miss the last one, too, and they miss nothing any more
-/// when the log is emptied.
+/// The disk has lost the first and the last segment. The checkpoints reveal the loss, but a reset lowers them. A crash
+/// during the reset must leave either an empty log or one that is still reported as corrupt.
 #[test]
-fn a_damaged_log_that_begins_anew_is_damaged_until_it_is_empty() {
+fn a_corrupt_log_stays_corrupt_until_its_reset_completes() {
     let (mut seed, mut power_fails_at) = (0, 1);
     while seed < 4 {
         let disk = mount(seed);
@@ -296,41 +298,41 @@ fn a_damaged_log_that_begins_anew_is_damaged_until_it_is_empty() {
         let (directory, segments) = (log.directory().to_owned(), log.segments());
         drop((log, log_dir));
         for lost in [&segments[0], &segments[segments.len() - 1]] {
-            fs::remove_file(directory.join(format!("{:020}.log", lost.base_offset.value()))).expect("there");
+            fs::remove_file(directory.join(format!("{:020}.log", lost.base_offset.value()))).expect("the file exists");
         }
         fs::sync_dir(&directory).expect("the disk works");
         disk.lose_power();
         let (log_dir, mut loaded) = load(&disk);
         assert!(loaded.recovery.hole_from.is_some());
-        // As if not the start had found it, which notes it, but a reader.
-        fs::remove_file(directory.join("vltava-begins-anew")).expect("there");
+        // Remove the marker that recovery wrote, as if a reader had found the corruption instead.
+        fs::remove_file(directory.join("vltava-begins-anew")).expect("the file exists");
         fs::sync_dir(&directory).expect("the disk works");
         disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
-        let has_begun = begin_anew(&mut loaded.log).is_ok();
+        let is_reset = reset_and_append(&mut loaded.log).is_ok();
         drop((loaded, log_dir));
         disk.lose_power();
         let (_, loaded) = load(&disk);
         let (start, end) = (loaded.log.log_start_offset(), loaded.log.log_end_offset());
-        let told = format!("disk {seed}, power failure {power_fails_at}: {start}..{end}, {:?}", loaded.recovery);
+        let context = format!("disk {seed}, power failure {power_fails_at}: {start}..{end}, {:?}", loaded.recovery);
         let is_new = start == Offset(0) && end <= Offset(1);
-        assert!(is_new || loaded.recovery.hole_from.is_some(), "{told}");
-        assert!(!has_begun || end == Offset(1) && loaded.recovery.hole_from.is_none(), "{told}");
-        // Without a failure there is no later one either.
-        (seed, power_fails_at) = if has_begun { (seed + 1, 1) } else { (seed, power_fails_at + 1) };
+        assert!(is_new || loaded.recovery.hole_from.is_some(), "{context}");
+        assert!(!is_reset || end == Offset(1) && loaded.recovery.hole_from.is_none(), "{context}");
+        // Once the reset completes, later failure points are never reached, so move on to the next seed.
+        (seed, power_fails_at) = if is_reset { (seed + 1, 1) } else { (seed, power_fails_at + 1) };
     }
 }
 
-fn begin_anew(log: &mut Log) -> Result<(), StorageError> {
-    log.begin_anew()?;
+fn reset_and_append(log: &mut Log) -> Result<(), StorageError> {
+    log.reset()?;
     append(log)?;
     log.flush()
 }
 
-/// Indexes make reads quick, and nothing is lost without them.
+/// Indexes only speed up reads, so a log must open without them.
 #[test]
-fn a_log_opens_on_a_full_disk_without_room_for_its_indexes() {
-    for room in 0..60 {
-        let disk = mount(room);
+fn a_log_opens_on_a_disk_too_full_for_its_indexes() {
+    for free_bytes in 0..60 {
+        let disk = mount(free_bytes);
         let log_dir = open();
         let mut log = create(&log_dir);
         for offset in 0..4 {
@@ -342,23 +344,23 @@ fn a_log_opens_on_a_full_disk_without_room_for_its_indexes() {
         for suffix in ["index", "timeindex"] {
             fs::write(directory.join(format!("{:020}.{suffix}", 0)), b"").expect("emptied");
         }
-        let space = fs::space(Path::new(DIRECTORY)).expect("there is a disk");
-        disk.set_capacity(space.total_bytes - space.available_bytes + room);
+        let space = fs::space(Path::new(DIRECTORY)).expect("the disk is mounted");
+        disk.set_capacity(space.total_bytes - space.available_bytes + free_bytes);
         let (_, mut loaded) = load(&disk);
         for offset in 0..4 {
             let end = loaded.log.log_end_offset();
             let found = loaded.log.reader().offset_for_timestamp(TimestampMs(1000 + offset), end).expect("readable");
-            assert_eq!(found.map(|found| found.offset), Some(Offset(offset)), "room for {room} bytes");
+            assert_eq!(found.map(|found| found.offset), Some(Offset(offset)), "{free_bytes} bytes free");
         }
         disk.set_capacity(u64::MAX >> 1);
-        append(&mut loaded.log).expect("there is room");
+        append(&mut loaded.log).expect("the disk has space");
     }
 }
 
-/// After a failed flush the page cache shows what the disk has not got, and calls it clean. A process that only starts
-/// again must not take it for durable.
+/// After a failed flush, the page cache holds clean pages that are not on disk. A restarted process must not treat them
+/// as durable.
 #[test]
-fn trap_27_what_a_failed_flush_lost_is_not_believed_by_the_next_process() {
+fn data_lost_by_a_failed_flush_is_not_trusted_after_a_restart() {
     for seed in 0..DISKS {
         let disk = mount(seed);
         let log_dir = open();
@@ -370,7 +372,7 @@ fn trap_27_what_a_failed_flush_lost_is_not_believed_by_the_next_process() {
         drop(log);
         let (log_dir, mut loaded) = load(&disk);
         let durable = loaded.log.recovery_point();
-        assert_eq!(durable, loaded.log.log_end_offset(), "everything that was kept is on disk");
+        assert_eq!(durable, loaded.log.log_end_offset(), "recovery must flush everything that it keeps");
         close(&log_dir, &mut loaded.log);
         drop(loaded);
         disk.lose_power();
@@ -379,11 +381,11 @@ fn trap_27_what_a_failed_flush_lost_is_not_believed_by_the_next_process() {
     }
 }
 
-/// Recovery writes indexes below the recovery point, where the next one believes them, and the power fails before that is
-/// flushed. Of an entry of the offset index and its neighbour of the time index, one may be there and the other not: then
-/// nobody knows any more that the record in between is younger than all others (seed 3513 of the full disk).
+/// Recovery rebuilds indexes below the recovery point, where the next recovery trusts them, and the power fails before
+/// they are flushed. An offset index entry may survive without its time index entry, or the reverse. The log could then
+/// forget that the record between two entries has the largest timestamp (seed 3513 with a full disk).
 #[test]
-fn an_index_that_was_rebuilt_and_torn_misleads_no_lookup() {
+fn lookups_are_correct_after_a_torn_index_rebuild() {
     for seed in 0..DISKS {
         for power_fails_at in 1..20 {
             let removed = [None, Some("index"), Some("timeindex")][seed as usize % 3];
@@ -393,14 +395,15 @@ fn an_index_that_was_rebuilt_and_torn_misleads_no_lookup() {
 }
 
 fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) {
-    /// One before the last that has an index entry below the recovery point, where the next recovery begins to read.
-    const YOUNGEST: i64 = 2;
-    const FLUSHED: i64 = YOUNGEST + 2;
+    /// The record with the largest timestamp. It precedes the last indexed record below the recovery point, where the
+    /// next recovery starts to scan.
+    const NEWEST: i64 = 2;
+    const FLUSHED: i64 = NEWEST + 2;
     let disk = mount(seed);
     let log_dir = open();
     let mut log = create(&log_dir);
     let append = |log: &mut Log, offset| {
-        let timestamp = if offset == YOUNGEST { 9000 } else { 1000 + offset };
+        let timestamp = if offset == NEWEST { 9000 } else { 1000 + offset };
         log.append_as_leader(&batch_of(offset, timestamp, 40)).expect("appended");
     };
     (0..FLUSHED).for_each(|offset| append(&mut log, offset));
@@ -414,7 +417,7 @@ fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) {
     disk.restore_power();
     if let Some(suffix) = removed {
         let directory = Path::new(DIRECTORY).join("orders-0");
-        fs::remove_file(directory.join(format!("{:020}.{suffix}", 0))).expect("there");
+        fs::remove_file(directory.join(format!("{:020}.{suffix}", 0))).expect("the file exists");
         fs::sync_dir(&directory).expect("the disk works");
     }
     disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
@@ -423,7 +426,7 @@ fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) {
     let (_, loaded) = load(&disk);
     let log = loaded.log;
     let end = log.log_end_offset();
-    for (timestamp, expected) in [(1000, 0), (1001, 1), (1002, YOUNGEST), (9000, YOUNGEST)] {
+    for (timestamp, expected) in [(1000, 0), (1001, 1), (1002, NEWEST), (9000, NEWEST)] {
         let found = log.reader().offset_for_timestamp(TimestampMs(timestamp), end).expect("readable");
         let found = found.map(|found| found.offset.value());
         assert_eq!(found, Some(expected), "disk {seed}, power failure {power_fails_at}, since {timestamp}");
@@ -436,7 +439,7 @@ fn checkpoint(log_dir: &LogDir, log: &Log) {
     }
 }
 
-/// What a reader of all records takes for the value of each key.
+/// The latest value of each key, as a consumer of the whole log sees it.
 fn values(log: &Log) -> BTreeMap<Bytes, Bytes> {
     let limits = ReadLimits { max_bytes: 1 << 20, end_offset: Offset(i64::MAX), at_least_one_batch: true };
     let mut values = BTreeMap::new();
@@ -455,9 +458,9 @@ fn values(log: &Log) -> BTreeMap<Bytes, Bytes> {
     }
 }
 
-/// Whenever the power fails, during the swap or when the next start finishes it.
+/// The power fails at each step of the swap, and again while recovery completes it.
 #[test]
-fn a_swap_of_compaction_keeps_the_last_record_of_each_key() {
+fn an_interrupted_compaction_swap_keeps_the_last_record_of_each_key() {
     for (seed, power_fails_at) in (0..30).flat_map(|seed| (1..80).map(move |change| (seed, change))) {
         let disk = mount(seed);
         let log_dir = open();
@@ -466,7 +469,7 @@ fn a_swap_of_compaction_keeps_the_last_record_of_each_key() {
         let mut log = log_dir.create(&name(), TopicId::from_random([1; 16]), Arc::new(small)).expect("created");
         for offset in 0..14i64 {
             let mut builder = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(0));
-            // The keys of the first segments come once, those of the later ones again and again.
+            // The first segments have unique keys, and the later ones repeat theirs.
             let key = [b'a' + offset.min(6 + offset % 2) as u8];
             builder.append(TimestampMs(1000 + offset), Some(&key), Some(&[b'0' + offset as u8; 40]), &[]);
             log.append_as_leader(&builder.build()).expect("appended");
@@ -474,7 +477,7 @@ fn a_swap_of_compaction_keeps_the_last_record_of_each_key() {
         log.flush().expect("flushed");
         checkpoint(&log_dir, &log);
         let expected = values(&log);
-        // So that several segments become one.
+        // Raise the segment size, so that compaction merges several segments.
         log.set_config(Arc::new(large));
         disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
         let _ = compact(&mut log);
@@ -487,7 +490,7 @@ fn a_swap_of_compaction_keeps_the_last_record_of_each_key() {
         let (_, loaded) = load(&disk);
         assert!(values(&loaded.log) == expected, "disk {seed}, power failure {power_fails_at}");
         assert_eq!(loaded.log.log_end_offset(), Offset(14), "disk {seed}, power failure {power_fails_at}");
-        // A source beside the segment that has replaced it looks like damage.
+        // A source segment left beside its replacement would be reported as corruption.
         assert_eq!(loaded.recovery.hole_from, None, "disk {seed}, power failure {power_fails_at}");
     }
 }
@@ -506,9 +509,10 @@ fn compact(log: &mut Log) -> Result<(), CleaningError> {
     }
 }
 
-/// What is appended after a truncation and acknowledged stands, and nothing of what was there before comes back instead.
+/// Records that are appended and flushed after a truncation survive, and truncated records never reappear in their
+/// place.
 #[test]
-fn what_was_truncated_does_not_come_back_under_what_was_appended() {
+fn truncated_records_never_replace_later_appends() {
     for (seed, power_fails_at) in (0..40).flat_map(|seed| (1..75).map(move |change| (seed, change))) {
         let disk = mount(seed);
         let log_dir = open();
@@ -517,7 +521,7 @@ fn what_was_truncated_does_not_come_back_under_what_was_appended() {
         log.flush().expect("flushed");
         checkpoint(&log_dir, &log);
         if seed % 2 == 0 {
-            // The start comes down again with a truncation below it.
+            // A truncation below the log start lowers the start again.
             log.advance_log_start_offset(Offset(4)).expect("in range");
             log_dir.checkpoint_log_start_offsets([(&name(), log.checkpoint_at(Offset(4)))]).expect("written");
         }
@@ -535,9 +539,9 @@ fn what_was_truncated_does_not_come_back_under_what_was_appended() {
             let read = found.read(Offset(offset), limits).expect("readable");
             let (old, new) = (batch(offset), batch_of(offset, 3000, 90));
             let is_new = read == new && offset >= kept;
-            let told = format!("disk {seed}, power failure {power_fails_at}, offset {offset}");
-            assert!(is_new || read == old, "{told}: something else");
-            assert!(is_new || offset < kept || acknowledged.is_err(), "{told}: a truncated record");
+            let context = format!("disk {seed}, power failure {power_fails_at}, offset {offset}");
+            assert!(is_new || read == old, "{context}: unknown bytes");
+            assert!(is_new || offset < kept || acknowledged.is_err(), "{context}: a truncated record");
         }
         let least = if acknowledged.is_ok() { 8 } else { kept };
         assert!(end >= least, "disk {seed}, power failure {power_fails_at}: {start}..{end}");
@@ -552,7 +556,7 @@ fn rewrite(log: &mut Log, kept: i64) -> Result<(), StorageError> {
     log.flush()
 }
 
-/// Its records are gone and its state is in a snapshot only.
+/// The producer's records are deleted, so its state exists only in a snapshot.
 #[test]
 fn a_producer_is_known_after_its_records_are_deleted() {
     for seed in 0..DISKS {
@@ -578,7 +582,8 @@ fn a_producer_is_known_after_its_records_are_deleted() {
     }
 }
 
-/// The copy says whose place it has taken, before it takes it, as long as the other may come back.
+/// Before a copy takes over, it durably records which log it replaces. It keeps that record as long as the original may
+/// reappear.
 #[test]
 fn a_move_leaves_one_log_whenever_the_power_fails() {
     for (seed, power_fails_at) in (0..30).flat_map(|seed| (1..100).map(move |change| (seed, change))) {
@@ -596,13 +601,13 @@ fn a_move_leaves_one_log_whenever_the_power_fails() {
         let other = open_other().expect("the disk works");
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
         let (there, _) = runtime.block_on(other.load(1, false, |_| config())).expect("loaded");
-        let told = format!("disk {seed}, power failure {power_fails_at}");
+        let context = format!("disk {seed}, power failure {power_fails_at}");
         let ends: Vec<_> =
             here.iter().map(|(_, loaded)| loaded).chain(&there).map(|l| l.log.log_end_offset()).collect();
-        assert!(ends.contains(&Offset(4)), "{told}: records are lost, {ends:?}");
-        assert!(moved.is_err() || here.is_none(), "{told}: what was deleted is back");
+        assert!(ends.contains(&Offset(4)), "{context}: records are lost, {ends:?}");
+        assert!(moved.is_err() || here.is_none(), "{context}: the deleted log has reappeared");
         if here.is_some() && !there.is_empty() {
-            assert!(there[0].rival().replaces.is_some(), "{told}: nobody knows which of the two logs counts");
+            assert!(there[0].as_duplicate().replaces.is_some(), "{context}: neither log replaces the other");
         }
     }
 }

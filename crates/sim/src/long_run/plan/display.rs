@@ -1,4 +1,4 @@
-//! A plan as a reader of a failed run wants to see it.
+//! Formats a plan for the report of a run.
 
 use std::fmt;
 
@@ -9,10 +9,10 @@ impl fmt::Display for Plan {
         let Self { seed, brokers, voters, tick, duration, .. } = self;
         writeln!(
             formatter,
-            "seed {seed}: {brokers} brokers, {voters} of them vote, {duration:?} in steps of {tick:?}"
+            "seed {seed}: {brokers} brokers, {voters} of them vote, {duration:?} in ticks of {tick:?}"
         )?;
         if self.data_disks > 0 {
-            writeln!(formatter, "  the metadata on one disk, partitions on {} more", self.data_disks)?;
+            writeln!(formatter, "  one metadata disk and {} data disks", self.data_disks)?;
         }
         if let Some(broker) = self.bad_disk {
             writeln!(formatter, "  broker {broker} has a bad disk")?;
@@ -38,21 +38,21 @@ impl fmt::Display for Plan {
         for reader in &self.readers {
             writeln!(formatter, "  reader: {}", name(reader.topic))?;
         }
-        for (index, GroupPlan { topics, members, assignor, stay }) in self.groups.iter().enumerate() {
+        for (index, GroupPlan { topics, members, assignor, lifetime }) in self.groups.iter().enumerate() {
             let topics: Vec<_> = topics.iter().map(|topic| name(*topic).as_str()).collect();
             let topics = topics.join(",");
-            writeln!(formatter, "  group {index}: {topics} by {members} members, {assignor}, each stays {stay:?}")?;
+            writeln!(formatter, "  group {index}: {topics} by {members} members, {assignor}, member lifetime {lifetime:?}")?;
         }
         if self.recreates {
-            writeln!(formatter, "  one topic is deleted and created again all the while")?;
+            writeln!(formatter, "  one topic is repeatedly deleted and recreated")?;
         }
         if let Some(transactions) = &self.transactions {
             writeln!(formatter, "  transactions: {transactions}")?;
         }
         for step in &self.steps {
             match &step.action {
-                Action::Fault(fault, aim, lasts) => {
-                    writeln!(formatter, "  {:>9.3?} {fault:?} at {aim:?} for {lasts:?}", step.at)?;
+                Action::Fault(fault, target, duration) => {
+                    writeln!(formatter, "  {:>9.3?} {fault:?} at {target:?} for {duration:?}", step.at)?;
                 }
                 Action::Admin(op) => writeln!(formatter, "  {:>9.3?} {op:?}", step.at)?,
             }

@@ -1,4 +1,4 @@
-//! Draws a plan from its seed.
+//! Generates a plan from its seed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::{
     steps,
 };
 
-/// Choices from a seed.
+/// Random choices from a seed.
 pub(super) struct Draw(Generator);
 
 impl Draw {
@@ -34,7 +34,7 @@ impl Draw {
         1 + self.below(u64::from(brokers)) as i32
     }
 
-    /// So many different brokers, in any order.
+    /// Chooses `count` distinct brokers, in random order.
     pub fn brokers(&mut self, brokers: u16, count: usize) -> Vec<i32> {
         let mut left: Vec<i32> = (1..=i32::from(brokers)).collect();
         (0..count.min(left.len())).map(|_| left.remove(self.below(left.len() as u64) as usize)).collect()
@@ -46,7 +46,7 @@ impl Draw {
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Generates the plan for a seed.
     #[must_use]
     pub fn draw(seed: u64, duration: Duration) -> Self {
         let mut draw = Draw::new(seed ^ 0x5eed_0f10_6e55_a11d);
@@ -82,11 +82,11 @@ impl Plan {
 
 fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)> {
     let millis = |draw: &mut Draw, choices: &[u64]| draw.choose(choices).to_string();
-    // A broker that is slower to say that it lives is given longer.
+    // A longer heartbeat interval gets a longer session timeout.
     let (heartbeat, session) = draw.choose(&[("500", "2000"), ("1000", "3000"), ("1500", "6000"), ("2000", "9000")]);
     vec![
         ("auto.create.topics.enable", "false".to_owned()),
-        // What groups commit must not be on a bad disk alone either.
+        // Committed offsets must not depend on the bad disk alone either.
         ("min.insync.replicas", if has_bad_disk { "2" } else { "1" }.to_owned()),
         ("broker.heartbeat.interval.ms", heartbeat.to_owned()),
         ("broker.session.timeout.ms", session.to_owned()),
@@ -109,7 +109,8 @@ fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)
     ]
 }
 
-/// Where a disk is bad, or only the page cache has it, what one broker alone has may be lost: no promise is made of it.
+/// With a bad disk or in `page-cache` mode, a record on a single broker may be lost. All topics then have three
+/// replicas and `min.insync.replicas=2`.
 fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -> Vec<TopicPlan> {
     let count = 2 + draw.below(3);
     (0..count)
@@ -167,7 +168,7 @@ fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -
 fn producers(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<ProducerPlan> {
     let mut producers = vec![];
     for topic in 0..topics.len() {
-        // What is acknowledged by all is what the promise is about.
+        // The durability guarantee covers `acks=all`, so every topic has such a producer.
         for first in [true, false] {
             if !first && draw.one_in(2) {
                 continue;
@@ -195,7 +196,7 @@ fn groups(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<GroupPlan> {
                 topics: read.into_iter().collect(),
                 members: draw.choose(&[1, 2, 2, 3]),
                 assignor: draw.choose(&["range", "roundrobin"]),
-                stay: draw.choose(&[20, 60, 100_000].map(Duration::from_secs)),
+                lifetime: draw.choose(&[20, 60, 100_000].map(Duration::from_secs)),
             }
         })
         .collect()

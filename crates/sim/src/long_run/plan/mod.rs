@@ -1,4 +1,5 @@
-//! What a long run does, drawn from its seed before it starts: data, so that it can be printed, repeated and shortened.
+//! The plan of a long run: its cluster, workloads and fault schedule. It is generated from the seed before the run
+//! starts, as plain data that can be printed, replayed and shrunk.
 
 mod display;
 mod draw;
@@ -9,44 +10,44 @@ use std::time::Duration;
 
 pub use transactions::TransactionPlan;
 
-/// Everything that a run does, and when. Dropping any step leaves a plan that can be run.
+/// Everything that a run does, and when. A plan stays valid if any step is removed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     pub seed: u64,
     pub brokers: u16,
-    /// The first so many brokers are voters of the quorum.
+    /// Brokers `1..=voters` are voters of the metadata quorum.
     pub voters: u16,
-    /// So many disks of each broker are for partitions alone, one log directory each. Without any, everything is on one.
+    /// The number of data disks per broker, each with one log directory. With 0, partitions share the metadata disk.
     pub data_disks: usize,
-    /// The only broker whose disk may lose or change what was on it: beyond a single one, nothing is promised.
+    /// The only broker whose disks may lose or corrupt durable data. The guarantees tolerate at most one.
     pub bad_disk: Option<i32>,
-    /// One step of the simulation.
+    /// The simulated time per simulation step. Every message takes at least one tick.
     pub tick: Duration,
-    /// Steps and workloads go on for so long; then everything is healed.
+    /// How long faults are injected before all of them are healed.
     pub duration: Duration,
-    /// Over the simulation's defaults, for every broker.
+    /// Broker properties that override the simulation's defaults.
     pub properties: Vec<(&'static str, String)>,
     pub topics: Vec<TopicPlan>,
     pub producers: Vec<ProducerPlan>,
     pub readers: Vec<ReaderPlan>,
     pub groups: Vec<GroupPlan>,
-    /// One topic is deleted and created again all the while.
+    /// Whether one topic is repeatedly deleted and recreated.
     pub recreates: bool,
     pub transactions: Option<TransactionPlan>,
-    /// In order of their beginning.
+    /// Ordered by start time.
     pub steps: Vec<Step>,
 }
 
-/// What may happen to a topic's records by design.
+/// How a topic's records may legitimately be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKind {
-    /// All stay.
+    /// No record is ever removed.
     Kept,
-    /// DeleteRecords takes the oldest away.
+    /// DeleteRecords removes the oldest records.
     Trimmed,
-    /// Age takes the oldest away.
+    /// Time-based retention removes the oldest records.
     Retained,
-    /// A later record with the same key takes an earlier one away, and age takes tombstones away.
+    /// Compaction removes superseded records and expired tombstones.
     Compacted,
 }
 
@@ -56,13 +57,13 @@ pub struct TopicPlan {
     pub kind: TopicKind,
     pub partitions: i32,
     pub replication_factor: i16,
-    /// At first. It may be raised, and is never less.
+    /// The initial value. A run may raise it, but never sets it lower.
     pub min_insync_replicas: i16,
     pub configs: Vec<(&'static str, String)>,
 }
 
 impl TopicPlan {
-    /// Whether what is acknowledged is on disk.
+    /// Whether acknowledged records are on disk.
     #[must_use]
     pub fn flushes(&self) -> bool {
         !self.configs.iter().any(|(name, value)| *name == "vltava.durability" && value == "page-cache")
@@ -74,13 +75,13 @@ pub struct ProducerPlan {
     pub topic: usize,
     pub acks: i16,
     pub is_idempotent: bool,
-    /// Between two records, on average.
+    /// The average interval between two records.
     pub pace: Duration,
     pub linger: Duration,
     pub compression: &'static str,
 }
 
-/// Reads all partitions of a topic, from the first record to the last.
+/// A consumer without a group that reads all partitions of a topic from the beginning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReaderPlan {
     pub topic: usize,
@@ -91,11 +92,11 @@ pub struct GroupPlan {
     pub topics: Vec<usize>,
     pub members: usize,
     pub assignor: &'static str,
-    /// How long a member stays, on average.
-    pub stay: Duration,
+    /// The average time before a member leaves the group.
+    pub lifetime: Duration,
 }
 
-/// Something that is done to the cluster at a time after it has formed.
+/// A fault or admin operation, scheduled relative to the end of the setup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     pub at: Duration,
@@ -104,85 +105,86 @@ pub struct Step {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Over after the time given. Faults may overlap.
-    Fault(Fault, Aim, Duration),
+    /// A fault, its target and its duration. Faults may overlap.
+    Fault(Fault, Target, Duration),
     Admin(AdminOp),
 }
 
-/// Whom a fault hits. If that is somebody with a part to play, it changes places with the first broker that the fault
-/// names, for as long as the fault lasts.
+/// Selects the broker that a fault hits. A role is resolved when the fault begins, and the broker with that role is
+/// swapped with the first broker that the fault names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Aim {
-    /// Those whom it names.
+pub enum Target {
+    /// The brokers that the fault names.
     Named,
-    /// Who leads the partition when the fault begins.
+    /// The partition's leader.
     Leader { topic: String, partition: i32 },
-    /// The first other replica.
+    /// The partition's first replica other than the leader.
     Follower { topic: String, partition: i32 },
-    /// Whom the brokers take for the controller.
+    /// The controller, according to the brokers.
     Controller,
 }
 
-/// Brokers by id.
+/// A fault. Each `i32` is a broker id, and a `usize` after it is a disk index unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The machines lose power, with some of what they had not synced, or all.
+    /// The machines lose power, and some or all of their unsynced data.
     PowerLoss(Vec<i32>),
-    /// The power fails in the middle of the n-th change of one of the broker's disks from now on.
+    /// The machine loses power during the n-th change to the disk from now.
     PowerLossAtChange(i32, usize, u64),
-    /// The processes are killed; the machines go on.
+    /// The processes are killed, and the machines keep running.
     Kill(Vec<i32>),
-    /// Every broker is stopped in order and started again, one after another.
+    /// Every broker is shut down gracefully and restarted, one at a time.
     RollingRestart,
-    /// The process stands still, as after SIGSTOP.
+    /// The process is paused, as by SIGSTOP.
     Pause(i32),
-    /// Every flush takes up to so long.
+    /// Each disk operation is delayed by up to this duration.
     SlowDisk(i32, Duration),
-    /// One of the broker's disks has room for so many bytes more.
+    /// The disk has only this many bytes free.
     FullDisk(i32, usize, u64),
-    /// The n-th flush of one of the broker's disks from now on fails, or each one from the n-th on, and what they were to put
-    /// on the platter is lost with the next power loss. In the end the process is started again, or the machine.
+    /// The given flushes of the disk fail, and their data is lost at the next power loss. When the fault ends, the
+    /// process or the machine is restarted.
     SyncFails(i32, usize, FailedFlushes, Restarted),
-    /// One of the broker's data disks says that it has flushed, and has not. In the end the machine loses its power.
+    /// A data disk acknowledges flushes without performing them. When the fault ends, the machine loses power.
     LyingDisk(i32, usize),
-    /// The broker is drained, ended and unregistered, and joins as a new one in the end. It stays if draining takes longer.
+    /// The broker is drained, stopped and unregistered, and joins as a new broker when the fault ends. It keeps running
+    /// if draining takes longer than the fault.
     Decommission(i32),
-    /// The wall clock jumps by so many milliseconds, and back in the end.
+    /// The wall clock jumps by this many milliseconds, and jumps back when the fault ends.
     ClockSkew(i32, i64),
-    /// The machine loses power while all others run: what no disk has is still in their memory.
+    /// The machine loses power while all others are running, so unflushed records survive in their page caches.
     PageLoss(i32),
-    /// The process is killed, and finds an empty disk, or all of them empty, when it starts again.
+    /// The process is killed, and restarts with this disk wiped. `None` wipes all disks.
     WipedDisk(i32, Option<usize>),
-    /// The process is killed, and meanwhile bits of so many logs turn over.
+    /// The process is killed, and a bit is flipped in this many segments.
     BitFlips(i32, usize),
-    /// The process is killed, and meanwhile the files of so many segments vanish.
+    /// The process is killed, and this many segment files are removed.
     LostSegments(i32, usize),
     Network(NetworkFault),
 }
 
-/// Flushes of a disk, counted from one.
+/// Which flushes of a disk fail, counting from one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailedFlushes {
     One(u64),
     AllFrom(u64),
 }
 
-/// What is started again after a disk has failed.
+/// What is restarted after a disk failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restarted {
-    /// What the operating system remembers of the disk is still there.
+    /// The page cache survives.
     Process,
     Machine,
 }
 
 impl Fault {
-    /// Whether it takes from a disk what was safely on it.
+    /// Whether the fault loses or corrupts data that was durable.
     #[must_use]
-    pub const fn is_of_a_bad_disk(&self) -> bool {
+    pub const fn loses_durable_data(&self) -> bool {
         matches!(self, Self::WipedDisk(..) | Self::BitFlips(..) | Self::LostSegments(..) | Self::LyingDisk(..))
     }
 
-    /// Whether processes end by it.
+    /// Whether the fault stops a broker's process.
     #[must_use]
     pub const fn ends_processes(&self) -> bool {
         match self {
@@ -196,31 +198,31 @@ impl Fault {
             | Self::WipedDisk(..)
             | Self::BitFlips(..)
             | Self::LostSegments(..) => true,
-            // Its process ends when it holds no replica.
+            // The process stops only once it hosts no replica.
             Self::Decommission(_) => false,
             Self::Pause(_) | Self::SlowDisk(..) | Self::FullDisk(..) | Self::ClockSkew(..) | Self::Network(_) => false,
         }
     }
 
-    /// The first broker that it names.
+    /// The first broker that the fault names.
     #[must_use]
     pub fn first_broker(&self) -> Option<i32> {
         let mut first = None;
-        let _ = self.renamed(&mut |broker| *first.get_or_insert(broker));
+        let _ = self.map_brokers(&mut |broker| *first.get_or_insert(broker));
         first
     }
 
-    /// The same with these two in each other's place.
+    /// The same fault with two brokers swapped.
     #[must_use]
     pub fn swapped(&self, one: i32, other: i32) -> Self {
-        self.renamed(&mut |broker| match broker {
+        self.map_brokers(&mut |broker| match broker {
             broker if broker == one => other,
             broker if broker == other => one,
             broker => broker,
         })
     }
 
-    fn renamed(&self, rename: &mut impl FnMut(i32) -> i32) -> Self {
+    fn map_brokers(&self, rename: &mut impl FnMut(i32) -> i32) -> Self {
         let mut all = |brokers: &[i32]| brokers.iter().map(|broker| rename(*broker)).collect::<Vec<_>>();
         match self {
             Self::PowerLoss(brokers) => Self::PowerLoss(all(brokers)),
@@ -229,7 +231,7 @@ impl Fault {
             Self::RollingRestart => Self::RollingRestart,
             Self::Pause(broker) => Self::Pause(rename(*broker)),
             Self::SlowDisk(broker, delay) => Self::SlowDisk(rename(*broker), *delay),
-            Self::FullDisk(broker, disk, room) => Self::FullDisk(rename(*broker), *disk, *room),
+            Self::FullDisk(broker, disk, free_bytes) => Self::FullDisk(rename(*broker), *disk, *free_bytes),
             Self::SyncFails(broker, disk, flushes, restarted) => {
                 Self::SyncFails(rename(*broker), *disk, *flushes, *restarted)
             }
@@ -240,53 +242,53 @@ impl Fault {
             Self::WipedDisk(broker, disk) => Self::WipedDisk(rename(*broker), *disk),
             Self::BitFlips(broker, logs) => Self::BitFlips(rename(*broker), *logs),
             Self::LostSegments(broker, segments) => Self::LostSegments(rename(*broker), *segments),
-            Self::Network(network) => Self::Network(network.renamed(rename)),
+            Self::Network(network) => Self::Network(network.map_brokers(rename)),
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetworkFault {
-    /// The broker reaches no other broker; clients reach it.
+    /// The broker is partitioned from all other brokers. Clients still reach it.
     Isolated(i32),
-    /// Nobody reaches the broker.
+    /// The broker is partitioned from all brokers and clients.
     Disconnected(i32),
-    /// Brokers reach only those of their own half; clients reach all.
+    /// The two groups of brokers are partitioned from each other. Clients reach all brokers.
     Halves(Vec<i32>, Vec<i32>),
-    /// The first hears the second no more.
+    /// The first broker receives nothing from the second.
     OneWay(i32, i32),
-    /// No broker hears this one; it hears all.
+    /// No broker receives messages from this one, but it receives theirs.
     Mute(i32),
-    /// Each broker sees a majority, and no two the same.
+    /// Each broker reaches a majority, and no two reach the same one.
     MajorityRing,
-    /// The two halves see each other only through one broker.
+    /// The other brokers are split into two halves, which both reach only this broker.
     Bridge(i32),
-    /// These clients do not reach the broker.
-    ClientsCutOff(usize, i32),
-    /// The controller of that moment reaches no other broker.
+    /// The client host with this index is partitioned from the broker.
+    ClientsPartitioned(usize, i32),
+    /// The current controller is partitioned from all other brokers.
     ControllerIsolated,
-    /// Loss and reordering around the broker.
-    Shaky(i32),
-    /// Every message to and from the broker takes up to so long.
+    /// Messages between this broker and the others are delayed and reordered, as by packet loss.
+    Flaky(i32),
+    /// Messages between this broker and the others take up to this long.
     Slow(i32, Duration),
 }
 
 impl NetworkFault {
-    fn renamed(&self, rename: &mut impl FnMut(i32) -> i32) -> Self {
+    fn map_brokers(&self, rename: &mut impl FnMut(i32) -> i32) -> Self {
         match self {
             Self::Isolated(broker) => Self::Isolated(rename(*broker)),
             Self::Disconnected(broker) => Self::Disconnected(rename(*broker)),
-            Self::Halves(these, those) => {
-                let these = these.iter().map(|broker| rename(*broker)).collect();
-                Self::Halves(these, those.iter().map(|broker| rename(*broker)).collect())
+            Self::Halves(left, right) => {
+                let left = left.iter().map(|broker| rename(*broker)).collect();
+                Self::Halves(left, right.iter().map(|broker| rename(*broker)).collect())
             }
-            Self::OneWay(deaf, unheard) => Self::OneWay(rename(*deaf), rename(*unheard)),
+            Self::OneWay(receiver, sender) => Self::OneWay(rename(*receiver), rename(*sender)),
             Self::Mute(broker) => Self::Mute(rename(*broker)),
             Self::MajorityRing => Self::MajorityRing,
             Self::Bridge(broker) => Self::Bridge(rename(*broker)),
-            Self::ClientsCutOff(host, broker) => Self::ClientsCutOff(*host, rename(*broker)),
+            Self::ClientsPartitioned(host, broker) => Self::ClientsPartitioned(*host, rename(*broker)),
             Self::ControllerIsolated => Self::ControllerIsolated,
-            Self::Shaky(broker) => Self::Shaky(rename(*broker)),
+            Self::Flaky(broker) => Self::Flaky(rename(*broker)),
             Self::Slow(broker, latency) => Self::Slow(rename(*broker), *latency),
         }
     }
@@ -314,11 +316,11 @@ pub enum AdminOp {
     Unregister {
         broker: i32,
     },
-    /// Succeeds if every node is a member of the quorum, and those vote that should.
+    /// Succeeds if the quorum has the planned numbers of voters and learners.
     DescribeQuorum,
     ElectPreferred,
-    /// Another replica becomes the preferred leader, and leads.
-    HandOver {
+    /// Makes another replica the preferred leader and elects it.
+    TransferLeadership {
         topic: usize,
         partition: i32,
     },
@@ -340,7 +342,7 @@ pub enum AdminOp {
 }
 
 impl AdminOp {
-    /// What kind of operation it is, for liveness.
+    /// The name under which the liveness checks count this operation.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -350,7 +352,7 @@ impl AdminOp {
             Self::Drain { .. } => "Drain",
             Self::Unregister { .. } => "UnregisterBroker",
             Self::DescribeQuorum => "DescribeQuorum",
-            Self::ElectPreferred | Self::HandOver { .. } => "ElectLeaders",
+            Self::ElectPreferred | Self::TransferLeadership { .. } => "ElectLeaders",
             Self::DeleteRecords { .. } => "DeleteRecords",
             Self::MoveReplica { .. } => "AlterReplicaLogDirs",
             Self::AlterConfig { .. } => "IncrementalAlterConfigs",
@@ -358,23 +360,23 @@ impl AdminOp {
     }
 }
 
-/// How long `TopicKind::Retained` keeps a record at least.
+/// The `retention.ms` of `TopicKind::Retained`.
 pub const RETENTION: Duration = Duration::from_secs(60);
 
-/// How long `TopicKind::Compacted` keeps a tombstone at least: shorter than a broker may be away.
+/// The `delete.retention.ms` of `TopicKind::Compacted`. It is shorter than the longest broker outage.
 pub const DELETE_RETENTION: Duration = Duration::from_secs(6);
 
-/// Hosts that clients run on.
+/// The number of hosts that run clients.
 pub const CLIENT_HOSTS: usize = 2;
 
 impl Plan {
-    /// Whether what is acknowledged may be in memory only: then no two machines may lose power at once.
+    /// Whether acknowledged records may exist only in page caches. If so, only one machine may lose power at a time.
     #[must_use]
     pub fn has_page_cache(&self) -> bool {
         self.topics.iter().any(|topic| !topic.flushes())
     }
 
-    /// Whether each partition of the topic has the same leader all the while.
+    /// Whether each partition of the topic keeps the same leader for the whole run.
     #[must_use]
     pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
         let moves_it = |step: &Step| match &step.action {

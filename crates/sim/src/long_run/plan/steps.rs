@@ -1,78 +1,79 @@
-//! Faults and administration, one after another.
+//! Generates a plan's schedule of faults and admin operations.
 
 use std::time::Duration;
 
 use super::draw::Draw;
 use super::{
-    Action, AdminOp, Aim, CLIENT_HOSTS, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, TopicKind, TopicPlan,
+    Action, AdminOp, CLIENT_HOSTS, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target, TopicKind,
+    TopicPlan,
 };
-use crate::cluster::with_log_dirs;
+use crate::cluster::log_dir_disks;
 
-/// Subsets of all faults, one after another, each for a while, and about a quarter of the time none; administration
-/// goes on throughout.
+/// Divides the run into periods, each with its own subset of fault kinds. About a quarter of the periods have no
+/// faults. Admin operations continue throughout.
 pub(super) fn draw(draw: &mut Draw, plan: &Plan) -> Vec<Step> {
     let mut steps = vec![];
     let mut at = draw.millis(0, 5_000);
     while at < plan.duration {
         let end = (at + draw.millis(10_000, 40_000)).min(plan.duration);
         if !draw.one_in(4) {
-            period(draw, plan, at, end, &mut steps);
+            schedule_period(draw, plan, at, end, &mut steps);
         }
         at = end;
     }
-    administration(draw, plan, &mut steps);
+    schedule_admin_ops(draw, plan, &mut steps);
     steps.sort_by_key(|step| step.at);
     steps
 }
 
-/// A few kinds of faults again and again, most of them around one partition.
-fn period(draw: &mut Draw, plan: &Plan, from: Duration, end: Duration, steps: &mut Vec<Step>) {
+/// Schedules a few kinds of fault repeatedly. Most of them target the replicas of one partition.
+fn schedule_period(draw: &mut Draw, plan: &Plan, from: Duration, end: Duration, steps: &mut Vec<Step>) {
     let mut kinds: Vec<u64> = (0..1 + draw.below(3)).map(|_| draw.below(FAULT_KINDS)).collect();
     if plan.bad_disk.is_some() && draw.one_in(2) {
         kinds.push(BAD_DISK);
     }
     let gap = draw.choose(&[600, 2_000, 6_000]);
     let longest = draw.choose(&[600, 4_000, 10_000, 30_000]);
-    let (topic, partition) = anywhere(draw, plan);
+    let (topic, partition) = any_partition(draw, plan);
     let mut at = from + draw.millis(0, gap);
     while at < end {
         let kind = draw.choose(&kinds);
-        let lasts = draw.millis(20, longest).min(plan.duration - at);
+        let duration = draw.millis(20, longest).min(plan.duration - at);
         let fault = fault(draw, kind, plan);
-        let aim = match draw.below(8) {
-            0..3 => Aim::Leader { topic: topic.clone(), partition },
-            3 | 4 => Aim::Follower { topic: topic.clone(), partition },
-            5 => Aim::Controller,
-            _ => Aim::Named,
+        let target = match draw.below(8) {
+            0..3 => Target::Leader { topic: topic.clone(), partition },
+            3 | 4 => Target::Follower { topic: topic.clone(), partition },
+            5 => Target::Controller,
+            _ => Target::Named,
         };
-        let aim = if fault.is_of_a_bad_disk() { Aim::Named } else { aim };
-        // Who is slow, or hard to reach for some, hears late that another one leads.
+        let target = if fault.loses_durable_data() { Target::Named } else { target };
+        // Often move the leadership too, because a slow or partly unreachable broker learns of a new leader late.
         let planned = plan.topics.iter().position(|planned| planned.name == topic);
         if let Some(topic) = planned.filter(|_| !fault.ends_processes() && draw.one_in(2)) {
-            let hand_over = Action::Admin(AdminOp::HandOver { topic, partition });
-            steps.push(Step { at: at + draw.millis(0, 2_000), action: hand_over });
+            let transfer = Action::Admin(AdminOp::TransferLeadership { topic, partition });
+            steps.push(Step { at: at + draw.millis(0, 2_000), action: transfer });
         }
-        steps.push(Step { at, action: Action::Fault(fault, aim, lasts) });
+        steps.push(Step { at, action: Action::Fault(fault, target, duration) });
         at += draw.millis(gap / 4, gap * 2);
     }
     if plan.brokers > 3 && draw.one_in(3) {
         let fault = Fault::Decommission(draw.broker(plan.brokers));
-        let aim = draw.choose(&[Aim::Named, Aim::Named, Aim::Controller]);
-        steps.push(Step { at: from, action: Action::Fault(fault, aim, draw.millis(5_000, 45_000)) });
+        let target = draw.choose(&[Target::Named, Target::Named, Target::Controller]);
+        steps.push(Step { at: from, action: Action::Fault(fault, target, draw.millis(5_000, 45_000)) });
     }
-    // Leaderships that change places while brokers come and go.
+    // Elections and reassignments that overlap with the faults.
     if draw.one_in(3) {
         let mut at = from;
         while at < end {
             let op = if draw.one_in(3) { reassignment(draw, plan) } else { AdminOp::ElectPreferred };
-            administer(draw, at, op, steps);
+            schedule_admin_op(draw, at, op, steps);
             at += draw.millis(300, 3_000);
         }
     }
 }
 
-/// A partition of a topic of the plan, or of the groups' commits.
-fn anywhere(draw: &mut Draw, plan: &Plan) -> (String, i32) {
+/// Chooses a partition of one of the plan's topics or of `__consumer_offsets`.
+fn any_partition(draw: &mut Draw, plan: &Plan) -> (String, i32) {
     if draw.one_in(5) {
         return ("__consumer_offsets".to_owned(), draw.below(3) as i32);
     }
@@ -117,13 +118,13 @@ fn fault(draw: &mut Draw, kind: u64, plan: &Plan) -> Fault {
         11 => network(NetworkFault::Mute(one)),
         12 if brokers >= 4 => network(NetworkFault::MajorityRing),
         12 | 13 => network(NetworkFault::Bridge(one)),
-        14 => network(NetworkFault::ClientsCutOff(draw.below(CLIENT_HOSTS as u64) as usize, one)),
+        14 => network(NetworkFault::ClientsPartitioned(draw.below(CLIENT_HOSTS as u64) as usize, one)),
         15 => network(NetworkFault::ControllerIsolated),
         16 => Fault::Pause(one),
         17 => Fault::SlowDisk(one, Duration::from_millis(draw.choose(&[30, 300, 1_500]))),
         18 => Fault::FullDisk(one, disk, draw.below(200_000)),
         19 => {
-            // One for the metadata takes the whole broker down, which other faults do as well.
+            // A failure of the metadata disk stops the whole broker, which other faults already cover.
             let disk = log_disk(draw, plan);
             let restarted = draw.choose(&[Restarted::Process, Restarted::Machine]);
             let flush = 1 + draw.below(30);
@@ -131,12 +132,12 @@ fn fault(draw: &mut Draw, kind: u64, plan: &Plan) -> Fault {
             Fault::SyncFails(one, disk, flushes, restarted)
         }
         20 => Fault::ClockSkew(one, draw.below(40_000) as i64 - 20_000),
-        // Less than it takes for producers and offsets to expire.
+        // Less than the expiration times of producers and committed offsets.
         26 => Fault::ClockSkew(one, draw.choose(&[-10, -2, 2, 10]) * 3_600_000),
-        21 => network(NetworkFault::Shaky(one)),
+        21 => network(NetworkFault::Flaky(one)),
         BAD_DISK | 24 => match plan.bad_disk {
             Some(broker) if draw.one_in(3) => Fault::WipedDisk(broker, draw.one_in(2).then_some(disk)),
-            // Raft's log needs disks that do not lie, and so the one with the metadata does not.
+            // Raft requires honest flushes, so the metadata disk never lies.
             Some(broker) if plan.data_disks > 0 && draw.one_in(2) => Fault::LyingDisk(broker, log_disk(draw, plan)),
             Some(broker) if draw.one_in(3) => Fault::LostSegments(broker, 1 + draw.below(4) as usize),
             Some(broker) => Fault::BitFlips(broker, 1 + draw.below(4) as usize),
@@ -146,25 +147,25 @@ fn fault(draw: &mut Draw, kind: u64, plan: &Plan) -> Fault {
     }
 }
 
-/// One of the disks with log directories.
+/// Chooses a disk that has a log directory.
 fn log_disk(draw: &mut Draw, plan: &Plan) -> usize {
-    let disks: Vec<usize> = with_log_dirs(plan.data_disks).collect();
+    let disks: Vec<usize> = log_dir_disks(plan.data_disks).collect();
     draw.choose(&disks)
 }
 
-fn administration(draw: &mut Draw, plan: &Plan, steps: &mut Vec<Step>) {
-    // In some runs one operation follows on the heels of another.
+fn schedule_admin_ops(draw: &mut Draw, plan: &Plan, steps: &mut Vec<Step>) {
+    // In some runs the operations follow each other closely.
     let gap = draw.choose(&[2_000, 6_000, 20_000]);
     let mut at = draw.millis(2_000, 10_000);
     while at < plan.duration {
         let op = admin_op(draw, plan);
-        administer(draw, at, op, steps);
+        schedule_admin_op(draw, at, op, steps);
         at += draw.millis(gap / 10, gap);
     }
 }
 
-/// Some reassignments are cancelled soon after.
-fn administer(draw: &mut Draw, at: Duration, op: AdminOp, steps: &mut Vec<Step>) {
+/// Schedules an admin operation. A third of the reassignments are cancelled soon afterwards.
+fn schedule_admin_op(draw: &mut Draw, at: Duration, op: AdminOp, steps: &mut Vec<Step>) {
     if let AdminOp::Reassign { topic, partition, .. } = op
         && draw.one_in(3)
     {

@@ -1,4 +1,4 @@
-//! Administration: forms the topics, and does what the plan's steps ask for.
+//! The admin client: creates the topics and performs the plan's admin operations.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -13,16 +13,16 @@ use vltava_types::ErrorCode;
 
 use super::{Context, now};
 use crate::cluster::log_dir;
-use crate::long_run::ledger::{Key, Stage};
+use crate::long_run::history::{PartitionKey, Stage};
 use crate::long_run::plan::{AdminOp, TopicPlan, TransactionPlan};
 
 pub type Requests = Arc<Mutex<VecDeque<AdminOp>>>;
 
-/// How long an operation is tried.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// How long an operation is retried.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Creates the topics and waits until all replicas are in sync.
-pub async fn form(context: &Context) -> turmoil::Result {
+/// Creates the plan's topics, retrying until enough brokers have registered.
+pub async fn create_topics(context: &Context) -> turmoil::Result {
     let mut client = context.client("founder");
     let transactional: Vec<_> = context.plan.transactions.iter().flat_map(TransactionPlan::topics).collect();
     for topic in context.plan.topics.iter().chain(&transactional) {
@@ -39,25 +39,25 @@ pub async fn form(context: &Context) -> turmoil::Result {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
-    context.ledger().partitions.extend(context.plan.topics.iter().map(|topic| (topic.name.clone(), topic.partitions)));
+    context.history().partitions.extend(context.plan.topics.iter().map(|topic| (topic.name.clone(), topic.partitions)));
     Ok(())
 }
 
-/// Begins every operation that is asked for.
+/// Starts each queued operation in its own task.
 pub async fn serve(context: Context) {
     while context.stage() < Stage::Auditing {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let next = context.requests.lock().expect("no holder panics").pop_front();
+        let next = context.requests.lock().expect("the lock is not poisoned").pop_front();
         if let Some(op) = next {
             let context = context.clone();
             task::spawn(async move {
                 let began = now();
                 let outcome = perform(&context, &op).await;
-                let mut ledger = context.ledger();
-                ledger.operation(op.kind(), began, outcome.is_ok());
+                let mut history = context.history();
+                history.operation(op.kind(), began, outcome.is_ok());
                 match outcome {
-                    Ok(()) => ledger.note(now(), format!("{op:?} succeeded")),
-                    Err(error) => ledger.note(now(), format!("{op:?}: {error}")),
+                    Ok(()) => history.note(now(), format!("{op:?} succeeded")),
+                    Err(error) => history.note(now(), format!("{op:?}: {error}")),
                 }
             });
         }
@@ -65,21 +65,21 @@ pub async fn serve(context: Context) {
 }
 
 async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
-    let mut admin = Admin::new(&context.bootstrap, context.options("admin"), PATIENCE);
+    let mut admin = Admin::new(&context.bootstrap, context.options("admin"), OPERATION_TIMEOUT);
     admin.reach(|_| ()).await?;
     match op {
         AdminOp::CreatePartitions { topic, total } => {
             let name = context.topic_name(*topic);
             let grown = make!(CreatePartitionsTopic { name: name.as_str().into(), count: *total, assignments: None });
             match admin.create_partitions(vec![grown]).await {
-                // Asked for before, or another one was faster.
+                // An earlier or concurrent request has already added the partitions.
                 Ok(()) | Err(AdminError::Api(vltava_client::ApiError { code: ErrorCode::InvalidPartitions, .. })) => {}
                 Err(error) => return Err(error),
             }
             let found = admin.topics(Some(std::slice::from_ref(&name))).await?;
             let count = found.first().map_or(0, |topic| topic.partitions.len() as i32);
-            let mut ledger = context.ledger();
-            let known = ledger.partitions.entry(name).or_default();
+            let mut history = context.history();
+            let known = history.partitions.entry(name).or_default();
             *known = (*known).max(count);
             Ok(())
         }
@@ -92,9 +92,9 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
         AdminOp::Drain { broker } => drain(context, &mut admin, *broker).await,
         AdminOp::Unregister { broker } => admin.unregister_broker(*broker).await,
         AdminOp::DescribeQuorum => {
-            let told = admin.describe_quorum().await?;
+            let response = admin.describe_quorum().await?;
             let (voters, brokers) = (usize::from(context.plan.voters), usize::from(context.plan.brokers));
-            let mut quorums = told.topics.iter().flat_map(|topic| &topic.partitions);
+            let mut quorums = response.topics.iter().flat_map(|topic| &topic.partitions);
             match quorums
                 .any(|quorum| (quorum.current_voters.len(), quorum.observers.len()) == (voters, brokers - voters))
             {
@@ -104,11 +104,11 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
         }
         AdminOp::ElectPreferred => {
             let outcomes = admin.elect_leaders(ElectionType::Preferred, None).await?;
-            // Each partition may have its reasons; that they are told is what matters.
+            // An election may fail for a single partition. Only the response as a whole matters.
             drop(outcomes);
             Ok(())
         }
-        AdminOp::HandOver { topic, partition } => {
+        AdminOp::TransferLeadership { topic, partition } => {
             let name = context.topic_name(*topic);
             let found = admin.topics(Some(std::slice::from_ref(&name))).await?;
             let partitions = found.iter().flat_map(|topic| &topic.partitions);
@@ -135,11 +135,11 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
     }
 }
 
-async fn reassign(admin: &mut Admin, moves: BTreeMap<Key, Option<Vec<i32>>>) -> Result<(), AdminError> {
+async fn reassign(admin: &mut Admin, moves: BTreeMap<PartitionKey, Option<Vec<i32>>>) -> Result<(), AdminError> {
     admin.alter_reassignments(&moves, true).await?.into_values().try_for_each(|outcome| Ok(outcome?))
 }
 
-/// Other brokers take this one's place, as far as it takes them to have three replicas.
+/// Reassigns each of the broker's partitions to three other brokers, preferring its current replicas.
 async fn drain(context: &Context, admin: &mut Admin, broker: i32) -> Result<(), AdminError> {
     let mut moves = BTreeMap::new();
     for topic in admin.topics(None).await? {
@@ -154,23 +154,23 @@ async fn drain(context: &Context, admin: &mut Admin, broker: i32) -> Result<(), 
     reassign(admin, moves).await
 }
 
-/// Deletes half of what is known to be there.
+/// Deletes the older half of the observed records of each partition.
 async fn delete_records(context: &Context, admin: &mut Admin, topic: usize) -> Result<(), AdminError> {
     let name = context.topic_name(topic);
-    let wanted: BTreeMap<Key, i64> = {
-        let mut ledger = context.ledger();
-        let ends: Vec<(Key, i64)> = ledger
-            .told
+    let wanted: BTreeMap<PartitionKey, i64> = {
+        let mut history = context.history();
+        let ends: Vec<(PartitionKey, i64)> = history
+            .observed
             .iter()
             .filter(|((topic, _), _)| *topic == name)
-            .filter_map(|(key, told)| {
-                let (last, _) = told.last_key_value()?;
-                let start = ledger.earliest.get(key).copied().unwrap_or(0);
+            .filter_map(|(key, observed)| {
+                let (last, _) = observed.last_key_value()?;
+                let start = history.earliest.get(key).copied().unwrap_or(0);
                 Some((key.clone(), start.midpoint(*last).max(start)))
             })
             .collect();
         for (key, offset) in &ends {
-            let deleted_to = ledger.deleted_to.entry(key.clone()).or_default();
+            let deleted_to = history.deleted_to.entry(key.clone()).or_default();
             *deleted_to = (*deleted_to).max(*offset);
         }
         ends.into_iter().collect()
@@ -181,9 +181,9 @@ async fn delete_records(context: &Context, admin: &mut Admin, topic: usize) -> R
     let outcomes = admin.delete_records(&wanted).await?;
     for (key, outcome) in outcomes {
         let low_watermark = outcome?;
-        let mut ledger = context.ledger();
-        let earliest = ledger.earliest.entry(key.clone()).or_default();
-        // Readers may not be told an earlier start from here on.
+        let mut history = context.history();
+        let earliest = history.earliest.entry(key.clone()).or_default();
+        // From now on, ListOffsets must not return a lower log start offset.
         *earliest = (*earliest).max(wanted[&key].min(low_watermark.max(0)));
     }
     Ok(())

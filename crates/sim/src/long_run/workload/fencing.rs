@@ -1,5 +1,5 @@
-//! An idempotent producer that sends each request once, and so knows what was refused for certain. It goes from epoch to epoch
-//! (KIP-360), and now and then plays its own zombie, or repeats what was acknowledged.
+//! An idempotent producer that never retries, and therefore knows which writes were definitely rejected. It bumps its
+//! epoch (KIP-360), sends zombie writes with the previous epoch, and resends acknowledged batches.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use vltava_protocol::batch::BatchBuilder;
 use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::{Context, now};
-use crate::long_run::ledger::{Key, Number, Outcome, Stage, Write};
+use crate::long_run::history::{Outcome, PartitionKey, Stage, Write, WriteId};
 
 const PACE: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Epochs under one producer id.
+/// The number of epochs per producer id.
 const EPOCHS: i16 = 8;
 
-/// Batches in one epoch, at most.
+/// The maximum number of batches per epoch.
 const BATCHES: i32 = 4;
 
 pub async fn run(context: Context) {
@@ -29,7 +29,7 @@ pub async fn run(context: Context) {
     while fencer.pause().await.is_some() {
         let Ok((id, _)) = fencer.client.init_producer_id().await else { continue };
         if !ids.insert(id) {
-            fencer.context.ledger().violate(now(), "producer-id-reused", format!("{id:?} was given twice"));
+            fencer.context.history().violate(now(), "producer-id-reused", format!("{id:?} was assigned twice"));
         }
         for epoch in 0..EPOCHS {
             fencer.write_epoch(id, epoch).await;
@@ -41,12 +41,12 @@ struct Fencer {
     context: Context,
     client: Client,
     random: Generator,
-    /// Of a topic that keeps everything, and so forgets no producer.
-    key: Key,
+    /// Its topic never removes records, so the partition never forgets a producer.
+    key: PartitionKey,
 }
 
 impl Fencer {
-    /// Ends early with the first batch that is not acknowledged: which sequence would come next is not known then.
+    /// Stops at the first unacknowledged batch, because the next sequence number is then unknown.
     async fn write_epoch(&mut self, id: ProducerId, epoch: i16) -> Option<()> {
         for sequence in 0..BATCHES {
             self.pause().await?;
@@ -55,40 +55,40 @@ impl Fencer {
             let outcome = match sent {
                 Ok(offset) => Outcome::Acknowledged { offset: Some(offset.value()), at: now() },
                 Err(ClientError::Refused(ErrorCode::NotEnoughReplicas | ErrorCode::InvalidTimestamp)) => {
-                    Outcome::Refused
+                    Outcome::Rejected
                 }
                 Err(_) => Outcome::Unknown,
             };
-            self.context.ledger().end_write(number, outcome, now());
+            self.context.history().end_write(number, outcome, now());
             let offset = sent.ok()?;
             self.pause().await?;
             if epoch > 0 && self.random.below(2) == 0 {
                 let (number, zombie) = self.begin(id, epoch - 1, sequence + 1);
-                // Whatever the answer: a replaced leader may append it, but nobody commits it.
-                self.context.ledger().end_write(number, Outcome::Refused, now());
+                // Rejected regardless of the response: a deposed leader may append it, but it must never commit.
+                self.context.history().end_write(number, Outcome::Rejected, now());
                 if let Ok(at) = self.send(&zombie).await {
-                    let detail = format!("{id:?} wrote {offset} in epoch {epoch}, and {at} in the one before");
-                    self.context.ledger().violate(now(), "zombie-write", detail);
+                    let detail = format!("{id:?} wrote {offset} in epoch {epoch}, then {at} in the previous epoch");
+                    self.context.history().violate(now(), "zombie-write", detail);
                 }
             } else if let Ok(again) = self.send(&batch).await
                 && again != offset
             {
                 let detail = format!("{number} was acknowledged at {offset}, and at {again} when it was repeated");
-                self.context.ledger().violate(now(), "duplicate", detail);
+                self.context.history().violate(now(), "duplicate", detail);
             }
         }
         Some(())
     }
 
-    /// `None` when nothing is to be written any more.
+    /// Returns `None` once producers must stop.
     async fn pause(&mut self) -> Option<()> {
         self.context.pace.pause(&mut self.random, PACE).await;
         (self.context.stage() < Stage::Draining).then_some(())
     }
 
-    fn begin(&self, id: ProducerId, epoch: i16, sequence: i32) -> (Number, Bytes) {
+    fn begin(&self, id: ProducerId, epoch: i16, sequence: i32) -> (WriteId, Bytes) {
         let write = Write {
-            // It comes after those of the plan.
+            // The first index after the plan's producers.
             producer: self.context.plan.producers.len(),
             key: self.key.clone(),
             record_key: "fencer".to_owned(),
@@ -98,7 +98,7 @@ impl Fencer {
             began: now(),
             outcome: Outcome::Pending,
         };
-        let number = self.context.ledger().begin_write(write.clone());
+        let number = self.context.history().begin_write(write.clone());
         let mut builder = BatchBuilder::new().producer(id, ProducerEpoch(epoch), Sequence(sequence));
         let (key, value) = (write.record_key.as_bytes(), write.value(number));
         let headers = write.headers(number);

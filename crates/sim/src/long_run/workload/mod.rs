@@ -1,5 +1,5 @@
-//! What clients do: each kind in a file of its own. They run as tasks on simulated hosts, tell the [`Ledger`] everything,
-//! and go on until it says otherwise.
+//! The workloads, one per file. Each runs as a task on a simulated client host, records its operations in the
+//! [`History`], and stops according to the run's [`Stage`].
 
 mod admin;
 mod audit;
@@ -20,40 +20,40 @@ use vltava_client::{Client, Options, Settings};
 use vltava_host::random::Generator;
 use vltava_host::task;
 
-use super::ledger::{Ledger, Stage};
+use super::history::{History, Stage};
 use super::plan::{AdminOp, CLIENT_HOSTS, Plan};
 
 pub use admin::Requests;
 pub use pace::Pace;
 
-/// What every client holds.
+/// The state that all clients share.
 #[derive(Clone)]
 pub struct Context {
     pub plan: Arc<Plan>,
-    pub ledger: Arc<Mutex<Ledger>>,
-    /// Administration that was asked for and not begun.
+    pub history: Arc<Mutex<History>>,
+    /// Admin operations that have not started yet.
     pub requests: Requests,
     pub pace: Pace,
     pub bootstrap: String,
 }
 
 impl Context {
-    pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("no holder panics")
+    pub fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().expect("the lock is not poisoned")
     }
 
     fn stage(&self) -> Stage {
-        self.ledger().stage
+        self.history().stage
     }
 
-    /// Waits until the run has come to this stage or beyond.
+    /// Waits until the run has reached this stage.
     async fn wait_for(&self, stage: Stage) {
         while self.stage() < stage {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// Settings of a client as a test wants them: it gives up soon and tries again.
+    /// Client settings with short timeouts, so that clients retry soon after a fault.
     fn settings(&self, name: &str) -> Settings {
         [
             ("bootstrap.servers", self.bootstrap.as_str()),
@@ -79,7 +79,7 @@ impl Context {
         Client::new(&self.bootstrap, self.options(name))
     }
 
-    /// Choices of one client, which do not depend on what others do.
+    /// A random generator for one client, independent of all other clients.
     fn random(&self, kind: u64, index: usize) -> Generator {
         let mut generator = Generator::new(self.plan.seed ^ (kind << 48) ^ ((index as u64) << 32));
         Generator::new(generator.u64())
@@ -95,13 +95,13 @@ pub fn now() -> Duration {
     turmoil::sim_elapsed().expect("clients run on simulated hosts")
 }
 
-/// Everything that runs on one of the hosts of clients; ends when the run does.
+/// Runs the workloads of one client host until the run is over.
 pub async fn run_host(context: Context, host: usize) -> turmoil::Result {
     if host == 0 {
-        admin::form(&context).await?;
-        context.ledger().stage = Stage::Working;
+        admin::create_topics(&context).await?;
+        context.history().stage = Stage::Running;
     }
-    context.wait_for(Stage::Working).await;
+    context.wait_for(Stage::Running).await;
     let mut next = 0;
     let mut is_mine = || {
         next += 1;
@@ -147,15 +147,15 @@ pub async fn run_host(context: Context, host: usize) -> turmoil::Result {
         if plan.transactions.is_some() {
             transactions::audit(&context).await;
         }
-        context.ledger().stage = Stage::Over;
+        context.history().stage = Stage::Over;
     }
     context.wait_for(Stage::Over).await;
     Ok(())
 }
 
 impl Context {
-    /// Asks for an operation; it is begun soon.
+    /// Queues an admin operation.
     pub fn request(&self, op: AdminOp) {
-        self.requests.lock().expect("no holder panics").push_back(op);
+        self.requests.lock().expect("the lock is not poisoned").push_back(op);
     }
 }

@@ -1,5 +1,5 @@
-//! How fast clients go: as planned while something happens to the cluster, and slower when nothing does, so that a run
-//! spends its events where faults begin and end.
+//! Paces the clients. They run at the planned rate just after a fault begins or ends and more slowly otherwise, so that
+//! most of a run's events happen around faults.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,40 +9,40 @@ use vltava_host::random::Generator;
 
 use super::now;
 
-/// Clients go on as planned for so long after something has happened.
-const UNREST: Duration = Duration::from_secs(4);
+/// How long clients keep the planned rate after a fault begins or ends.
+const BUSY_PERIOD: Duration = Duration::from_secs(4);
 
-/// Of a pause while nothing happens.
-const CALM_FACTOR: u32 = 8;
+/// Pauses are this many times longer while the cluster is quiet.
+const QUIET_FACTOR: u32 = 8;
 
-/// Shared by all clients and by whoever disturbs them.
+/// Shared by all clients and the run that injects the faults.
 #[derive(Clone, Default)]
 pub struct Pace(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    calm_from: Mutex<Duration>,
-    stirred: Notify,
+    quiet_from: Mutex<Duration>,
+    wakeup: Notify,
 }
 
 impl Pace {
-    /// Something happens: clients that rest go on.
-    pub fn stir(&self, at: Duration) {
-        *self.0.calm_from.lock().expect("no holder panics") = at + UNREST;
-        self.0.stirred.notify_waiters();
+    /// Returns all clients to the planned rate, and wakes those in an extended pause.
+    pub fn speed_up(&self, at: Duration) {
+        *self.0.quiet_from.lock().expect("the lock is not poisoned") = at + BUSY_PERIOD;
+        self.0.wakeup.notify_waiters();
     }
 
-    fn is_calm(&self) -> bool {
-        *self.0.calm_from.lock().expect("no holder panics") <= now()
+    fn is_quiet(&self) -> bool {
+        *self.0.quiet_from.lock().expect("the lock is not poisoned") <= now()
     }
 
-    /// Pauses for up to twice this time, and for longer while nothing happens.
+    /// Sleeps for a random time of up to twice `average`, and longer while the cluster is quiet.
     pub async fn pause(&self, random: &mut Generator, average: Duration) {
         let millis = 2 * average.as_millis() as u64;
         let pause = Duration::from_millis(1 + random.below(millis));
         tokio::time::sleep(pause).await;
-        if self.is_calm() {
-            let _ = tokio::time::timeout(pause * (CALM_FACTOR - 1), self.0.stirred.notified()).await;
+        if self.is_quiet() {
+            let _ = tokio::time::timeout(pause * (QUIET_FACTOR - 1), self.0.wakeup.notified()).await;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Producers of numbered values.
+//! Producers of uniquely numbered records.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,19 +8,19 @@ use bytes::Bytes;
 use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord};
 
 use super::{Context, now};
-use crate::long_run::ledger::{Outcome, Stage, Write};
+use crate::long_run::history::{Outcome, Stage, Write};
 use crate::long_run::plan::{ProducerPlan, TopicKind};
 
-/// Records without an outcome; beyond them the producer waits.
+/// The producer waits while this many records have no outcome.
 const MAX_PENDING: usize = 30;
 
-/// Different keys at a time, so few that compaction has something to do.
+/// The number of keys in use at a time. It is small, so that compaction has work to do.
 const RECORD_KEYS: u64 = 12;
 
-/// So often a key goes out of use, and stays as it is, or deleted.
+/// One key is retired at this interval, and keeps its last value or tombstone.
 const KEY_TURNOVER: Duration = Duration::from_secs(2);
 
-/// Of so many records of a compacted topic one is a tombstone.
+/// One in this many records of a compacted topic is a tombstone.
 const TOMBSTONE_CHANCE: u64 = 3;
 
 pub async fn run(context: Context, index: usize) {
@@ -34,7 +34,7 @@ pub async fn run(context: Context, index: usize) {
     settings.set("compression.type", compression);
     settings.set("delivery.timeout.ms", "12000");
     settings.set("max.block.ms", "8000");
-    let producer = Producer::new(ProducerConfig::from_settings(&mut settings).expect("the settings fit together"));
+    let producer = Producer::new(ProducerConfig::from_settings(&mut settings).expect("valid settings"));
     let mut random = context.random(1, index);
     let pending = Arc::new(AtomicUsize::new(0));
     while context.stage() < Stage::Draining {
@@ -42,7 +42,7 @@ pub async fn run(context: Context, index: usize) {
         if pending.load(Ordering::Relaxed) >= MAX_PENDING || context.stage() >= Stage::Draining {
             continue;
         }
-        let partitions = context.ledger().partitions.get(&topic).copied().unwrap_or(1);
+        let partitions = context.history().partitions.get(&topic).copied().unwrap_or(1);
         let partition = random.below(partitions as u64) as i32;
         let record_key = format!("key-{}", now().as_secs() / KEY_TURNOVER.as_secs() + random.below(RECORD_KEYS));
         let write = Write {
@@ -55,7 +55,7 @@ pub async fn run(context: Context, index: usize) {
             began: now(),
             outcome: Outcome::Pending,
         };
-        let number = context.ledger().begin_write(write.clone());
+        let number = context.history().begin_write(write.clone());
         let record = ProducerRecord {
             topic: topic.clone(),
             partition: Some(partition),
@@ -72,23 +72,23 @@ pub async fn run(context: Context, index: usize) {
                 let outcome = match result {
                     Ok(written) => {
                         if let Some(offset) = written.offset.filter(|_| acks == -1) {
-                            context.ledger().tell_timestamp(number, offset.value(), written.timestamp, now());
+                            context.history().observe_timestamp(number, offset.value(), written.timestamp, now());
                         }
                         Outcome::Acknowledged { offset: written.offset.map(|offset| offset.value()), at: now() }
                     }
                     Err(error) => {
-                        context.ledger().note(now(), format!("producer {index}: {number}: {error}"));
+                        context.history().note(now(), format!("producer {index}: {number}: {error}"));
                         Outcome::Unknown
                     }
                 };
-                context.ledger().end_write(number, outcome, now());
+                context.history().end_write(number, outcome, now());
             }
         };
         if let Err(error) = producer.produce(record, report).await {
             pending.fetch_sub(1, Ordering::Relaxed);
-            let mut ledger = context.ledger();
-            ledger.note(now(), format!("producer {index}: {number} not taken in: {error}"));
-            ledger.end_write(number, Outcome::Unknown, now());
+            let mut history = context.history();
+            history.note(now(), format!("producer {index}: cannot enqueue {number}: {error}"));
+            history.end_write(number, Outcome::Unknown, now());
         }
     }
     producer.close(Duration::from_secs(15)).await;

@@ -1,5 +1,5 @@
-//! One topic that is created, written, read, deleted, and created again under the same name: nothing of an earlier life
-//! may ever be seen in a later one (trap 31).
+//! Repeatedly creates, writes, reads and deletes a topic with the same name. A log belongs to a topic id, not to a
+//! name, so no record of an earlier incarnation may appear in a later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,26 +15,26 @@ use vltava_types::{ErrorCode, Offset};
 
 use super::replicas::{check, fetch_from};
 use super::{Context, now};
-use crate::long_run::ledger::Stage;
+use crate::long_run::history::Stage;
 
 const TOPIC: &str = "phoenix";
 
-/// The first in which topics go by their identity.
+/// The first versions that address topics by id.
 const PRODUCE_VERSION: i16 = 13;
 const DELETE_TOPICS_VERSION: i16 = 6;
 
 pub async fn run(context: Context) {
     let mut random = context.random(5, 0);
     let mut client = context.client("phoenix");
-    let mut life = 0;
-    // Those of all lives. A request to create that was given up may be carried out late, and makes a life of its own.
+    let mut incarnation = 0;
+    // The ids of all incarnations. A create request that timed out may still succeed later and add one.
     let mut ids = BTreeSet::new();
     while context.stage() < Stage::Draining {
-        life += 1;
-        let rest = Duration::from_millis(random.below(5_000));
-        let outcome = live(&context, &mut client, life, random.below(30), rest, &mut ids).await;
+        incarnation += 1;
+        let idle_time = Duration::from_millis(random.below(5_000));
+        let outcome = run_incarnation(&context, &mut client, incarnation, random.below(30), idle_time, &mut ids).await;
         if let Err(error) = outcome {
-            context.ledger().note(now(), format!("life {life} of {TOPIC}: {error}"));
+            context.history().note(now(), format!("incarnation {incarnation} of {TOPIC}: {error}"));
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         tokio::time::sleep(Duration::from_millis(random.below(300))).await;
@@ -43,18 +43,18 @@ pub async fn run(context: Context) {
 
 type Ids = BTreeSet<Uuid>;
 
-async fn live(
+async fn run_incarnation(
     context: &Context,
     client: &mut Client,
-    life: u64,
+    incarnation: u64,
     values: u64,
-    rest: Duration,
+    idle_time: Duration,
     ids: &mut Ids,
 ) -> Result<(), ClientError> {
     let topic_id = create(context, client, ids).await?;
     let mut acknowledged = vec![];
     for number in 0..values {
-        let value = format!("life-{life}-{number}");
+        let value = format!("life-{incarnation}-{number}");
         let mut builder = BatchBuilder::new();
         builder.append(vltava_host::clock::now(), None, Some(value.as_bytes()), &[]);
         let batch: Bytes = builder.build();
@@ -64,13 +64,13 @@ async fn live(
             Err(error) => return Err(error),
         }
     }
-    // Most of the time it exists, so that a broker which ends in one life starts in another.
-    tokio::time::sleep(rest).await;
-    read(context, client, life, topic_id, &acknowledged).await?;
+    // Keep the topic most of the time, so that a broker often stops in one incarnation and starts in another.
+    tokio::time::sleep(idle_time).await;
+    read(context, client, incarnation, topic_id, &acknowledged).await?;
     delete(context, client, topic_id).await
 }
 
-/// Returns the identity of a topic that no earlier life had.
+/// Creates the topic and returns its id, which no earlier incarnation had.
 async fn create(context: &Context, client: &mut Client, ids: &mut Ids) -> Result<Uuid, ClientError> {
     let began = now();
     loop {
@@ -82,19 +82,19 @@ async fn create(context: &Context, client: &mut Client, ids: &mut Ids) -> Result
         }
         pause(context).await?;
     }
-    context.ledger().operation("CreateTopics", began, true);
+    context.history().operation("CreateTopics", began, true);
     loop {
         match client.metadata(Some(&[TOPIC]), false).await {
-            Ok(told) => {
-                let topic = told.topics.first().filter(|topic| topic.error_code == 0);
+            Ok(response) => {
+                let topic = response.topics.first().filter(|topic| topic.error_code == 0);
                 match topic.map(|topic| topic.topic_id) {
                     Some(topic_id) if ids.insert(topic_id) => return Ok(topic_id),
-                    // What was to be deleted in the last life is still there.
+                    // The previous incarnation has not been deleted yet.
                     Some(topic_id) => {
                         delete(context, client, topic_id).await?;
                         return Err(ClientError::Incomplete);
                     }
-                    // This broker has not heard of it yet.
+                    // This broker's metadata does not have the topic yet.
                     None => client.ask_another(),
                 }
             }
@@ -105,7 +105,7 @@ async fn create(context: &Context, client: &mut Client, ids: &mut Ids) -> Result
     }
 }
 
-/// By its identity: a request that arrives late does not hit the next life.
+/// Deletes by id, so that a delayed request cannot delete the next incarnation.
 async fn delete(context: &Context, client: &mut Client, topic_id: Uuid) -> Result<(), ClientError> {
     let began = now();
     loop {
@@ -124,11 +124,11 @@ async fn delete(context: &Context, client: &mut Client, topic_id: Uuid) -> Resul
         }
         pause(context).await?;
     }
-    context.ledger().operation("DeleteTopics", began, true);
+    context.history().operation("DeleteTopics", began, true);
     Ok(())
 }
 
-/// By the topic's identity, so that nobody who has not heard of this life can take it for another one.
+/// Produces by id, so that a broker with stale metadata cannot append to another incarnation.
 async fn produce(client: &mut Client, topic_id: Uuid, batch: Bytes) -> Result<i64, ClientError> {
     let leader = leader(client).await?;
     let data = make!(PartitionProduceData { index: 0, records: Some(batch) });
@@ -146,7 +146,7 @@ async fn fetch(client: &mut Client, topic_id: Uuid, offset: Offset) -> Result<Ve
     fetch_from(client, leader, topic_id, 0, offset).await
 }
 
-/// Asks each time: a broker that does not know this life yet says so.
+/// Refreshes the metadata each time. A broker that does not know this incarnation yet returns an error.
 async fn leader(client: &mut Client) -> Result<i32, ClientError> {
     client.metadata(Some(&[TOPIC]), false).await?;
     client.ask_another();
@@ -159,11 +159,11 @@ async fn pause(context: &Context) -> Result<(), ClientError> {
     if context.stage() >= Stage::Auditing { Err(ClientError::Closed) } else { Ok(()) }
 }
 
-/// What was acknowledged is there, and nothing of an earlier life.
+/// Checks that all acknowledged records are present, and that none comes from an earlier incarnation.
 async fn read(
     context: &Context,
     client: &mut Client,
-    life: u64,
+    incarnation: u64,
     topic_id: Uuid,
     acknowledged: &[(i64, String)],
 ) -> Result<(), ClientError> {
@@ -181,25 +181,26 @@ async fn read(
             }
             Err(error) if error.is_retriable() => pause(context).await?,
             Err(ClientError::Refused(ErrorCode::OffsetOutOfRange)) => {
-                let detail = format!("life {life} of {TOPIC} has no offset {offset}, and {end} values acknowledged");
-                context.ledger().violate(now(), "lost-write", detail);
+                let detail =
+                    format!("incarnation {incarnation} of {TOPIC} lacks offset {offset}, but acknowledged {end}");
+                context.history().violate(now(), "lost-write", detail);
                 return Ok(());
             }
             Err(error) => return Err(error),
         }
     }
-    let mine = format!("life-{life}-");
+    let prefix = format!("life-{incarnation}-");
     for (offset, value) in &found {
-        if !value.starts_with(&mine) {
-            let detail = format!("life {life} of {TOPIC} holds {value} at offset {offset}");
-            context.ledger().violate(now(), "earlier-life", detail);
+        if !value.starts_with(&prefix) {
+            let detail = format!("incarnation {incarnation} of {TOPIC} holds {value} at offset {offset}");
+            context.history().violate(now(), "earlier-incarnation", detail);
         }
     }
     for (offset, value) in acknowledged {
         if found.get(offset) != Some(value) {
             let detail =
                 format!("{value} of {TOPIC} was acknowledged at {offset}, which holds {:?}", found.get(offset));
-            context.ledger().violate(now(), "lost-write", detail);
+            context.history().violate(now(), "lost-write", detail);
         }
     }
     Ok(())

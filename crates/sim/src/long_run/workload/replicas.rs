@@ -1,5 +1,5 @@
-//! Reads the newest records from any replica (KIP-392), in sync or not: whatever one serves is committed, and none has
-//! a reader skip what is kept.
+//! Fetches recent records from any replica (KIP-392), in sync or not. A replica must serve only committed records, and
+//! must not return OFFSET_OUT_OF_RANGE for a record that the topic still keeps.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use vltava_protocol::messages::{FetchRequest, Uuid};
 use vltava_types::{ErrorCode, Offset};
 
 use super::{Context, now};
-use crate::long_run::ledger::Stage;
+use crate::long_run::history::Stage;
 use crate::long_run::plan::{TopicKind, TopicPlan};
 
-/// The first in which topics go by their identity.
+/// The first version that addresses topics by id.
 const FETCH_VERSION: i16 = 13;
 
-/// Reading begins up to so far before the last record that anybody knows of.
+/// A fetch starts up to this many offsets before the last observed record.
 const MAX_LOOK_BACK: u64 = 20;
 
 pub async fn run(context: Context) {
@@ -28,7 +28,7 @@ pub async fn run(context: Context) {
         context.pace.pause(&mut random, Duration::from_millis(700)).await;
         let began = now();
         let has_read = read(&context, &mut client, &mut random).await.is_some();
-        context.ledger().operation("FetchFromReplica", began, has_read);
+        context.history().operation("FetchFromReplica", began, has_read);
     }
 }
 
@@ -38,17 +38,17 @@ async fn read(context: &Context, client: &mut Client, random: &mut Generator) ->
     let partition = choose(random, &topic.partitions)?;
     let replica = *choose(random, &partition.replica_nodes)?;
     let key = (name.clone(), partition.partition_index);
-    let offset = context.ledger().latest_floor(&key) - random.below(MAX_LOOK_BACK) as i64;
+    let offset = context.history().latest_floor(&key) - random.below(MAX_LOOK_BACK) as i64;
     let fetched = fetch_from(client, replica, topic.topic_id, key.1, Offset(offset.max(0))).await;
     if *kind == TopicKind::Kept && matches!(fetched, Err(ClientError::Refused(ErrorCode::OffsetOutOfRange))) {
-        context.ledger().violate(
+        context.history().violate(
             now(),
             "out-of-range",
-            format!("broker {replica} sends a reader of {key:?} away from {offset}"),
+            format!("broker {replica} reports offset {offset} of {key:?} as out of range"),
         );
     }
     for record in fetched.ok()? {
-        context.ledger().read(&format!("a reader of broker {replica}"), &key, &record.into(), now());
+        context.history().read(&format!("a reader of broker {replica}"), &key, &record.into(), now());
     }
     Some(())
 }

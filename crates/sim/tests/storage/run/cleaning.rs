@@ -4,20 +4,20 @@ use vltava_storage::{CleanerOptions, CleaningError, CleaningStep, OffsetMapLimit
 use vltava_types::{Offset, TimestampMs};
 
 use super::{DAY_MS, Outcome, Run};
-use crate::check::take_in_cleaned;
+use crate::check::apply_compaction;
 use crate::model::{Allowed, Cleaning};
 
 impl Run {
-    /// Begins a compaction, or goes on with one, and may leave it in the middle.
+    /// Starts or continues a compaction, and may leave it unfinished.
     pub(super) fn compact(&mut self, index: usize) -> Outcome {
-        let (driven, random) = (&mut self.logs[index], &mut self.random);
-        let log = driven.log.as_mut().expect("a log");
-        let (mut pass, cleaning) = match driven.pass.take() {
-            Some(under_way) => under_way,
+        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let log = test_log.log.as_mut().expect("a log");
+        let (mut pass, cleaning) = match test_log.pass.take() {
+            Some(in_progress) => in_progress,
             None => {
                 self.now += random.below(DAY_MS as u64) as i64;
-                let (now, committed) = (TimestampMs(self.now), Offset(driven.model.durable_end));
-                let cleaned_up_to = self.log_dirs[driven.home].cleaned_up_to(&driven.name);
+                let (now, committed) = (TimestampMs(self.now), Offset(test_log.model.durable_end));
+                let cleaned_up_to = self.log_dirs[test_log.dir_index].cleaned_up_to(&test_log.name);
                 let facts = log.cleaning_facts(committed, cleaned_up_to)?;
                 let range = cleanable_range(&facts, cleaned_up_to, now);
                 if range.dirty_bytes == 0 {
@@ -31,32 +31,33 @@ impl Run {
                 (pass, Cleaning { end: range.end_offset.value(), now: self.now })
             }
         };
-        self.story.lines.push(format!("{}: compact below {}", driven.name, cleaning.end));
+        self.transcript.lines.push(format!("{}: compact below {}", test_log.name, cleaning.end));
         for _ in 0..random.below(30) {
             match pass.step() {
                 Ok(CleaningStep::Worked { .. }) => {}
                 Ok(CleaningStep::Replace(cleaned)) => {
-                    self.story.lines.push("  a segment is replaced".to_owned());
-                    driven.under_way = Some(Allowed { cleaned_by: Some(cleaning), ..Allowed::after(&driven.model) });
+                    self.transcript.lines.push("  a segment is replaced".to_owned());
+                    test_log.in_progress =
+                        Some(Allowed { cleaned_by: Some(cleaning), ..Allowed::after(&test_log.model) });
                     if !log.replace_segments(&cleaned, TimestampMs(cleaning.now))? {
-                        driven.under_way = None;
+                        test_log.in_progress = None;
                         return pass.abandon();
                     }
-                    take_in_cleaned(log, &mut driven.model, cleaning);
-                    driven.under_way = None;
+                    apply_compaction(log, &mut test_log.model, cleaning);
+                    test_log.in_progress = None;
                 }
                 Ok(CleaningStep::Done(cleaned)) => {
-                    self.story.lines.push("  compacted".to_owned());
-                    return self.log_dirs[driven.home].checkpoint_cleaned(&driven.name, &cleaned);
+                    self.transcript.lines.push("  compacted".to_owned());
+                    return self.log_dirs[test_log.dir_index].checkpoint_cleaned(&test_log.name, &cleaned);
                 }
                 Err(CleaningError::Truncated | CleaningError::Deleted) => return pass.abandon(),
                 Err(CleaningError::Storage(error)) => return Err(error),
-                // A batch may have more keys than four.
+                // A batch may have more keys than the map's four slots.
                 Err(CleaningError::MapTooSmall { .. }) => return pass.abandon(),
                 Err(error) => panic!("{error}"),
             }
         }
-        driven.pass = Some((pass, cleaning));
+        test_log.pass = Some((pass, cleaning));
         Ok(())
     }
 }

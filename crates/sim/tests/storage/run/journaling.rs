@@ -1,37 +1,37 @@
-//! What the flusher does with a directory's journal.
+//! The flusher's operations on a directory's journal.
 
 use vltava_storage::{Commit, Flush};
 
 use super::{Outcome, Run};
 
 impl Run {
-    /// An operation of the journal, or any other one on a log that uses it.
+    /// Runs a journal operation, or any other operation on a journaled log.
     pub(super) fn step_with_journal(&mut self, index: usize) -> Outcome {
         self.log_dirs.iter().for_each(|log_dir| log_dir.journal().enable(0));
         let Some(log) = &mut self.logs[index].log else { return self.create(index) };
-        // Now and then the topic is in the page-cache mode.
+        // Occasionally switch the topic to `page-cache` mode.
         log.set_journaled(self.random.below(16) > 0);
         match self.random.below(100) {
             0..30 => {
                 self.append(index)?;
-                self.commit(self.logs[index].home)
+                self.commit(self.logs[index].dir_index)
             }
             30..36 => self.commit_late(index),
-            36..40 => self.checkpoint_journal(self.logs[index].home),
+            36..40 => self.checkpoint_journal(self.logs[index].dir_index),
             _ => self.step(index),
         }
     }
 
-    /// Syncs the journaled segments, so that the journal holds nothing.
+    /// Syncs the journaled segments, which empties the journal.
     pub(super) fn checkpoint_journal(&mut self, directory: usize) -> Outcome {
         self.maintain_journal(directory)?;
-        self.tell("checkpoint the journal");
+        self.note("checkpoint the journal");
         self.log_dirs[directory].journal().request_checkpoint();
         self.maintain_journal(directory)
     }
 
     fn maintain_journal(&mut self, directory: usize) -> Outcome {
-        self.tell("maintain the journal");
+        self.note("maintain the journal");
         self.runtime.block_on(self.log_dirs[directory].journal().maintain())
     }
 
@@ -39,7 +39,7 @@ impl Run {
     fn commit(&mut self, directory: usize) -> Outcome {
         let (mut indexes, mut flushes) = (vec![], vec![]);
         for index in 0..self.logs.len() {
-            let log = self.logs[index].log.as_ref().filter(|_| self.logs[index].home == directory);
+            let log = self.logs[index].log.as_ref().filter(|_| self.logs[index].dir_index == directory);
             match log.and_then(|log| log.begin_flush()) {
                 Some(flush) if flush.is_journaled() => {
                     indexes.push(index);
@@ -52,12 +52,12 @@ impl Run {
         if flushes.is_empty() { Ok(()) } else { self.finish_commit(directory, &indexes, flushes) }
     }
 
-    /// The log changes between the beginning of a flush and its commit.
+    /// Changes the log between the start of a flush and its commit.
     fn commit_late(&mut self, index: usize) -> Outcome {
         self.append(index)?;
         let flush = self.logs[index].log.as_ref().expect("a log").begin_flush();
         let Some(flush) = flush.filter(Flush::is_journaled) else { return Ok(()) };
-        self.tell(format!("{}: begin a commit up to {}", self.logs[index].name, flush.up_to()));
+        self.note(format!("{}: begin a commit up to {}", self.logs[index].name, flush.up_to()));
         match self.random.below(5) {
             0 => self.truncate(index)?,
             1 => self.delete_old_segments(index)?,
@@ -65,20 +65,20 @@ impl Run {
             3 => self.recreate(index)?,
             _ => self.append(index)?,
         }
-        self.logs[index].under_way = None;
-        self.finish_commit(self.logs[index].home, &[index], vec![flush])
+        self.logs[index].in_progress = None;
+        self.finish_commit(self.logs[index].dir_index, &[index], vec![flush])
     }
 
     fn finish_commit(&mut self, directory: usize, indexes: &[usize], mut flushes: Vec<Flush>) -> Outcome {
-        self.tell(format!("commit {indexes:?}"));
+        self.note(format!("commit {indexes:?}"));
         let commit = self.log_dirs[directory].journal().commit(&mut flushes)?;
-        self.tell(format!("  {commit:?}"));
+        self.note(format!("  {commit:?}"));
         match commit {
             Commit::Durable => {
                 for (index, flush) in indexes.iter().zip(&flushes) {
-                    let driven = &mut self.logs[*index];
-                    let durable = driven.log.as_mut().expect("a log").end_flush(flush).min(flush.up_to());
-                    driven.model.durable_end = driven.model.durable_end.max(durable.value());
+                    let test_log = &mut self.logs[*index];
+                    let durable = test_log.log.as_mut().expect("a log").end_flush(flush).min(flush.up_to());
+                    test_log.model.durable_end = test_log.model.durable_end.max(durable.value());
                 }
                 Ok(())
             }

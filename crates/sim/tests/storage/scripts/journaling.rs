@@ -1,13 +1,14 @@
-//! Each sync of the journal, with the loss of power that needs it.
+//! For each sync of the journal, a power loss that loses data without it.
 
 use vltava_storage::Commit;
 
 use super::*;
 
-/// With one log, segments are synced one by one; with two, the file system is. Either journal file may be the active one.
+/// The seed also selects the setup. One log syncs its segments individually, and two sync the file system. Either
+/// journal file may be the active one.
 const SETUPS: u64 = 32;
 
-/// A directory whose last commit is only in the journal, its logs, and where they end.
+/// Builds a directory whose last commit is only in the journal. Returns it with its logs and their end offset.
 fn committed(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
     let disk = mount(seed);
     let log_dir = open();

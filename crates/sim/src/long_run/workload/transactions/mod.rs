@@ -26,7 +26,7 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn spawn(context: &Context, plan: &TransactionPlan, host: usize) {
     for (index, version) in [TransactionVersion::V1, TransactionVersion::V2].into_iter().enumerate() {
         if index % CLIENT_HOSTS == host {
-            context.ledger().transactional_writers += 1;
+            context.history().transactional_writers += 1;
             task::spawn(writers::run(context.clone(), index, version));
             task::spawn(processors::run(context.clone(), index, plan.assignor));
         }
@@ -60,7 +60,7 @@ fn consumer(mut settings: Settings) -> Consumer {
 
 /// A new input record, or the output record that copies `origin`. Its number is its key and its value.
 fn record(context: &Context, transaction: usize, origin: Option<usize>) -> ProducerRecord {
-    let number = context.ledger().transactions.write(transaction, origin);
+    let number = context.history().transactions.write(transaction, origin);
     let text = Some(Bytes::from(number.to_string()));
     ProducerRecord {
         topic: if origin.is_some() { TransactionPlan::OUTPUT } else { TransactionPlan::INPUT }.to_owned(),
@@ -88,7 +88,7 @@ async fn commit(
     let began = now();
     set_status(context, transaction, Status::Committing);
     let outcome = producer.commit().await;
-    context.ledger().operation("EndTxn", began, outcome.is_ok());
+    context.history().operation("EndTxn", began, outcome.is_ok());
     match outcome {
         Ok(()) => set_status(context, transaction, Status::Committed),
         Err(TransactionError::Abortable(_)) => set_status(context, transaction, Status::Aborted),
@@ -99,14 +99,14 @@ async fn commit(
 
 fn set_status(context: &Context, transaction: usize, status: Status) {
     tracing::debug!(transaction, ?status, "transaction status changed");
-    let mut ledger = context.ledger();
-    ledger.digest.add(&format!("transaction {transaction} {status:?}"));
-    ledger.transactions.set_status(transaction, status);
+    let mut history = context.history();
+    history.digest.add(&format!("transaction {transaction} {status:?}"));
+    history.transactions.set_status(transaction, status);
 }
 
 fn check(context: &Context, check: impl FnOnce(&mut TransactionHistory) -> Check) {
-    let mut ledger = context.ledger();
-    if let Err((kind, detail)) = check(&mut ledger.transactions) {
-        ledger.violate(now(), kind, detail);
+    let mut history = context.history();
+    if let Err((kind, detail)) = check(&mut history.transactions) {
+        history.violate(now(), kind, detail);
     }
 }

@@ -9,7 +9,7 @@ use vltava_client::{
 use vltava_host::random::Generator;
 
 use super::{Context, TransactionPlan, check, commit, consumer, now, producer, read, record};
-use crate::long_run::ledger::Stage;
+use crate::long_run::history::Stage;
 
 pub const GROUP: &str = "processors";
 
@@ -21,7 +21,7 @@ pub async fn run(context: Context, index: usize, assignor: &'static str) {
     let id = format!("processor-{index}");
     while context.stage() < Stage::Over {
         if let Err(error) = run_member(&context, &id, assignor, &mut random).await {
-            context.ledger().note(now(), format!("{id}: {error}"));
+            context.history().note(now(), format!("{id}: {error}"));
         }
         tokio::time::sleep(Duration::from_millis(200 + random.below(3_000))).await;
     }
@@ -61,7 +61,7 @@ impl Member<'_> {
         let mut delay = Duration::ZERO;
         let (records, released) = match self.consumer.poll_event(Duration::from_secs(1)).await? {
             ConsumerEvent::Assigned(partitions) => {
-                let history = &mut self.context.ledger().transactions;
+                let history = &mut self.context.history().transactions;
                 self.ownerships
                     .extend(partitions.iter().map(|new| (new.partition, history.assign(new.partition, now()))));
                 return Ok(());
@@ -100,13 +100,13 @@ impl Member<'_> {
         if positions.is_empty() {
             return Ok(());
         }
-        let transaction = context.ledger().transactions.begin();
+        let transaction = context.history().transactions.begin();
         for input in records {
             self.producer.send(record(context, transaction, Some(read(context, input)))).await?;
         }
         let (sent_at, group) = (now(), self.consumer.group_metadata()?);
         self.producer.send_offsets(positions.clone(), &group).await?;
-        context.ledger().operation("TxnOffsetCommit", sent_at, true);
+        context.history().operation("TxnOffsetCommit", sent_at, true);
         check(context, |history| {
             self.ownerships.values().try_for_each(|ownership| history.confirm(*ownership, sent_at))
         });
@@ -123,7 +123,7 @@ impl Member<'_> {
         if let Ok(Ok(fetched)) = fetched
             && positions.iter().any(|(partition, sent)| fetched.get(partition).is_none_or(|at| at.offset < *sent))
         {
-            context.ledger().violate(now(), "unstable-offset", format!("{fetched:?} is behind {positions:?}"));
+            context.history().violate(now(), "unstable-offset", format!("{fetched:?} is behind {positions:?}"));
         }
         Ok(())
     }

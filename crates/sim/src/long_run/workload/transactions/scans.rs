@@ -9,7 +9,7 @@ use vltava_types::Offset;
 
 use super::{Context, TransactionPlan, check, consumer, now, processors, read};
 use crate::long_run::LIVENESS_LIMIT;
-use crate::long_run::ledger::Stage;
+use crate::long_run::history::Stage;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
@@ -54,7 +54,7 @@ async fn scan(context: &Context, topic: &str) -> Offsets {
     while !has_reached(&consumer.positions(), &ends) {
         match consumer.poll(RETRY_BACKOFF).await {
             Ok(records) => found.extend(records.iter().map(|record| read(context, record))),
-            Err(error) => context.ledger().violate(now(), "unreadable", error.to_string()),
+            Err(error) => context.history().violate(now(), "unreadable", error.to_string()),
         }
     }
     for (partition, end) in &ends {

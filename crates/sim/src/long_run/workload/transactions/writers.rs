@@ -6,7 +6,7 @@ use vltava_client::{TransactionError, TransactionVersion, TransactionalProducer}
 use vltava_host::random::Generator;
 
 use super::{Context, Status, TRANSACTION_TIMEOUT, commit, now, producer, record, set_status};
-use crate::long_run::ledger::Stage;
+use crate::long_run::history::Stage;
 
 const PACE: Duration = Duration::from_millis(600);
 
@@ -18,10 +18,10 @@ pub async fn run(context: Context, index: usize, version: TransactionVersion) {
     let mut writer = Writer { random: context.random(20, index), context: &context, version, id };
     while context.stage() < Stage::Draining {
         if let Err(error) = writer.run_producer().await {
-            context.ledger().note(now(), format!("{}: {error}", writer.id));
+            context.history().note(now(), format!("{}: {error}", writer.id));
         }
     }
-    context.ledger().transactional_writers -= 1;
+    context.history().transactional_writers -= 1;
 }
 
 struct Writer<'a> {
@@ -53,7 +53,7 @@ impl Writer<'_> {
     /// Leaves the transaction open to simulate a crash.
     async fn transact(&mut self, current: &mut TransactionalProducer) -> Result<(), TransactionError> {
         let context = self.context;
-        let transaction = context.ledger().transactions.begin();
+        let transaction = context.history().transactions.begin();
         for _ in 0..=self.random.below(3) {
             current.send(record(context, transaction, None)).await?;
         }
@@ -77,7 +77,7 @@ impl Writer<'_> {
                 let mut zombie = std::mem::replace(current, producer(context, &self.id, self.version).await?);
                 set_status(context, transaction, Status::Aborted);
                 if zombie.send(record(context, transaction, None)).await.is_ok() && zombie.commit().await.is_ok() {
-                    context.ledger().violate(now(), "zombie-commit", format!("transaction {transaction}"));
+                    context.history().violate(now(), "zombie-commit", format!("transaction {transaction}"));
                 }
             }
             _ => commit(context, current, transaction).await?,

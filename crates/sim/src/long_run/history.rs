@@ -1,5 +1,7 @@
-//! What clients did and were told, as it happens. What must hold at once is checked at once; what can only be said in
-//! the end is left to [`super::verdict`].
+//! The history of a long run: every client operation and its result.
+//!
+//! Guarantees that can be checked immediately are checked as operations are recorded. [`super::checker`] checks the
+//! rest when the run is over.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,13 +13,13 @@ use vltava_types::TimestampMs;
 
 use super::transaction_history::TransactionHistory;
 
-/// A partition of a topic that lives as long as the run.
-pub type Key = (String, i32);
+/// The topic name and partition index. The topic exists for the whole run.
+pub type PartitionKey = (String, i32);
 
-/// Values are numbered in the order in which producers began to write them.
-pub type Number = u64;
+/// Identifies a write. Writes are numbered in the order in which they begin.
+pub type WriteId = u64;
 
-/// A broken promise. Kinds are called as in Jepsen's Kafka tests where those know them.
+/// A violated guarantee. Kinds use the names of Jepsen's Kafka tests where one exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub at: Duration,
@@ -31,12 +33,11 @@ impl fmt::Display for Violation {
     }
 }
 
-/// One value on its way into a partition.
+/// One record that a producer sends.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub producer: usize,
-    pub key: Key,
-    /// The record's key.
+    pub key: PartitionKey,
     pub record_key: String,
     pub is_tombstone: bool,
     pub acks: i16,
@@ -46,15 +47,15 @@ pub struct Write {
 }
 
 impl Write {
-    /// Of its record, if it has this number.
+    /// The record's value, which is derived from its write id.
     #[must_use]
-    pub fn value(&self, number: Number) -> Option<Bytes> {
+    pub fn value(&self, number: WriteId) -> Option<Bytes> {
         (!self.is_tombstone).then(|| value_of(number))
     }
 
-    /// Some records have their number in a header, and tombstones have it nowhere else.
+    /// A tombstone has no value, so it carries its write id in a header. So does every seventh record.
     #[must_use]
-    pub fn headers(&self, number: Number) -> Vec<RecordHeader> {
+    pub fn headers(&self, number: WriteId) -> Vec<RecordHeader> {
         let header =
             || RecordHeader { key: Bytes::from_static(b"number"), value: Some(Bytes::from(number.to_string())) };
         if self.is_tombstone || number.is_multiple_of(7) { vec![header()] } else { vec![] }
@@ -64,97 +65,97 @@ impl Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Pending,
-    /// The offset where it was told.
+    /// The offset is `None` if the client did not report one.
     Acknowledged {
         offset: Option<i64>,
         at: Duration,
     },
-    /// It may be there or not.
+    /// The record may or may not be in the log.
     Unknown,
-    /// It must not be there.
-    Refused,
+    /// The record must not be in the log.
+    Rejected,
 }
 
-/// One reader's way through one partition.
+/// What one reader has read from one partition.
 #[derive(Clone, Debug, Default)]
-pub struct Readings {
-    /// In the order of reading.
+pub struct Reads {
+    /// In the order in which they were read.
     pub offsets: Vec<i64>,
-    /// The next one to come, as the reader tells.
+    /// The consumer's reported position.
     pub position: i64,
 }
 
-/// How operations of one kind went.
+/// The outcomes of one kind of operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Operations {
     pub succeeded: u64,
     pub failed: u64,
-    /// Begun after everything was healed.
+    /// Successful operations that began after all faults were healed.
     pub succeeded_after_healing: u64,
 }
 
-/// What clients are to do.
+/// The stage of the run, which tells clients what to do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// Topics are being created.
     #[default]
-    Forming,
-    Working,
-    /// No new values: readers come to the end.
+    Setup,
+    Running,
+    /// Producers stop, and consumers catch up.
     Draining,
-    /// Everything is read once more.
+    /// Every partition is read a final time.
     Auditing,
     Over,
 }
 
-/// What is left in the end of a partition, read from its first offset to its last.
+/// The final contents of a partition.
 #[derive(Clone, Debug, Default)]
-pub struct Remains {
+pub struct FinalRead {
     pub log_start_offset: i64,
     pub end_offset: i64,
-    pub records: BTreeMap<i64, Number>,
+    pub records: BTreeMap<i64, WriteId>,
 }
 
-/// The whole history.
+/// The history of all clients.
 #[derive(Default)]
-pub struct Ledger {
+pub struct History {
     pub stage: Stage,
     pub healed_at: Option<Duration>,
     pub writes: Vec<Write>,
-    /// What anybody was told is at an offset: by an acknowledgement of all in-sync replicas, or by reading.
-    pub told: BTreeMap<Key, BTreeMap<i64, Number>>,
-    /// Where the values of idempotent producers are.
-    places: BTreeMap<Number, i64>,
-    /// What anybody was told is the timestamp of a value at an offset.
-    timestamps: BTreeMap<(Number, i64), TimestampMs>,
-    pub readings: BTreeMap<(usize, Key), Readings>,
-    /// Offsets that members of a group read, each at least once.
-    pub group_readings: BTreeMap<(usize, Key), BTreeMap<i64, u32>>,
-    pub committed: BTreeMap<(usize, Key), i64>,
-    /// Which member, in which of its lives, was told that it owns a partition, by group and generation.
-    owners: BTreeMap<(usize, i32), BTreeMap<Key, (usize, u64)>>,
-    pub latest: BTreeMap<Key, i64>,
-    /// The log starts that DeleteRecords was answered with.
-    pub earliest: BTreeMap<Key, i64>,
-    /// The highest offset that DeleteRecords was asked to delete up to.
-    pub deleted_to: BTreeMap<Key, i64>,
+    /// The write that clients observed at each offset, through an `acks=all` acknowledgement or a read.
+    pub observed: BTreeMap<PartitionKey, BTreeMap<i64, WriteId>>,
+    /// The offset of each idempotent write.
+    idempotent_offsets: BTreeMap<WriteId, i64>,
+    /// The timestamp that clients observed for a write at an offset.
+    timestamps: BTreeMap<(WriteId, i64), TimestampMs>,
+    pub reads: BTreeMap<(usize, PartitionKey), Reads>,
+    /// How often the members of each group read each offset.
+    pub group_reads: BTreeMap<(usize, PartitionKey), BTreeMap<i64, u32>>,
+    pub committed: BTreeMap<(usize, PartitionKey), i64>,
+    /// The member and its incarnation that each partition was assigned to, by group and generation.
+    owners: BTreeMap<(usize, i32), BTreeMap<PartitionKey, (usize, u64)>>,
+    pub latest: BTreeMap<PartitionKey, i64>,
+    /// The log start offsets that DeleteRecords returned.
+    pub earliest: BTreeMap<PartitionKey, i64>,
+    /// The highest offset in any DeleteRecords request.
+    pub deleted_to: BTreeMap<PartitionKey, i64>,
     pub partitions: BTreeMap<String, i32>,
     pub operations: BTreeMap<&'static str, Operations>,
-    pub remains: BTreeMap<Key, Remains>,
+    pub final_reads: BTreeMap<PartitionKey, FinalRead>,
     pub transactions: TransactionHistory,
-    /// How many are still running.
+    /// The number of transactional writers that are still running.
     pub transactional_writers: usize,
     pub violations: Vec<Violation>,
-    /// Events that a reader of the history wants to see: faults, operations, refusals.
+    /// Faults, operations and errors, for the report of a failed run.
     pub notes: Vec<(Duration, String)>,
-    /// Hashes everything that clients were told.
+    /// A hash of everything that clients observed.
     pub digest: Digest,
 }
 
-/// More violations tell nothing more.
+/// Further violations add no information.
 const MAX_VIOLATIONS: usize = 50;
 
-impl Ledger {
+impl History {
     pub fn violate(&mut self, at: Duration, kind: &'static str, detail: String) {
         if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(Violation { at, kind, detail });
@@ -179,13 +180,13 @@ impl Ledger {
         }
     }
 
-    /// A producer is about to write the next value.
-    pub fn begin_write(&mut self, write: Write) -> Number {
+    /// Records the start of a write and returns its id.
+    pub fn begin_write(&mut self, write: Write) -> WriteId {
         self.writes.push(write);
         self.writes.len() as u64 - 1
     }
 
-    pub fn end_write(&mut self, number: Number, outcome: Outcome, now: Duration) {
+    pub fn end_write(&mut self, number: WriteId, outcome: Outcome, now: Duration) {
         self.digest.add(&format!("{number} {outcome:?}"));
         let write = &mut self.writes[number as usize];
         write.outcome = outcome;
@@ -196,43 +197,45 @@ impl Ledger {
             && acks == -1
         {
             let key = self.writes[number as usize].key.clone();
-            self.tell(&key, offset, number, now, "acknowledged");
+            self.observe(&key, offset, number, now, "acknowledged");
         }
     }
 
-    /// Somebody was told that a value is at an offset.
-    fn tell(&mut self, key: &Key, offset: i64, number: Number, now: Duration, how: &str) {
+    /// Records that a client observed a write at an offset. An offset holds only one write, and an idempotent write has
+    /// only one offset.
+    fn observe(&mut self, key: &PartitionKey, offset: i64, number: WriteId, now: Duration, how: &str) {
         let (topic, partition) = key;
-        let known = *self.told.entry(key.clone()).or_default().entry(offset).or_insert(number);
+        let known = *self.observed.entry(key.clone()).or_default().entry(offset).or_insert(number);
         if known != number {
-            let detail = format!("{topic}-{partition} offset {offset} held {known}, and is {how} to hold {number}");
+            let detail = format!("{topic}-{partition} offset {offset} held {known}, but {number} was {how} there");
             self.violate(now, "inconsistent-offsets", detail);
         }
         if self.writes[number as usize].is_idempotent {
-            let place = *self.places.entry(number).or_insert(offset);
-            if place != offset {
-                let detail = format!("{topic}-{partition} holds {number} at {place} and at {offset}");
+            let known_offset = *self.idempotent_offsets.entry(number).or_insert(offset);
+            if known_offset != offset {
+                let detail = format!("{topic}-{partition} holds {number} at {known_offset} and at {offset}");
                 self.violate(now, "duplicate", detail);
             }
         }
     }
 
-    /// Somebody was told the timestamp of a committed record.
-    pub fn tell_timestamp(&mut self, number: Number, offset: i64, timestamp: TimestampMs, now: Duration) {
+    /// Records the timestamp that a client observed for a committed record. It must never change.
+    pub fn observe_timestamp(&mut self, number: WriteId, offset: i64, timestamp: TimestampMs, now: Duration) {
         let known = *self.timestamps.entry((number, offset)).or_insert(timestamp);
         if known != timestamp {
-            self.violate(now, "changed-record", format!("{number} at {offset} had {known:?}, and has {timestamp:?}"));
+            self.violate(now, "changed-record", format!("{number} at {offset} had {known:?}, now {timestamp:?}"));
         }
     }
 
-    /// Somebody read a record. Returns its number if it is one of ours.
-    pub fn read(&mut self, who: &str, key: &Key, record: &Seen, now: Duration) -> Option<Number> {
+    /// Records a read. Returns the record's write id, or `None` if no producer wrote it.
+    pub fn read(&mut self, who: &str, key: &PartitionKey, record: &ObservedRecord, now: Duration) -> Option<WriteId> {
         let (topic, partition) = key;
         let offset = record.offset;
         let number = record.number().filter(|number| (*number as usize) < self.writes.len());
         let Some(number) = number else {
             let value = record.value.as_ref().map(|value| String::from_utf8_lossy(value).into_owned());
-            let detail = format!("{who} read {value:?} at {topic}-{partition} offset {offset}, which nobody wrote");
+            let detail =
+                format!("{who} read {value:?} at {topic}-{partition} offset {offset}, which was never written");
             self.violate(now, "unknown-record", detail);
             return None;
         };
@@ -246,33 +249,33 @@ impl Ledger {
             self.violate(now, "changed-record", detail);
         }
         self.digest.add(&format!("{who} {partition} {offset} {number}"));
-        self.tell(key, offset, number, now, "read");
-        self.tell_timestamp(number, offset, record.timestamp, now);
+        self.observe(key, offset, number, now, "read");
+        self.observe_timestamp(number, offset, record.timestamp, now);
         Some(number)
     }
 
-    /// A reader without a group read a record: its offsets increase (external poll order).
-    pub fn read_in_order(&mut self, reader: usize, key: &Key, record: &Seen, now: Duration) {
+    /// Records a read by a consumer without a group. Its offsets must increase (Jepsen's external poll order).
+    pub fn read_in_order(&mut self, reader: usize, key: &PartitionKey, record: &ObservedRecord, now: Duration) {
         if self.read(&format!("reader {reader}"), key, record, now).is_none() {
             return;
         }
-        let readings = self.readings.entry((reader, key.clone())).or_default();
-        let last = readings.offsets.last().copied();
-        readings.offsets.push(record.offset);
+        let reads = self.reads.entry((reader, key.clone())).or_default();
+        let last = reads.offsets.last().copied();
+        reads.offsets.push(record.offset);
         if last.is_some_and(|last| record.offset <= last) {
             let detail = format!("reader {reader} of {}-{} read {} after {last:?}", key.0, key.1, record.offset);
             self.violate(now, "nonmonotonic-poll", detail);
         }
     }
 
-    pub fn read_in_group(&mut self, group: usize, key: &Key, record: &Seen, now: Duration) {
+    pub fn read_in_group(&mut self, group: usize, key: &PartitionKey, record: &ObservedRecord, now: Duration) {
         if self.read(&format!("group {group}"), key, record, now).is_some() {
-            *self.group_readings.entry((group, key.clone())).or_default().entry(record.offset).or_default() += 1;
+            *self.group_reads.entry((group, key.clone())).or_default().entry(record.offset).or_default() += 1;
         }
     }
 
-    /// A group's commit was accepted. What it had committed before it began is `floor`.
-    pub fn commit(&mut self, group: usize, key: &Key, offset: i64, floor: Option<i64>, now: Duration) {
+    /// Records an accepted offset commit. `floor` is the group's committed offset before the commit began.
+    pub fn commit(&mut self, group: usize, key: &PartitionKey, offset: i64, floor: Option<i64>, now: Duration) {
         self.digest.add(&format!("commit {group} {} {offset}", key.1));
         if let Some(floor) = floor.filter(|floor| offset < *floor) {
             let detail = format!("group {group} committed {offset} of {}-{} after {floor}", key.0, key.1);
@@ -282,13 +285,13 @@ impl Ledger {
         *committed = (*committed).max(offset);
     }
 
-    /// A member of a group was told what it owns: in a generation, nobody else does.
-    pub fn own(
+    /// Records a member's assignment. Within a generation, a partition has at most one owner.
+    pub fn assign(
         &mut self,
         group: usize,
         generation: i32,
         member: (usize, u64),
-        owned: impl Iterator<Item = Key>,
+        owned: impl Iterator<Item = PartitionKey>,
         now: Duration,
     ) {
         for key in owned {
@@ -304,49 +307,51 @@ impl Ledger {
         }
     }
 
-    /// The newest generation in which a member was told what it owns.
+    /// The newest generation in which any member received an assignment.
     #[must_use]
     pub fn newest_generation(&self, group: usize) -> Option<i32> {
         self.owners.range((group, i32::MIN)..=(group, i32::MAX)).next_back().map(|((_, generation), _)| *generation)
     }
 
-    /// A commit of a member of `generation` was accepted, and `newest` was under way before it began.
+    /// Checks that an accepted commit did not come from a generation older than `newest`, which existed before it
+    /// began.
     pub fn committed_in(&mut self, group: usize, generation: Option<i32>, newest: Option<i32>, now: Duration) {
         if generation.is_some() && generation < newest {
-            let detail = format!("group {group} took a commit of generation {generation:?} in generation {newest:?}");
+            let detail = format!("group {group} accepted a commit of generation {generation:?} in {newest:?}");
             self.violate(now, "zombie-commit", detail);
         }
     }
 
-    /// A coordinator told what a group has committed, in answer to a question after `floor` had been accepted.
-    pub fn fetched_commit(&mut self, group: usize, key: &Key, offset: Option<i64>, floor: i64, now: Duration) {
+    /// Checks an OffsetFetch result. `floor` was committed before the request was sent.
+    pub fn fetched_commit(&mut self, group: usize, key: &PartitionKey, offset: Option<i64>, floor: i64, now: Duration) {
         if offset.is_none_or(|offset| offset < floor) {
-            let detail = format!("group {group} has committed {floor} of {}-{}, and is told {offset:?}", key.0, key.1);
+            let detail = format!("group {group} committed {floor} of {}-{}, but fetched {offset:?}", key.0, key.1);
             self.violate(now, "lost-commit", detail);
         }
     }
 
-    /// The least that a client may be told as the latest offset, if it asks now.
+    /// The lowest latest offset that a ListOffsets request sent now may return.
     #[must_use]
-    pub fn latest_floor(&self, key: &Key) -> i64 {
-        let told = self.told.get(key).and_then(|told| told.last_key_value()).map_or(0, |(offset, _)| offset + 1);
-        self.latest.get(key).copied().unwrap_or(0).max(told)
+    pub fn latest_floor(&self, key: &PartitionKey) -> i64 {
+        let observed =
+            self.observed.get(key).and_then(|observed| observed.last_key_value()).map_or(0, |(offset, _)| offset + 1);
+        self.latest.get(key).copied().unwrap_or(0).max(observed)
     }
 
-    pub fn listed_latest(&mut self, key: &Key, offset: i64, floor: i64, now: Duration) {
+    pub fn listed_latest(&mut self, key: &PartitionKey, offset: i64, floor: i64, now: Duration) {
         if offset < floor {
-            let detail = format!("{}-{} ended at {floor}, and is told to end at {offset}", key.0, key.1);
+            let detail = format!("{}-{}: the latest offset went back from {floor} to {offset}", key.0, key.1);
             self.violate(now, "watermark-went-back", detail);
         }
         let latest = self.latest.entry(key.clone()).or_default();
         *latest = (*latest).max(offset);
     }
 
-    /// `floor` is what DeleteRecords had been answered with. Retention, and a deletion without an answer, may be undone by
-    /// a new leader that had not heard of it.
-    pub fn listed_earliest(&mut self, key: &Key, offset: i64, floor: i64, now: Duration) {
+    /// Checks a listed log start offset. `floor` comes only from acknowledged DeleteRecords requests, because a new
+    /// leader may not have applied retention or an unacknowledged deletion.
+    pub fn listed_earliest(&mut self, key: &PartitionKey, offset: i64, floor: i64, now: Duration) {
         if offset < floor {
-            let detail = format!("{}-{} began at {floor}, and is told to begin at {offset}", key.0, key.1);
+            let detail = format!("{}-{}: the earliest offset went back from {floor} to {offset}", key.0, key.1);
             self.violate(now, "log-start-went-back", detail);
         }
     }
@@ -365,7 +370,7 @@ impl Ledger {
 
 /// A record as a client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedRecord {
     pub offset: i64,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
@@ -373,22 +378,22 @@ pub struct Seen {
     pub timestamp: TimestampMs,
 }
 
-impl Seen {
-    fn number(&self) -> Option<Number> {
+impl ObservedRecord {
+    fn number(&self) -> Option<WriteId> {
         let bytes = self.value.as_ref().or_else(|| self.headers.first()?.value.as_ref())?;
         std::str::from_utf8(bytes.split(|byte| *byte == b':').next()?).ok()?.parse().ok()
     }
 }
 
-impl From<Record> for Seen {
+impl From<Record> for ObservedRecord {
     fn from(record: Record) -> Self {
         let Record { offset, key, value, headers, timestamp, .. } = record;
         Self { offset: offset.value(), key, value, headers, timestamp }
     }
 }
 
-/// The bytes of a value follow from its number; most are short.
-fn value_of(number: Number) -> Bytes {
+/// Derives a record value from its write id. Most values are short.
+fn value_of(number: WriteId) -> Bytes {
     let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let padding = match mixed >> 60 {
         0 => 3_000 + (mixed >> 20) % 3_000,
@@ -398,7 +403,7 @@ fn value_of(number: Number) -> Bytes {
     Bytes::from(format!("{number}:{}", "x".repeat(padding as usize)))
 }
 
-/// FNV-1a, which is the same everywhere and for ever.
+/// An FNV-1a hash, which is stable across platforms and Rust versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest(pub u64);
 

@@ -1,5 +1,5 @@
-//! What retention and compaction may take from a replica, and when. Each replica cleans its own log, so that clients see a
-//! mistake only if that one comes to lead.
+//! Checks what retention and compaction remove from a replica, and when. Each replica cleans its own log, so clients
+//! would see a mistake only if that replica became the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::long_run::plan::{DELETE_RETENTION, RETENTION};
 /// The last record of each key.
 type Table = BTreeMap<Option<Bytes>, Record>;
 
-/// What was committed to topics that are cleaned up.
+/// The committed records of topics with retention or compaction.
 #[derive(Default)]
 pub(super) struct Cleanup {
     /// The largest timestamp of each batch that no replica has deleted yet.
     retained: BTreeMap<TopicPartition, BTreeMap<Offset, TimestampMs>>,
     tables: BTreeMap<TopicPartition, Table>,
-    /// The furthest that any clock was behind, and ahead. Brokers go by their own.
+    /// The largest backward and forward skew of any clock so far. Each broker cleans by its own clock.
     behind_ms: i64,
     ahead_ms: i64,
 }
@@ -44,7 +44,7 @@ impl Cleanup {
         }
     }
 
-    /// A batch before `log_start_offset` that is younger than `retention.ms`.
+    /// Returns the offset of a deleted batch that was younger than `retention.ms`, if there is one.
     pub fn deleted_early(&mut self, id: TopicPartition, log_start_offset: Offset, now: Duration) -> Option<Offset> {
         let batches = self.retained.get_mut(&id)?;
         let left = batches.split_off(&log_start_offset);
@@ -53,8 +53,9 @@ impl Cleanup {
         deleted.into_iter().find_map(|(offset, timestamp)| is_young(timestamp).then_some(offset))
     }
 
-    /// How a compacted log that should hold all that was committed, up to `end_offset`, gives a key another value than that does.
-    pub fn miscompacted(
+    /// Compares the last record of each key in a compacted log with the committed one, and returns the first violation.
+    /// The log must hold all committed records below `end_offset`.
+    pub fn check_compaction(
         &self,
         id: TopicPartition,
         log: &LogReader,
@@ -64,7 +65,7 @@ impl Cleanup {
         let (committed, found) = (self.tables.get(&id)?, read_table(log, end_offset)?);
         committed.iter().find_map(|(key, last)| {
             let found = found.get(key);
-            // The record may have had its timestamp from one clock, and its delete horizon from another.
+            // The timestamp and the delete horizon may come from two different skewed clocks.
             let age_ms = age_ms(last.timestamp, now) + 2 * self.ahead_ms + self.behind_ms;
             let kind = match found {
                 Some(found) if last.offset <= found.offset => return None,
@@ -83,7 +84,7 @@ fn age_ms(timestamp: TimestampMs, now: Duration) -> i64 {
     (EPOCH + now).as_millis() as i64 - timestamp.value()
 }
 
-/// `None` if the log cannot be read, which is for other checks to judge.
+/// Returns `None` if the log cannot be read. Other checks report that.
 fn read_table(log: &LogReader, end_offset: Offset) -> Option<Table> {
     let mut table = Table::new();
     let mut offset = log.log_start_offset();

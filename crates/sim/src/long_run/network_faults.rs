@@ -1,11 +1,11 @@
-//! What a fault of the network does to each link.
+//! Translates a network fault into the state of each link.
 
 use super::client_host;
 use super::plan::{CLIENT_HOSTS, NetworkFault};
 use crate::cluster::broker_name;
 use crate::network::{NetworkState, ordered};
 
-/// What a fault closes, makes shaky or slow.
+/// The links that a fault closes, makes flaky or slows down.
 pub fn state_of(fault: &NetworkFault, brokers: u16) -> NetworkState {
     let mut state = NetworkState::default();
     let all: Vec<i32> = (1..=i32::from(brokers)).collect();
@@ -19,17 +19,17 @@ pub fn state_of(fault: &NetworkFault, brokers: u16) -> NetworkState {
             others(*one).for_each(|other| state.close(&broker_name(*one), &broker_name(other)));
             clients.iter().for_each(|client| state.close(&broker_name(*one), client));
         }
-        NetworkFault::Halves(these, those) => {
-            for one in these {
-                those.iter().for_each(|other| state.close(&broker_name(*one), &broker_name(*other)));
+        NetworkFault::Halves(left, right) => {
+            for one in left {
+                right.iter().for_each(|other| state.close(&broker_name(*one), &broker_name(*other)));
             }
         }
-        NetworkFault::OneWay(deaf, unheard) => state.close_one_way(&broker_name(*unheard), &broker_name(*deaf)),
+        NetworkFault::OneWay(receiver, sender) => state.close_one_way(&broker_name(*sender), &broker_name(*receiver)),
         NetworkFault::Mute(one) => {
             others(*one).for_each(|other| state.close_one_way(&broker_name(*one), &broker_name(other)));
         }
         NetworkFault::MajorityRing => {
-            // Each reaches its neighbours on the ring, so many that with itself they are a majority.
+            // Each broker reaches just enough neighbors on the ring to form a majority with them.
             let count = all.len();
             let reach = count / 4 + 1;
             for (index, one) in all.iter().enumerate() {
@@ -43,16 +43,16 @@ pub fn state_of(fault: &NetworkFault, brokers: u16) -> NetworkState {
         }
         NetworkFault::Bridge(bridge) => {
             let rest: Vec<i32> = others(*bridge).collect();
-            let (these, those) = rest.split_at(rest.len() / 2);
-            for one in these {
-                those.iter().for_each(|other| state.close(&broker_name(*one), &broker_name(*other)));
+            let (left, right) = rest.split_at(rest.len() / 2);
+            for one in left {
+                right.iter().for_each(|other| state.close(&broker_name(*one), &broker_name(*other)));
             }
         }
-        NetworkFault::ClientsCutOff(host, broker) => state.close(&client_host(*host), &broker_name(*broker)),
-        // Which one it is was found out when the fault began.
+        NetworkFault::ClientsPartitioned(host, broker) => state.close(&client_host(*host), &broker_name(*broker)),
+        // The nemesis replaces this with `Isolated` when the fault begins.
         NetworkFault::ControllerIsolated => {}
-        NetworkFault::Shaky(one) => {
-            others(*one).for_each(|other| _ = state.shaky.insert(ordered(&broker_name(*one), &broker_name(other))));
+        NetworkFault::Flaky(one) => {
+            others(*one).for_each(|other| _ = state.flaky.insert(ordered(&broker_name(*one), &broker_name(other))));
         }
         NetworkFault::Slow(one, latency) => {
             for other in others(*one) {

@@ -1,10 +1,10 @@
-//! Invariants of a partition's metadata (KIP-966), which every image keeps by itself.
+//! The invariants of a partition's metadata (KIP-966), which must hold in every image.
 
 use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage};
 use vltava_types::{LeaderEpoch, PartitionEpoch, TopicPartition};
 
-/// What is wrong with a partition's metadata by itself, or after what it was before.
-pub fn shape(
+/// Checks a partition's metadata, both on its own and against its previous state. Returns the first violation.
+pub fn check_partition(
     image: &ClusterImage,
     id: TopicPartition,
     partition: &PartitionImage,
@@ -12,38 +12,38 @@ pub fn shape(
 ) -> Option<String> {
     let PartitionImage { replicas, isr, eligible_leader_replicas: elr, leader, .. } = partition;
     let name = image.topic_name(id.topic_id)?;
-    let wrong = |what: &str| Some(format!("{name}-{}: {what}", id.partition));
+    let violation = |what: &str| Some(format!("{name}-{}: {what}", id.partition));
     if !isr.iter().chain(elr).chain(&partition.last_known_eligible_replicas).all(|member| replicas.contains(member)) {
-        return wrong("a candidate is no replica");
+        return violation("a member of the ISR, ELR or last known ELR is not a replica");
     }
     if isr.iter().any(|member| elr.contains(member)) {
-        return wrong("in sync and not in sync at once");
+        return violation("a replica is in both the ISR and the ELR");
     }
     let last_known = &partition.last_known_eligible_replicas;
     if isr.iter().chain(elr).any(|member| last_known.contains(member)) {
-        return wrong("trusted and not trusted at once");
+        return violation("a member of the ISR or ELR is also in the last known ELR");
     }
     if leader.is_some_and(|leader| !isr.contains(&leader)) {
-        return wrong("the leader is not in sync");
+        return violation("the leader is not in the ISR");
     }
     if let Some(fenced) = isr.iter().find(|member| !image.is_unfenced(**member)) {
-        return wrong(&format!("{fenced} is in sync and fenced"));
+        return violation(&format!("fenced broker {fenced} is in the ISR"));
     }
-    // Of topics that do not set it, it is not known.
+    // This check applies only to topics that set the value explicitly.
     let configured = image.config(&ConfigResource::Topic(id.topic_id), "min.insync.replicas");
     let required = configured.and_then(|value| value.parse::<usize>().ok()).map(|least| least.min(replicas.len()));
     if required.is_some_and(|required| isr.len() >= required) && !(elr.is_empty() && last_known.is_empty()) {
-        return wrong("enough in-sync replicas, and eligible ones besides");
+        return violation("the ISR meets min.insync.replicas, but the ELR or last known ELR is not empty");
     }
     let (leader_epoch, partition_epoch): (LeaderEpoch, PartitionEpoch) = match before {
         Some(before) => (before.leader_epoch, before.partition_epoch),
         None => return None,
     };
     if partition.leader_epoch < leader_epoch || partition.partition_epoch < partition_epoch {
-        return wrong("an epoch went back");
+        return violation("an epoch decreased");
     }
     if before.is_some_and(|before| before.leader != *leader) && partition.leader_epoch == leader_epoch {
-        return wrong("another leader in the same epoch");
+        return violation("the leader changed without a new leader epoch");
     }
     None
 }

@@ -1,4 +1,4 @@
-//! What a disk does to what was safely on it.
+//! Corrupts or removes segments that were already durable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,14 +8,14 @@ use vltava_protocol::batch::{LOG_OVERHEAD, batches};
 
 use super::{Cluster, log_dir};
 
-/// The metadata's log is the voter's own, and no other replica can give it back.
+/// Never corrupted: the metadata log is the voter's own state, which no other replica can restore.
 const METADATA: &str = "__cluster_metadata-0";
 
-/// One bit of so many is one of a leader epoch.
+/// One in this many bit flips targets a batch's leader epoch.
 const EPOCH_CHANCE: u64 = 4;
 
 impl Cluster {
-    /// Turns a bit over in each of so many segments of the broker's partitions, which must have no process.
+    /// Flips one bit in each of up to `segments` random segments. The broker must be down.
     pub fn flip_bits(&mut self, broker: i32, segments: usize) {
         let mut found = self.segments_of(broker);
         for _ in 0..segments.min(found.len()) {
@@ -26,14 +26,14 @@ impl Cluster {
                 _ => self.random.below(length),
             };
             let bit = self.random.below(8) as u8;
-            if is_noticeable(&path, &segment, position, bit) {
+            if is_detectable(&path, &segment, position, bit) {
                 self.disk(broker, disk).flip_bit(&path, position, bit).expect("the file was found");
             }
         }
     }
 
-    /// Removes so many segments of the broker's partitions, which must have no process. Every second time they are the oldest of
-    /// their logs, which looks like the work of retention.
+    /// Removes up to `segments` random segments. The broker must be down. Half of the time only the oldest segment of a
+    /// log is eligible, because its loss looks like retention.
     pub fn lose_segments(&mut self, broker: i32, segments: usize) {
         let mut found: Vec<_> = self.segments_of(broker).into_iter().map(|(_, path, _)| path).collect();
         if self.random.below(2) == 0 {
@@ -46,15 +46,16 @@ impl Cluster {
         }
     }
 
-    /// Each with its disk and its length.
+    /// The disk, path and length of each non-empty segment.
     fn segments_of(&self, broker: i32) -> Vec<(usize, PathBuf, u64)> {
-        // A disk without power, or without partitions, has nothing to offer.
+        // Skip a disk that has no power or no log directory.
         let in_log_dir = |disk| find_segments(Path::new(&log_dir(broker, disk))).unwrap_or_default();
         let disks = 0..self.disks(broker).len();
         disks.flat_map(|disk| in_log_dir(disk).into_iter().map(move |(path, length)| (disk, path, length))).collect()
     }
 
-    /// Of a batch's leader epoch: no CRC covers it, and by it replicas decide what to cut off.
+    /// Picks a byte of a batch's leader epoch. The CRC does not cover this field, and replicas use it to decide where
+    /// to truncate.
     fn draw_epoch_byte(&mut self, segment: &[u8]) -> u64 {
         let positions: Vec<_> = batches(segment).flatten().map(|batch| batch.position).collect();
         let batch = positions.get(self.random.below(positions.len().max(1) as u64) as usize).copied().unwrap_or(0);
@@ -62,10 +63,13 @@ impl Cluster {
     }
 }
 
-/// Whether anything tells that the bit at `position` of a segment is turned over. No CRC covers where a batch begins, in
-/// Kafka's format: the batches around it tell, unless it would lie in a gap between them, or is its segment's last.
+/// Whether a broker can detect a flip of the given bit of a segment.
+///
+/// In Kafka's format the CRC does not cover a batch's base offset. A flip there is detectable only if the new offsets
+/// conflict with a neighboring batch or with the segment's base offset. It is not if the batch moves into a gap, or if
+/// the segment's last batch moves forward.
 #[must_use]
-pub fn is_noticeable(path: &Path, segment: &[u8], position: u64, bit: u8) -> bool {
+pub fn is_detectable(path: &Path, segment: &[u8], position: u64, bit: u8) -> bool {
     let file_name = path.file_stem().and_then(|name| name.to_str()).expect("a segment's name");
     let mut lowest: i64 = file_name.parse().expect("a base offset");
     let mut walk = batches(segment).flatten().peekable();
@@ -83,7 +87,7 @@ pub fn is_noticeable(path: &Path, segment: &[u8], position: u64, bit: u8) -> boo
     true
 }
 
-/// Segments that hold something, each with its length.
+/// The path and length of each non-empty segment in a log directory.
 fn find_segments(log_dir: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let mut found = vec![];
     for partition in fs::read_dir(log_dir)? {
