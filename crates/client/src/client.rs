@@ -1,4 +1,4 @@
-//! Requests to whichever broker they concern.
+//! Routes each request to the right broker and sends it once. The caller decides about retries.
 
 mod selection;
 
@@ -23,7 +23,7 @@ use crate::error::check;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
 use selection::Selection;
 
-/// The versions sent: the newest in which topics go by name.
+/// The newest request versions that identify topics by name.
 const METADATA_VERSION: i16 = 12;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
@@ -31,7 +31,7 @@ const LIST_OFFSETS_VERSION: i16 = 7;
 const CREATE_TOPICS_VERSION: i16 = 5;
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 
-/// A cluster, its leaders as last heard of, and a connection to each broker that was needed so far.
+/// A client of one cluster. It caches the partition leaders and keeps a connection to each broker that it has used.
 pub struct Client {
     bootstrap: Vec<String>,
     options: Options,
@@ -40,32 +40,32 @@ pub struct Client {
     brokers: BTreeMap<i32, String>,
     leaders: BTreeMap<(String, i32), i32>,
     connections: BTreeMap<i32, Connection>,
-    /// Where to begin when any broker will do. Moves on with each failure: a broker that is cut off from the others
-    /// answers too, but with what was true before.
-    first_asked: usize,
+    /// Selects the first broker to try when any broker can serve a request. Each failure advances it, because an
+    /// isolated broker still responds, but with stale metadata.
+    rotation: usize,
     selection: Selection,
 }
 
-/// Where a batch went.
+/// The offsets that the leader returned for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducedBatch {
     pub base_offset: Offset,
     pub log_start_offset: Offset,
 }
 
-/// What one fetch of one partition gave.
+/// The result of one fetch from one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
-    /// Those from the offset asked for on; control records are left out.
+    /// The records at or after the requested offset, without control records.
     pub records: Vec<Record>,
-    /// Where to go on.
+    /// The offset for the next fetch.
     pub next_offset: Offset,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
 }
 
 impl Client {
-    /// A client of the cluster that `bootstrap` (`host:port`, separated by commas) belongs to. Connects when needed.
+    /// Creates a client for the `bootstrap` servers (`host:port`, separated by commas). It connects on first use.
     #[must_use]
     pub fn new(bootstrap: &str, options: Options) -> Self {
         Self::with_security(bootstrap, options, Security::default())
@@ -81,17 +81,17 @@ impl Client {
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
             connections: BTreeMap::new(),
-            first_asked: 0,
+            rotation: 0,
             selection: Selection::default(),
         }
     }
 
     pub(crate) fn fork(&self) -> Self {
         let client = Self::with_security(&self.bootstrap.join(","), self.options.clone(), self.security.clone());
-        Self { brokers: self.brokers.clone(), first_asked: self.first_asked, ..client }
+        Self { brokers: self.brokers.clone(), rotation: self.rotation, ..client }
     }
 
-    /// Asks any broker about `topics`, or about all if `None`, and remembers leaders and addresses.
+    /// Requests the metadata of `topics` (all if `None`) from any broker, and caches the leaders and addresses.
     pub async fn metadata(
         &mut self,
         topics: Option<&[&str]>,
@@ -119,7 +119,7 @@ impl Client {
         }
     }
 
-    /// Sends a request to any broker: first those known, then the bootstrap addresses, in turn.
+    /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses.
     pub async fn call_any<R: RequestResponsePair>(
         &mut self,
         version: i16,
@@ -135,13 +135,13 @@ impl Client {
                 Err(error) => last_error = self.note_failure(error)?,
             }
         }
-        for broker in self.in_turn(self.brokers.keys().copied()) {
+        for broker in self.rotated(self.brokers.keys().copied()) {
             match self.call_broker(broker, version, request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => last_error = self.note_failure(error)?,
             }
         }
-        for address in self.in_turn(self.bootstrap.iter().cloned()) {
+        for address in self.rotated(self.bootstrap.iter().cloned()) {
             match self.connect(&address).await {
                 Ok(mut connection) => match connection.call(version, request).await {
                     Ok(response) => return Ok(response),
@@ -153,9 +153,9 @@ impl Client {
         Err(last_error)
     }
 
-    /// Moves on to the next broker. `Err` for an authentication failure, which is reported without asking further.
+    /// Advances to the next broker. Returns `Err` for an authentication failure, which ends the search.
     fn note_failure(&mut self, error: ClientError) -> Result<ClientError, ClientError> {
-        self.first_asked += 1;
+        self.rotation += 1;
         if matches!(error, ClientError::Authentication(_)) { Err(error) } else { Ok(error) }
     }
 
@@ -163,23 +163,24 @@ impl Client {
         Connection::connect_with_security(address, self.options.clone(), &self.security)
     }
 
-    fn in_turn<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
+    fn rotated<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
         let mut all: Vec<T> = all.collect();
         if !all.is_empty() {
-            let first = self.first_asked % all.len();
+            let first = self.rotation % all.len();
             all.rotate_left(first);
         }
         all
     }
 
-    /// Sends a request to this broker. A connection that failed is given up; the next request opens another.
+    /// Sends a request to this broker. A failed connection is dropped, and the next request opens a new one.
     pub async fn call_broker<R: RequestResponsePair>(
         &mut self,
         broker: i32,
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        // Taken out, so that a call that fails or is dropped half-way never leaves a connection with an answer due.
+        // Remove the connection for the call, so that a failed or cancelled call never leaves one with a response
+        // outstanding.
         let mut connection = match self.connections.remove(&broker) {
             Some(connection) => connection,
             None => {
@@ -192,7 +193,7 @@ impl Client {
         Ok(response)
     }
 
-    /// The leader of a partition, as last heard of; asks where nothing was heard.
+    /// Returns the cached leader of a partition. Requests metadata if none is cached.
     pub async fn leader(&mut self, topic: &str, partition: i32) -> Result<i32, ClientError> {
         let key = (topic.to_owned(), partition);
         if !self.leaders.contains_key(&key) {
@@ -247,7 +248,7 @@ impl Client {
         })
     }
 
-    /// Reads a partition from `offset` on; waits up to `max_wait` for the first record.
+    /// Reads a partition starting at `offset`. Waits up to `max_wait` for the first record.
     pub async fn fetch(
         &mut self,
         topic: &str,
@@ -291,7 +292,7 @@ impl Client {
         let bytes = data.records.clone().unwrap_or_default();
         let mut position = 0;
         for view in batch::batches(&bytes) {
-            // The last batch may be cut off; it comes again.
+            // The response may end with a partial batch. The next fetch returns it in full.
             let Ok(view) = view else { break };
             let size = view.bytes.len();
             view.verify_crc().map_err(batch::RecordError::Batch)?;
@@ -359,7 +360,7 @@ impl Client {
         self.ask_another_after(check(created.error_code))
     }
 
-    /// An identity for an idempotent producer.
+    /// Obtains a producer id and epoch for an idempotent producer.
     pub async fn init_producer_id(&mut self) -> Result<(ProducerId, ProducerEpoch), ClientError> {
         let request = make!(InitProducerIdRequest {
             transactional_id: None,
@@ -372,28 +373,28 @@ impl Client {
         Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
     }
 
-    /// Whether the cluster, as last heard of, has this broker.
+    /// Whether the cached metadata lists this broker.
     pub(crate) fn knows(&self, broker: i32) -> bool {
         self.brokers.contains_key(&broker)
     }
 
-    /// Where any broker will do, the next request goes to another one.
+    /// Sends the next request that any broker can serve to a different broker.
     pub fn ask_another(&mut self) {
         self.selection = Selection::default();
-        self.first_asked += 1;
+        self.rotation += 1;
     }
 
-    /// After a failure the leader may be another one: the next request asks.
+    /// Drops the cached leader after a failure, because it may have changed. The next request refreshes the metadata.
     fn forget_leader_after<T>(&mut self, topic: &str, partition: i32, result: &Result<T, ClientError>) {
         if result.is_err() {
             self.leaders.remove(&(topic.to_owned(), partition));
-            self.first_asked += 1;
+            self.rotation += 1;
         }
     }
 
     fn ask_another_after<T>(&mut self, result: Result<T, ClientError>) -> Result<T, ClientError> {
         if result.is_err() {
-            self.first_asked += 1;
+            self.rotation += 1;
         }
         result
     }

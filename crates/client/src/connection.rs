@@ -15,7 +15,7 @@ use vltava_security::tls::CertificateInfo;
 use crate::transport::Transport;
 use crate::{ClientError, Options, Security};
 
-/// Ties an answer to its request.
+/// Matches a response to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorrelationId(pub i32);
 
@@ -25,7 +25,7 @@ pub struct Connection {
     options: Options,
     received: BytesMut,
     next_correlation_id: i32,
-    /// When to log in next, and how.
+    /// When the next SASL login is due, and its configuration.
     next_login: Option<(Instant, sasl::ClientConfig)>,
 }
 
@@ -35,7 +35,7 @@ const LENGTH_BYTES: usize = 4;
 const RENEWAL_FACTOR: f64 = 0.85;
 
 impl Connection {
-    /// Connects to `host:port`; IPv6 addresses stand in brackets.
+    /// Connects to `host:port`. An IPv6 address must be in brackets.
     pub async fn connect(address: &str, options: Options) -> Result<Self, ClientError> {
         Self::connect_with_security(address, options, &Security::default()).await
     }
@@ -63,7 +63,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends a request in `version` and waits for its answer. Logs in again first if the session is about to expire.
+    /// Sends a request in `version` and waits for its response. Re-authenticates first if the session is about to
+    /// expire.
     pub async fn call<R: RequestResponsePair>(
         &mut self,
         version: i16,
@@ -83,10 +84,10 @@ impl Connection {
         self.next_login.as_ref().is_some_and(|(due, _)| *due <= Instant::now())
     }
 
-    /// No request may be waiting for its answer.
+    /// The caller must have no request in flight.
     pub(crate) async fn log_in_if_due(&mut self) -> Result<(), ClientError> {
         let Some((_, config)) = self.next_login.take_if(|(due, _)| *due <= Instant::now()) else { return Ok(()) };
-        // The broker's clock for the session starts later than this, never earlier.
+        // The broker starts the session later than this, so the client never overestimates the remaining lifetime.
         let started = Instant::now();
         let lifetime = tokio::time::timeout(self.options.timeout, login::log_in(self, &config))
             .await
@@ -105,7 +106,7 @@ impl Connection {
         self.receive::<R>(version, correlation_id).await
     }
 
-    /// Sends a request without waiting. Answers come in the order of the requests.
+    /// Sends a request without waiting for its response. Responses arrive in request order.
     pub async fn send<R: RequestResponsePair>(
         &mut self,
         version: i16,
@@ -118,33 +119,33 @@ impl Connection {
         Ok(CorrelationId(correlation_id))
     }
 
-    /// Waits for the answer to the oldest request that has none yet.
+    /// Waits for the response to the oldest request in flight.
     pub async fn receive<R: RequestResponsePair>(
         &mut self,
         version: i16,
         correlation_id: CorrelationId,
     ) -> Result<R::Response, ClientError> {
         let frame = self.receive_frame().await?;
-        decode_answer::<R>(frame, version, correlation_id, &self.options)
+        decode_response::<R>(frame, version, correlation_id, &self.options)
     }
 
-    /// Sends bytes as they are; for tests of what should not be sent.
+    /// Sends raw bytes. Tests use this to send malformed requests.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
         let write = self.transport.write(bytes);
         tokio::time::timeout(self.options.timeout, write).await.map_err(|_| ClientError::TimedOut)?
     }
 
-    /// The next answer, still encoded, without its length.
+    /// Reads the next response, still encoded and without its length prefix.
     pub async fn receive_frame(&mut self) -> Result<Bytes, ClientError> {
         let timeout = self.options.timeout;
         tokio::time::timeout(timeout, self.next_frame()).await.map_err(|_| ClientError::TimedOut)?
     }
 
-    /// As [`Connection::receive_frame`], without a time limit. Nothing is lost when the future is dropped.
+    /// As [`Connection::receive_frame`], without a timeout. Safe to cancel.
     pub(crate) async fn next_frame(&mut self) -> Result<Bytes, ClientError> {
         loop {
             if let Some(length) = self.received.first_chunk::<LENGTH_BYTES>() {
-                // A negative length is as impossible as one beyond any limit.
+                // Treat a negative length as one that exceeds the limit.
                 let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
                 if length > self.options.max_frame_bytes {
                     if self.transport.is_tls_alert(&self.received) {
@@ -163,7 +164,7 @@ impl Connection {
     }
 }
 
-/// A request with its header and length, as it goes on the wire.
+/// Encodes a request with its length prefix and header.
 pub(crate) fn encode_frame<R: RequestResponsePair>(
     request: &R,
     version: i16,
@@ -177,8 +178,8 @@ pub(crate) fn encode_frame<R: RequestResponsePair>(
     Ok(frame.freeze())
 }
 
-/// Reads an answer, which must be the one to this request and nothing more.
-pub(crate) fn decode_answer<R: RequestResponsePair>(
+/// Decodes a response. Fails if the correlation id differs or bytes remain after the response.
+pub(crate) fn decode_response<R: RequestResponsePair>(
     frame: Bytes,
     version: i16,
     correlation_id: CorrelationId,

@@ -1,4 +1,4 @@
-//! What can go wrong, and whether trying again makes sense.
+//! The errors of a request, and which of them are retriable.
 
 use std::io;
 
@@ -6,14 +6,14 @@ use vltava_protocol::batch::RecordError;
 use vltava_protocol::messages::{DecodeError, EncodeError};
 use vltava_types::ErrorCode;
 
-/// A request without a usable answer.
+/// A request that got no usable response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("address {0:?} is not written host:port")]
     BadAddress(String),
     #[error("connection failed: {0}")]
     Io(#[from] io::Error),
-    /// After this the connection is of no use any more: the answer may come when another one is expected.
+    /// The connection is unusable afterwards: the late response could arrive in place of the next one.
     #[error("no answer in time")]
     TimedOut,
     #[error("the broker closed the connection")]
@@ -21,21 +21,21 @@ pub enum ClientError {
     /// The TLS handshake or the SASL login was refused, by either side. The request was not processed.
     #[error("{0}")]
     Authentication(String),
-    #[error("answer of {length} bytes exceeds the limit of {limit}")]
+    #[error("response of {length} bytes exceeds the limit of {limit}")]
     AnswerTooLarge { length: usize, limit: usize },
-    #[error("answer to request {found} where the one to {expected} was due")]
+    #[error("response has correlation id {found}, expected {expected}")]
     WrongCorrelation { expected: i32, found: i32 },
     #[error("request cannot be encoded: {0}")]
     Encode(#[from] EncodeError),
-    #[error("malformed answer: {0}")]
+    #[error("malformed response: {0}")]
     Decode(#[from] DecodeError),
     #[error("malformed records: {0}")]
     Records(#[from] RecordError),
-    #[error("answer lacks what was asked for")]
+    #[error("the response omits a requested item")]
     Incomplete,
     #[error("no broker of the cluster is reachable")]
     NoBroker,
-    #[error("too many requests wait for the broker")]
+    #[error("too many requests are queued for the broker")]
     Busy,
     #[error("the broker answered {0}")]
     Refused(ErrorCode),
@@ -62,7 +62,7 @@ impl ClientError {
     }
 }
 
-/// Kafka's `RetriableException`s, as far as this client meets them.
+/// The codes of Kafka's `RetriableException`s that this client can receive.
 pub(crate) const fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -91,7 +91,7 @@ pub(crate) const fn is_retriable(code: ErrorCode) -> bool {
     )
 }
 
-/// Success, or the code as an error.
+/// Converts a response's error code to a result.
 pub(crate) fn check(error_code: i16) -> Result<(), ClientError> {
     match ErrorCode::from_code(error_code) {
         Some(ErrorCode::None) => Ok(()),

@@ -1,11 +1,14 @@
-//! A Kafka client for the command line, the tests and the simulator. It speaks the public protocol only.
+//! A Kafka client for the command line, the tests and the simulator. It uses only the public protocol.
 //!
-//! [`Producer`] and [`Consumer`] do what applications need, under Kafka's names of settings; [`Admin`] does what
-//! administrators need, within a time limit. Below them, [`Connection`] is one socket: typed requests, correlated answers,
-//! bounded frames, time limits; and [`Client`] finds the leaders of a cluster and sends requests to them, once each:
-//! whether to try again is the caller's decision, which [`ClientError::is_retriable`] helps with.
-//! [`TransactionalProducer`] writes records and consumer offsets atomically. Each `from_settings` constructor
-//! also reads the TLS and SASL settings; the `with_security` constructors take them as a [`Security`].
+//! - [`Producer`] and [`Consumer`] are for applications. Their settings have Kafka's names.
+//! - [`TransactionalProducer`] writes records and consumer offsets atomically.
+//! - [`Admin`] sends administrative requests, and retries them within a time limit.
+//! - [`Client`] finds partition leaders and sends each request once. The caller decides whether to retry, with the help
+//!   of [`ClientError::is_retriable`].
+//! - [`Connection`] is one socket, with typed requests, correlation ids, frame size limits and timeouts.
+//!
+//! Each `from_settings` constructor also reads the TLS and SASL settings. The `with_security` constructors take them as
+//! a [`Security`].
 
 pub mod admin;
 mod client;
@@ -46,10 +49,10 @@ pub use vltava_types::{Offset, TimestampMs};
 #[doc(hidden)]
 pub use warning::warn as log_warning;
 
-/// No batch may unfold to more than this.
+/// The largest size to which a batch may decompress.
 const MAX_UNCOMPRESSED_BYTES: usize = 256 * 1024 * 1024;
 
-/// A duration as requests carry it.
+/// Converts a duration to the milliseconds of a request field.
 fn wire_millis(duration: std::time::Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

@@ -1,8 +1,7 @@
-//! One connection to one broker that many callers share. Requests are sent in the order of submission without waiting
-//! for each other's answers.
+//! A connection to one broker that many callers share. Requests are pipelined in the order of submission.
 //!
-//! A link lives as long as its socket. When that fails, everything submitted and not answered fails with it, and the
-//! next request needs another link: whether to send again is decided above.
+//! A link lives as long as its socket. When the socket fails, all outstanding requests fail, and the next request needs
+//! a new link. A link never retries; its callers do.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,10 +16,10 @@ use tokio::time::Instant;
 use vltava_host::task;
 use vltava_protocol::messages::RequestResponsePair;
 
-use crate::connection::{CorrelationId, decode_answer, encode_frame};
+use crate::connection::{CorrelationId, decode_response, encode_frame};
 use crate::{ClientError, Connection, Options, Security};
 
-/// Requests that were submitted and not sent yet. Callers keep fewer under way; this is the backstop.
+/// Limits the requests that are submitted but not yet sent. It is only a safeguard: callers keep fewer in flight.
 const QUEUED_REQUESTS: usize = 64;
 
 pub(crate) struct Link {
@@ -30,7 +29,7 @@ pub(crate) struct Link {
     throttle: Throttle,
 }
 
-/// The end of the last pause that the broker asked for. It reads nothing from the connection until then (KIP-219).
+/// The end of the latest throttle time. The broker reads nothing from the connection until then (KIP-219).
 #[derive(Clone, Default)]
 struct Throttle(Arc<Mutex<Option<Instant>>>);
 
@@ -51,25 +50,25 @@ struct Request {
     reply: Reply,
 }
 
-/// What whoever submitted a request waits for.
+/// The channel on which the submitter of a request waits.
 enum Reply {
-    Answer(oneshot::Sender<Result<Bytes, ClientError>>),
-    /// The broker sends no answer (Produce with acks=0): only that the request went out.
+    Response(oneshot::Sender<Result<Bytes, ClientError>>),
+    /// The broker sends no response (Produce with acks=0), so the link reports only that it sent the request.
     Sent(oneshot::Sender<Result<(), ClientError>>),
 }
 
 impl Reply {
     fn fail(self, error: &ClientError) {
         match self {
-            // Nobody may wait for it any more.
-            Self::Answer(answer) => drop(answer.send(Err(same_failure(error)))),
-            Self::Sent(sent) => drop(sent.send(Err(same_failure(error)))),
+            // The submitter may have stopped waiting.
+            Self::Response(sender) => drop(sender.send(Err(copy_error(error)))),
+            Self::Sent(sent) => drop(sent.send(Err(copy_error(error)))),
         }
     }
 }
 
-/// The answer to a submitted request, which may be still to come.
-pub(crate) struct Answer<R> {
+/// The future response to a submitted request.
+pub(crate) struct PendingResponse<R> {
     frame: oneshot::Receiver<Result<Bytes, ClientError>>,
     version: i16,
     correlation_id: CorrelationId,
@@ -78,13 +77,13 @@ pub(crate) struct Answer<R> {
     request: PhantomData<fn() -> R>,
 }
 
-impl<R: RequestResponsePair> Answer<R> {
+impl<R: RequestResponsePair> PendingResponse<R> {
     pub(crate) async fn receive(self) -> Result<R::Response, ClientError> {
         let frame = self.frame.await.unwrap_or(Err(ClientError::Closed))?;
-        decode_answer::<R>(frame, self.version, self.correlation_id, &self.options)
+        decode_response::<R>(frame, self.version, self.correlation_id, &self.options)
     }
 
-    /// As [`Answer::receive`]. The link then sends nothing for as long as the answer's `throttle_time_ms` says.
+    /// As [`PendingResponse::receive`]. The link then sends nothing for the response's `throttle_time_ms`.
     pub(crate) async fn receive_throttled(
         self,
         throttle_time_ms: fn(&R::Response) -> i32,
@@ -99,7 +98,7 @@ impl<R: RequestResponsePair> Answer<R> {
 }
 
 impl Link {
-    /// Starts to connect; the first requests wait for it.
+    /// Starts to connect. Requests are queued until the connection is ready.
     pub(crate) fn open(address: String, options: Options, security: Security) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let throttle = Throttle::default();
@@ -117,16 +116,20 @@ impl Link {
         version: i16,
         request: &R,
         deadline: Instant,
-    ) -> Result<Answer<R>, ClientError> {
+    ) -> Result<PendingResponse<R>, ClientError> {
         let correlation_id = self.take_correlation_id();
-        let (answer, frame) = oneshot::channel();
-        self.enqueue(encode_frame(request, version, correlation_id, &self.options)?, deadline, Reply::Answer(answer))?;
+        let (sender, frame) = oneshot::channel();
+        self.enqueue(
+            encode_frame(request, version, correlation_id, &self.options)?,
+            deadline,
+            Reply::Response(sender),
+        )?;
         let (options, throttle) = (self.options.clone(), self.throttle.clone());
-        Ok(Answer { frame, version, correlation_id, options, throttle, request: PhantomData })
+        Ok(PendingResponse { frame, version, correlation_id, options, throttle, request: PhantomData })
     }
 
-    /// For requests that brokers do not answer. The receiver hears when the request went out, or fails with the socket.
-    pub(crate) fn submit_unanswered<R: RequestResponsePair>(
+    /// Submits a request that has no response. The receiver completes when the request is sent or the socket fails.
+    pub(crate) fn submit_one_way<R: RequestResponsePair>(
         &mut self,
         version: i16,
         request: &R,
@@ -159,59 +162,59 @@ async fn serve(
     throttle: Throttle,
     mut requests: mpsc::Receiver<Request>,
 ) {
-    let mut unanswered = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     let mut next = None;
     let timeout = options.timeout;
     let error = match Connection::connect_with_security(&address, options, &security).await {
-        Ok(connection) => exchange(connection, &throttle, timeout, &mut requests, &mut next, &mut unanswered).await,
+        Ok(connection) => exchange(connection, &throttle, timeout, &mut requests, &mut next, &mut in_flight).await,
         Err(error) => error,
     };
     requests.close();
-    unanswered.extend(next);
+    in_flight.extend(next);
     while let Ok(request) = requests.try_recv() {
-        unanswered.push_back(request);
+        in_flight.push_back(request);
     }
-    for request in unanswered {
+    for request in in_flight {
         request.reply.fail(&error);
     }
 }
 
-/// Sends and receives until the socket fails, a request's time is up, or nobody can submit any more.
+/// Sends and receives until the socket fails, a request times out, or the [`Link`] is dropped.
 ///
-/// The `next` request waits while the link is throttled. If a login is due, it also waits for all earlier answers.
+/// The `next` request waits while the link is throttled. If a login is due, it also waits for all earlier responses.
 async fn exchange(
     mut connection: Connection,
     throttle: &Throttle,
     timeout: Duration,
     requests: &mut mpsc::Receiver<Request>,
     next: &mut Option<Request>,
-    unanswered: &mut VecDeque<Request>,
+    in_flight: &mut VecDeque<Request>,
 ) -> ClientError {
     loop {
         let paused_until = throttle.end().filter(|end| Instant::now() < *end);
-        let may_send = paused_until.is_none() && (unanswered.is_empty() || !connection.is_login_due());
-        if may_send && let Err(error) = send(&mut connection, next, unanswered).await {
+        let may_send = paused_until.is_none() && (in_flight.is_empty() || !connection.is_login_due());
+        if may_send && let Err(error) = send(&mut connection, next, in_flight).await {
             return error;
         }
-        // The time during which the broker does not read counts against no request.
+        // Throttle time does not count against a request's timeout.
         let deadline =
             |request: &Request| throttle.end().map_or(request.deadline, |end| request.deadline.max(end + timeout));
-        let oldest_deadline = unanswered.front().map(deadline);
+        let oldest_deadline = in_flight.front().map(deadline);
         tokio::select! {
             biased;
-            // Even with nothing due, so that a socket that the broker closes is noticed before the next request.
-            frame = connection.next_frame() => match (frame, unanswered.pop_front()) {
-                (Ok(frame), Some(Request { reply: Reply::Answer(answer), .. })) => { let _ = answer.send(Ok(frame)); }
+            // Read even with no request in flight, to notice a closed socket before the next request.
+            frame = connection.next_frame() => match (frame, in_flight.pop_front()) {
+                (Ok(frame), Some(Request { reply: Reply::Response(sender), .. })) => { let _ = sender.send(Ok(frame)); }
                 (Ok(_), _) => return ClientError::Incomplete,
                 (Err(error), request) => {
                     if let Some(request) = request {
-                        unanswered.push_front(request);
+                        in_flight.push_front(request);
                     }
                     return error;
                 }
             },
             () = tokio::time::sleep_until(oldest_deadline.unwrap_or_else(Instant::now)), if oldest_deadline.is_some() => {
-                if unanswered.front().map(deadline) == oldest_deadline {
+                if in_flight.front().map(deadline) == oldest_deadline {
                     return ClientError::TimedOut;
                 }
             }
@@ -228,22 +231,22 @@ async fn exchange(
 async fn send(
     connection: &mut Connection,
     next: &mut Option<Request>,
-    unanswered: &mut VecDeque<Request>,
+    in_flight: &mut VecDeque<Request>,
 ) -> Result<(), ClientError> {
     let Some(request) = next else { return Ok(()) };
-    if unanswered.is_empty() {
+    if in_flight.is_empty() {
         connection.log_in_if_due().await?;
     }
     connection.send_bytes(&request.frame).await?;
     match next.take() {
         Some(Request { reply: Reply::Sent(sent), .. }) => drop(sent.send(Ok(()))),
-        request => unanswered.extend(request),
+        request => in_flight.extend(request),
     }
     Ok(())
 }
 
-/// One failure, told to everybody whom it concerns.
-fn same_failure(error: &ClientError) -> ClientError {
+/// Copies the error for each outstanding request, because [`ClientError`] is not `Clone`.
+fn copy_error(error: &ClientError) -> ClientError {
     match error {
         ClientError::Io(error) => ClientError::Io(io::Error::new(error.kind(), error.to_string())),
         ClientError::TimedOut => ClientError::TimedOut,

@@ -1,4 +1,4 @@
-//! The connections of one client to the brokers of a cluster, for many callers at once.
+//! One client's connections to the brokers of a cluster, shared by concurrent callers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,20 +14,21 @@ use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestResponsePair};
 
 use crate::error::check;
-use crate::link::{Answer, Link};
+use crate::link::{Link, PendingResponse};
 use crate::{ClientError, Options, Security};
 
-/// The newest version in which topics go by name.
+/// The newest version that identifies topics by name.
 const METADATA_VERSION: i16 = 12;
 const FIND_COORDINATOR_VERSION: i16 = 3;
 
-/// How long one broker is waited for before the next is asked the same.
+/// How long to wait for one broker before sending the same request to the next.
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
 
-/// Answers on one connection come in the order of the requests, so that what must not wait has one of its own.
+/// Selects one of the connections to a broker. Responses on a connection arrive in request order, so slow requests get
+/// their own connections and cannot delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// Produce, and what is answered at once.
+    /// Produce, and requests to which the broker responds immediately.
     Data,
     /// Long polls.
     Fetch,
@@ -47,11 +48,11 @@ pub(crate) enum CoordinatorType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Peer {
     Broker(i32),
-    /// A bootstrap address, by its place in the list.
+    /// A bootstrap address, by its index in the list.
     Bootstrap(usize),
 }
 
-/// See the module. Clones share the connections, which close with the last clone.
+/// A connection pool. Clones share the connections, which close when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Network {
     bootstrap: Arc<[String]>,
@@ -64,20 +65,20 @@ pub(crate) struct Network {
 struct State {
     addresses: BTreeMap<i32, String>,
     links: BTreeMap<(Peer, Purpose), Link>,
-    /// Where to begin when any broker will do; moves on with each failure.
-    first_asked: usize,
+    /// Selects the first broker to try when any broker can serve a request. Each failure advances it.
+    rotation: usize,
     /// See [`Network::ask_another`].
-    is_last_doubted: bool,
+    must_rotate: bool,
 }
 
 impl Network {
-    /// `bootstrap` is `host:port`, separated by commas. Connects when needed.
+    /// `bootstrap` lists `host:port` pairs, separated by commas. Connections open on first use.
     pub(crate) fn new(bootstrap: &str, options: Options, security: Security) -> Self {
         let bootstrap = bootstrap.split(',').map(str::trim).filter(|a| !a.is_empty()).map(str::to_owned).collect();
         Self { bootstrap, options, security, state: Arc::default() }
     }
 
-    /// Sends a request to this broker; the answer is awaited apart, so that requests go out in the order of the calls.
+    /// Queues a request for this broker. The caller awaits the response separately, so requests are sent in call order.
     pub(crate) fn submit<R: RequestResponsePair>(
         &self,
         broker: i32,
@@ -85,22 +86,22 @@ impl Network {
         version: i16,
         request: &R,
         timeout: Duration,
-    ) -> Result<Answer<R>, ClientError> {
+    ) -> Result<PendingResponse<R>, ClientError> {
         self.with_link(Peer::Broker(broker), purpose, |link| link.submit(version, request, Instant::now() + timeout))
     }
 
-    /// For requests that brokers do not answer; the receiver hears when the request went out.
-    pub(crate) fn submit_unanswered<R: RequestResponsePair>(
+    /// Submits a request that has no response. The receiver completes when the request is sent.
+    pub(crate) fn submit_one_way<R: RequestResponsePair>(
         &self,
         broker: i32,
         version: i16,
         request: &R,
     ) -> Result<oneshot::Receiver<Result<(), ClientError>>, ClientError> {
         let deadline = Instant::now() + self.options.timeout;
-        self.with_link(Peer::Broker(broker), Purpose::Data, |link| link.submit_unanswered(version, request, deadline))
+        self.with_link(Peer::Broker(broker), Purpose::Data, |link| link.submit_one_way(version, request, deadline))
     }
 
-    /// Sends a request to this broker and waits for the answer.
+    /// Sends a request to this broker and waits for the response.
     pub(crate) async fn call<R: RequestResponsePair>(
         &self,
         broker: i32,
@@ -111,33 +112,33 @@ impl Network {
         self.submit(broker, purpose, version, request, self.options.timeout)?.receive().await
     }
 
-    /// Sends a request to any broker: first those known, then the bootstrap addresses, in turn. One that does not answer
-    /// soon is not given up, but the next one is asked besides: it may be cut off, or stopped.
+    /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses. A slow
+    /// broker may be isolated or stopped, so the request also goes to the next one while the first attempt continues.
     pub(crate) async fn call_any<R: RequestResponsePair>(
         &self,
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let mut last_error = ClientError::NoBroker;
-        let mut asked = FuturesUnordered::new();
-        for peer in self.peers_in_turn() {
+        let mut attempts = FuturesUnordered::new();
+        for peer in self.rotated_peers() {
             let deadline = Instant::now() + self.options.timeout;
             match self.with_link(peer, Purpose::Data, |link| link.submit(version, request, deadline)) {
-                Ok(answer) => asked.push(answer.receive()),
+                Ok(response) => attempts.push(response.receive()),
                 Err(error) => last_error = error,
             }
-            while !asked.is_empty() {
-                match tokio::time::timeout(ASK_NEXT_AFTER, asked.next()).await {
+            while !attempts.is_empty() {
+                match tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await {
                     Ok(Some(Ok(response))) => return Ok(response),
-                    Ok(Some(Err(error @ ClientError::Authentication(_)))) => return Err(self.move_on_after(error)),
+                    Ok(Some(Err(error @ ClientError::Authentication(_)))) => return Err(self.rotate_after(error)),
                     Ok(Some(Err(error))) => last_error = error,
                     Ok(None) | Err(_) => break,
                 }
             }
-            self.state.lock().first_asked += 1;
+            self.state.lock().rotation += 1;
         }
-        while let Some(answer) = asked.next().await {
-            match answer {
+        while let Some(response) = attempts.next().await {
+            match response {
                 Ok(response) => return Ok(response),
                 Err(error @ ClientError::Authentication(_)) => return Err(error),
                 Err(error) => last_error = error,
@@ -146,19 +147,19 @@ impl Network {
         Err(last_error)
     }
 
-    /// If only one broker refuses this client, the next call succeeds.
-    fn move_on_after(&self, error: ClientError) -> ClientError {
-        self.state.lock().first_asked += 1;
+    /// Advances to the next broker, so that the next call succeeds if only one broker rejects this client.
+    fn rotate_after(&self, error: ClientError) -> ClientError {
+        self.state.lock().rotation += 1;
         error
     }
 
-    /// The next request that any broker may answer goes to another one: a broker that is cut off from the others
-    /// answers too, but with what was true before. However many have noticed, it is the next one's turn.
+    /// Sends the next request that any broker can serve to a different broker, because an isolated broker still
+    /// responds, but with stale metadata. Several calls before that request advance by only one broker.
     pub(crate) fn ask_another(&self) {
-        self.state.lock().is_last_doubted = true;
+        self.state.lock().must_rotate = true;
     }
 
-    /// Asks any broker about `topics`, or about all if `None`, and remembers the brokers' addresses.
+    /// Requests the metadata of `topics` (all if `None`) from any broker, and caches the brokers' addresses.
     pub(crate) async fn metadata(
         &self,
         topics: Option<&[String]>,
@@ -193,14 +194,14 @@ impl Network {
         }
     }
 
-    fn peers_in_turn(&self) -> Vec<Peer> {
+    fn rotated_peers(&self) -> Vec<Peer> {
         let mut state = self.state.lock();
-        state.first_asked += usize::from(std::mem::take(&mut state.is_last_doubted));
+        state.rotation += usize::from(std::mem::take(&mut state.must_rotate));
         let mut brokers: Vec<Peer> = state.addresses.keys().map(|broker| Peer::Broker(*broker)).collect();
         let mut bootstrap: Vec<Peer> = (0..self.bootstrap.len()).map(Peer::Bootstrap).collect();
         for peers in [&mut brokers, &mut bootstrap] {
             if !peers.is_empty() {
-                let first = state.first_asked % peers.len();
+                let first = state.rotation % peers.len();
                 peers.rotate_left(first);
             }
         }
@@ -223,12 +224,12 @@ impl Network {
         if state.links.get(&(peer, purpose)).is_none_or(Link::is_closed) {
             state.links.insert((peer, purpose), Link::open(address, self.options.clone(), self.security.clone()));
         }
-        submit(state.links.get_mut(&(peer, purpose)).expect("it was put there above"))
+        submit(state.links.get_mut(&(peer, purpose)).expect("the link was inserted above"))
     }
 }
 
 impl State {
-    /// Connections to brokers that moved or left are closed.
+    /// Replaces the addresses, and closes the connections to brokers that moved or left.
     fn set_addresses(&mut self, addresses: BTreeMap<i32, String>) {
         let before = std::mem::replace(&mut self.addresses, addresses);
         let now = &self.addresses;
@@ -244,11 +245,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn when_many_partitions_are_refused_the_next_broker_is_asked_and_not_the_one_after() {
+    fn several_failures_advance_by_only_one_broker() {
         let network = Network::new("a:1", Options::default(), Security::default());
         network.state.lock().set_addresses((1..=3).map(|id| (id, format!("b{id}:1"))).collect());
-        assert_eq!(network.peers_in_turn()[0], Peer::Broker(1));
+        assert_eq!(network.rotated_peers()[0], Peer::Broker(1));
         (0..3).for_each(|_| network.ask_another());
-        assert_eq!(network.peers_in_turn()[0], Peer::Broker(2));
+        assert_eq!(network.rotated_peers()[0], Peer::Broker(2));
     }
 }

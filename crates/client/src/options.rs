@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-/// How to talk.
+/// The settings of a connection.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub client_id: String,
-    /// To connect. Short, because there are other brokers to ask.
+    /// The timeout for connecting. It is short, because the client can try other brokers.
     pub connect_timeout: Duration,
-    /// From each request to its answer.
+    /// The timeout from sending a request to receiving its response.
     pub timeout: Duration,
-    /// Longer answers are refused, and longer requests are not sent.
+    /// The client rejects larger responses and does not send larger requests.
     pub max_frame_bytes: usize,
 }
 

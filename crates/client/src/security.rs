@@ -15,8 +15,8 @@ pub struct Security {
 }
 
 impl Security {
-    /// Takes out `security.protocol` and the `ssl.*` and `sasl.*` settings, and reads the stores that they name.
-    /// Without credentials in the settings, it reads the JAAS file that `KAFKA_OPTS` names.
+    /// Consumes `security.protocol` and the `ssl.*` and `sasl.*` settings, and reads the stores that they name. Without
+    /// credentials in the settings, it reads the JAAS file that `KAFKA_OPTS` names.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let protocol = match settings.take("security.protocol") {
             None => SecurityProtocol::Plaintext,
@@ -64,7 +64,7 @@ fn sasl_config(lookup: sasl::Lookup<'_>) -> Result<sasl::ClientConfig, sasl::Con
     sasl::ClientConfig::new(lookup, &jaas)
 }
 
-/// Not [`SettingError::Invalid`], which would show the value.
+/// Avoids [`SettingError::Invalid`], which would print the value, possibly a secret.
 fn unusable(error: impl ToString) -> SettingError {
     SettingError::Conflict(error.to_string())
 }

@@ -17,7 +17,7 @@ pub enum SettingError {
     Conflict(String),
 }
 
-/// Settings as given, taken out one by one; what is left was not asked for.
+/// Settings by name. Reading a setting with [`Settings::take`] or a typed getter removes it, so unused settings remain.
 #[derive(Clone, Default)]
 pub struct Settings {
     values: BTreeMap<String, String>,
@@ -33,7 +33,7 @@ impl std::fmt::Debug for Settings {
 }
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Settings {
-    /// Of a name given more than once, the last value counts.
+    /// If a name occurs more than once, its last value wins.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
         Self { values: pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect() }
     }
@@ -44,7 +44,7 @@ impl Settings {
         self.values.insert(name.to_owned(), value.into());
     }
 
-    /// Sets a value where none was given.
+    /// Sets a value unless the setting has one.
     pub fn set_default(&mut self, name: &str, value: impl Into<String>) {
         self.values.entry(name.to_owned()).or_insert_with(|| value.into());
     }
@@ -54,7 +54,7 @@ impl Settings {
         self.values.get(name).map(String::as_str)
     }
 
-    /// The names that nobody took.
+    /// The names of the settings that have not been consumed.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.values.keys().map(String::as_str)
     }
@@ -63,7 +63,7 @@ impl Settings {
         self.values.remove(name)
     }
 
-    /// A number of at least `least`.
+    /// Consumes a number, which must be at least `least`.
     pub fn number<T: FromStr + PartialOrd + std::fmt::Display + Copy>(
         &mut self,
         name: &str,
@@ -96,7 +96,7 @@ impl Settings {
         Ok(Duration::from_millis(self.number(name, default, 0)?))
     }
 
-    /// One of `choices`.
+    /// Consumes a setting whose value must be one of `choices`.
     pub fn choice<T: Copy>(&mut self, name: &str, default: T, choices: &[(&str, T)]) -> Result<T, SettingError> {
         let Some(value) = self.take(name) else { return Ok(default) };
         match choices.iter().find(|(choice, _)| *choice == value.trim().to_ascii_lowercase()) {
@@ -112,7 +112,7 @@ impl Settings {
         }
     }
 
-    /// What every client needs.
+    /// Consumes the bootstrap servers and connection options, which every client needs.
     pub(crate) fn connection(&mut self, client_id: &str) -> Result<(String, Options), SettingError> {
         let bootstrap = self
             .take("bootstrap.servers")
@@ -141,10 +141,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_typed_and_mistakes_are_told() {
+    fn values_are_parsed_and_invalid_ones_are_reported() {
         let mut settings: Settings = [("a", "5"), ("b", "maybe"), ("c", "-1")].into_iter().collect();
         assert_eq!(settings.number("a", 1, 0), Ok(5));
-        assert_eq!(settings.number("a", 1, 0), Ok(1), "taken, so the default counts");
+        assert_eq!(settings.number("a", 1, 0), Ok(1), "the setting was consumed, so the default applies");
         let problem = settings.flag("b", true).expect_err("not a flag").to_string();
         assert_eq!(problem, "Invalid value maybe for configuration b: Expected value to be either true or false");
         let problem = settings.number("c", 1, 0).expect_err("too small").to_string();

@@ -13,7 +13,7 @@ use vltava_protocol::messages::{
 };
 use vltava_types::ErrorCode;
 
-use crate::link::{Answer, Link};
+use crate::link::{Link, PendingResponse};
 use crate::{ClientError, Options, Security, Settings};
 
 const PLAIN_LOGIN: &[(&str, &str)] = &[
@@ -61,8 +61,8 @@ impl Broker {
     }
 }
 
-fn submit(link: &mut Link, patience: Duration) -> Answer<HeartbeatRequest> {
-    link.submit(4, &HeartbeatRequest::default(), Instant::now() + patience).unwrap()
+fn submit(link: &mut Link, timeout: Duration) -> PendingResponse<HeartbeatRequest> {
+    link.submit(4, &HeartbeatRequest::default(), Instant::now() + timeout).unwrap()
 }
 
 #[tokio::test]
@@ -94,7 +94,10 @@ async fn an_expiring_session_is_renewed_once_earlier_requests_are_answered() {
     sleep(PAUSE / 10).await;
 
     let second = submit(&mut link, LONG);
-    assert!(timeout(PAUSE, broker.0.read_u8()).await.is_err(), "a request overtook the answer");
+    assert!(
+        timeout(PAUSE, broker.0.read_u8()).await.is_err(),
+        "a request was sent before the earlier response arrived"
+    );
     broker.answer(&unanswered, &HeartbeatResponse::default()).await;
     first.receive().await.unwrap();
     broker.serve_login(SaslAuthenticateResponse::default()).await;

@@ -38,7 +38,7 @@ impl Transport {
         }
     }
 
-    /// Appends at least one byte. Nothing is lost when the future is dropped.
+    /// Appends at least one byte. Safe to cancel.
     pub(crate) async fn read(&mut self, received: &mut BytesMut) -> Result<(), ClientError> {
         let count = match self {
             Self::Plain(stream) => stream.read_buf(received).await?,
@@ -54,7 +54,7 @@ impl Transport {
         }
     }
 
-    /// Whether a broker that expects TLS has answered a plaintext request with these bytes: a TLS alert.
+    /// Whether these bytes are a TLS alert, which a TLS listener sends in response to a plaintext request.
     pub(crate) fn is_tls_alert(&self, received: &[u8]) -> bool {
         matches!((self, received), (Self::Plain(_), [0x15, 0x03, ..]))
     }

@@ -1,12 +1,12 @@
-//! What a client knows of topics and their leaders.
+//! A client's cache of topics and partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_protocol::messages::{MetadataResponse, WireId as _};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
-/// Topics as last heard of. News of a partition that is older than what is known is ignored: an answer of a broker
-/// that lags behind must not send anyone back to a former leader (KIP-320).
+/// Cached topic metadata. An update with an older leader epoch is ignored, so that a lagging broker cannot send the
+/// client back to a former leader (KIP-320).
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     topics: BTreeMap<String, TopicView>,
@@ -28,7 +28,7 @@ pub struct PartitionView {
 }
 
 impl ClusterView {
-    /// Takes in an answer; returns the topics that it refuses to tell about.
+    /// Applies a Metadata response. Returns the topics for which it has an error.
     pub fn update(&mut self, response: &MetadataResponse) -> BTreeMap<String, ErrorCode> {
         let mut refused = BTreeMap::new();
         for topic in &response.topics {
@@ -46,29 +46,29 @@ impl ClusterView {
             let known = self.topics.entry(name.to_owned()).or_default();
             let id = TopicId::from_wire(topic.topic_id);
             if known.id != id {
-                // A topic that was deleted and created again counts its epochs anew.
+                // The leader epochs of a recreated topic restart at 0.
                 *known = TopicView { id, ..TopicView::default() };
             }
             known.is_internal = topic.is_internal;
             for partition in &topic.partitions {
-                let told = PartitionView {
+                let reported = PartitionView {
                     leader: Some(partition.leader_id).filter(|leader| *leader >= 0),
                     leader_epoch: LeaderEpoch(partition.leader_epoch),
                 };
-                let known = known.partitions.entry(partition.partition_index).or_insert(told);
-                if known.leader_epoch <= told.leader_epoch {
-                    *known = told;
+                let known = known.partitions.entry(partition.partition_index).or_insert(reported);
+                if known.leader_epoch <= reported.leader_epoch {
+                    *known = reported;
                 }
             }
         }
         refused
     }
 
-    /// Forgets the topics that an answer about all topics leaves out: they were deleted.
+    /// Removes the topics that are missing from a response for all topics, because they were deleted.
     pub fn forget_missing(&mut self, all: &MetadataResponse) {
-        let told: BTreeSet<&str> =
+        let listed: BTreeSet<&str> =
             all.topics.iter().filter_map(|topic| topic.name.as_ref().map(|name| name.as_str())).collect();
-        self.topics.retain(|name, _| told.contains(name.as_str()));
+        self.topics.retain(|name, _| listed.contains(name.as_str()));
     }
 
     #[must_use]
@@ -105,7 +105,7 @@ mod tests {
 
     use super::*;
 
-    fn told(id: u8, leader_id: i32, leader_epoch: i32) -> MetadataResponse {
+    fn metadata(id: u8, leader_id: i32, leader_epoch: i32) -> MetadataResponse {
         let partition = make!(MetadataResponsePartition { partition_index: 0, leader_id, leader_epoch });
         let topic = make!(MetadataResponseTopic {
             name: Some("t".into()),
@@ -116,21 +116,21 @@ mod tests {
     }
 
     #[test]
-    fn older_news_do_not_lead_back_to_a_former_leader() {
+    fn stale_metadata_does_not_restore_a_former_leader() {
         let mut view = ClusterView::default();
-        view.update(&told(1, 1, 5));
-        view.update(&told(1, 2, 6));
-        view.update(&told(1, 1, 5));
+        view.update(&metadata(1, 1, 5));
+        view.update(&metadata(1, 2, 6));
+        view.update(&metadata(1, 1, 5));
         assert_eq!(view.leader("t", 0), Some(2));
-        view.update(&told(1, -1, 7));
+        view.update(&metadata(1, -1, 7));
         assert_eq!(view.leader("t", 0), None);
     }
 
     #[test]
-    fn a_topic_of_the_same_name_created_again_begins_anew() {
+    fn a_recreated_topic_restarts_its_leader_epochs() {
         let mut view = ClusterView::default();
-        view.update(&told(1, 1, 5));
-        view.update(&told(2, 3, 0));
+        view.update(&metadata(1, 1, 5));
+        view.update(&metadata(2, 3, 0));
         assert_eq!(view.leader("t", 0), Some(3));
     }
 }

@@ -40,7 +40,7 @@ impl Admin {
         Ok(acls)
     }
 
-    /// Creates ACLs; those that exist already count as created. Returns one result for each.
+    /// Creates ACLs, and returns one result for each. Creating an existing ACL succeeds.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<Vec<Result<(), ApiError>>, AdminError> {
         let creations = acls.iter().map(|acl| {
             make!(AclCreation {

@@ -1,4 +1,4 @@
-//! The cluster itself: its brokers, configs and moves under way.
+//! Cluster administration: brokers, configs, leader elections, log directories and reassignments.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub enum ConfigResourceType {
 pub enum ElectionType {
     /// The first replica, if it is in sync.
     Preferred = 0,
-    /// Any live replica, where none is eligible.
+    /// Any live replica, if no eligible replica is available.
     Unclean = 1,
 }
 
@@ -58,7 +58,7 @@ pub enum ElectionType {
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// A config and its new value; its default without one.
+/// A config and its new value. `None` restores the default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigChange {
     pub name: String,
@@ -66,7 +66,7 @@ pub struct ConfigChange {
 }
 
 impl Admin {
-    /// The brokers, also those that are fenced if asked for, in order of id.
+    /// Lists the brokers in order of id, optionally including fenced ones.
     pub async fn describe_cluster(&mut self, include_fenced: bool) -> Result<DescribeClusterResponse, AdminError> {
         let request = make!(DescribeClusterRequest { endpoint_type: 1, include_fenced_brokers: include_fenced });
         let mut cluster = self
@@ -78,8 +78,8 @@ impl Admin {
         Ok(cluster)
     }
 
-    /// The configs of resources that any broker knows of, or of one broker if `broker` names it. Each resource has an
-    /// error code of its own.
+    /// Describes the configs of resources. The request goes to `broker`, or to any broker if `None`. Each result has
+    /// its own error code.
     pub async fn describe_configs(
         &mut self,
         broker: Option<i32>,
@@ -94,7 +94,7 @@ impl Admin {
         Ok(self.call(to, DESCRIBE_CONFIGS_VERSION, &request, |_| Ok(())).await?.results)
     }
 
-    /// Changes configs of one resource. The broker itself must be asked where it concerns a broker.
+    /// Changes the configs of one resource. For a broker resource, `broker` must name that broker.
     pub async fn alter_configs(
         &mut self,
         broker: Option<i32>,
@@ -135,7 +135,7 @@ impl Admin {
         Ok(response.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
     }
 
-    /// Holds elections for these partitions, or for all that need one. Each has an outcome of its own.
+    /// Elects leaders for these partitions, or for all that need an election. Returns a result for each partition.
     pub async fn elect_leaders(
         &mut self,
         election: ElectionType,
@@ -177,8 +177,9 @@ impl Admin {
         Ok(response.results)
     }
 
-    /// Moves replicas on one broker to these log directories, each a path. A move there that is under way goes on, one to
-    /// elsewhere is given up. Each has an outcome of its own; ReplicaNotAvailable says that the broker has no such replica.
+    /// Moves replicas on one broker to the log directories with these paths. A running move to the same directory
+    /// continues, and a move to another directory is cancelled. Returns a result for each partition;
+    /// `ReplicaNotAvailable` means that the broker has no such replica.
     pub async fn alter_replica_log_dirs(
         &mut self,
         broker: i32,
@@ -208,7 +209,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// The metadata quorum: its leader, its voters and who follows it.
+    /// Describes the metadata quorum: its leader, voters and observers.
     pub async fn describe_quorum(&mut self) -> Result<DescribeQuorumResponse, AdminError> {
         let request = super::quorum::request();
         self.call(To::Any, DESCRIBE_QUORUM_VERSION, &request, |response| {
@@ -219,7 +220,7 @@ impl Admin {
         .await
     }
 
-    /// The APIs and versions that one broker speaks.
+    /// The APIs and versions that one broker supports.
     pub async fn api_versions(&mut self, broker: i32) -> Result<ApiVersionsResponse, AdminError> {
         let request = make!(ApiVersionsRequest {
             client_software_name: "vltava".into(),
@@ -231,7 +232,7 @@ impl Admin {
         .await
     }
 
-    /// Takes a broker that is gone for good out of the cluster.
+    /// Removes the registration of a permanently stopped broker.
     pub async fn unregister_broker(&mut self, broker_id: i32) -> Result<(), AdminError> {
         let request = make!(UnregisterBrokerRequest { broker_id });
         self.call(To::Any, UNREGISTER_BROKER_VERSION, &request, |response| {
@@ -241,7 +242,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Moves partitions to brokers, or ends their moves where there are none. Each has an outcome of its own.
+    /// Reassigns partitions to the given brokers. `None` cancels a partition's reassignment. Returns a result for each
+    /// partition.
     pub async fn alter_reassignments(
         &mut self,
         moves: &BTreeMap<Partition, Option<Vec<i32>>>,
@@ -259,7 +261,7 @@ impl Admin {
             allow_replication_factor_change,
             topics: topics.collect(),
         });
-        // The first version allows it without saying so.
+        // Version 0 has no such field and always allows the change.
         let version = if allow_replication_factor_change { 0 } else { 1 };
         let response = self
             .call(To::Any, version, &request, |response| {
@@ -275,7 +277,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// The moves under way of these partitions, or of all.
+    /// Lists the ongoing reassignments of these partitions, or of all if `None`.
     pub async fn list_reassignments(
         &mut self,
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,

@@ -21,7 +21,7 @@ use crate::network::CoordinatorType;
 
 const FIND_COORDINATOR_VERSION: i16 = 4;
 const LIST_GROUPS_VERSION: i16 = 5;
-/// The first that tells a group that is not there from one that is empty.
+/// The first version that distinguishes a missing group from an empty one.
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
 const OFFSET_FETCH_VERSION: i16 = 8;
@@ -29,7 +29,7 @@ const OFFSET_COMMIT_VERSION: i16 = 9;
 const OFFSET_DELETE_VERSION: i16 = 0;
 const DELETE_GROUPS_VERSION: i16 = 2;
 
-/// Where a broker of the cluster is.
+/// A broker's id and address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerAddress {
     pub id: i32,
@@ -37,16 +37,16 @@ pub struct BrokerAddress {
     pub port: i32,
 }
 
-/// What a group has committed for one partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Committed {
     pub offset: i64,
-    /// -1 if the consumer did not say.
+    /// -1 if the consumer committed no epoch.
     pub leader_epoch: i32,
 }
 
 impl Admin {
-    /// The groups of all brokers, in order of name. Without filters all of them.
+    /// Lists the groups of all brokers, in order of name. An empty filter matches every group.
     pub async fn list_groups(&mut self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, AdminError> {
         let texts = |texts: &[String]| texts.iter().map(|text| text.as_str().into()).collect();
         let request = make!(ListGroupsRequest { states_filter: texts(states), types_filter: texts(types) });
@@ -67,7 +67,7 @@ impl Admin {
     ) -> Result<Vec<(i32, R::Response)>, AdminError> {
         let mut responses = Vec::new();
         let mut asked = BTreeSet::new();
-        // A broker that dies meanwhile hands its groups to others, which may have been asked already: all are asked again.
+        // If a broker dies meanwhile, its groups move to brokers that may have responded already, so query all again.
         loop {
             let brokers: BTreeSet<i32> =
                 self.describe_cluster(false).await?.brokers.iter().map(|broker| broker.broker_id).collect();
@@ -76,8 +76,8 @@ impl Admin {
             }
             let Some(broker) = brokers.into_iter().find(|broker| !asked.contains(broker)) else { break };
             match self.call(To::Broker(broker), version, request, &check).await {
-                Ok(answer) => {
-                    responses.push((broker, answer));
+                Ok(response) => {
+                    responses.push((broker, response));
                     asked.insert(broker);
                 }
                 Err(error) if error.is_transient() && self.pause().await => {}
@@ -94,7 +94,7 @@ impl Admin {
 
     async fn find_coordinator(&mut self, key_type: CoordinatorType, key: &str) -> Result<BrokerAddress, AdminError> {
         let request = make!(FindCoordinatorRequest { key_type: key_type as i8, coordinator_keys: vec![key.into()] });
-        let answer = self
+        let response = self
             .call(To::Any, FIND_COORDINATOR_VERSION, &request, |response| {
                 response
                     .coordinators
@@ -102,20 +102,20 @@ impl Admin {
                     .try_for_each(|found| ApiError::check(found.error_code, found.error_message.as_ref()))
             })
             .await?;
-        let found = answer.coordinators.into_iter().next().ok_or(ClientError::Incomplete)?;
+        let found = response.coordinators.into_iter().next().ok_or(ClientError::Incomplete)?;
         Ok(BrokerAddress { id: found.node_id, host: found.host.to_string(), port: found.port })
     }
 
     /// A classic group, its members and its coordinator.
     pub async fn describe_group(&mut self, group: &str) -> Result<(BrokerAddress, DescribedGroup), AdminError> {
         let request = make!(DescribeGroupsRequest { groups: vec![group.into()] });
-        let (coordinator, answer) = self
+        let (coordinator, response) = self
             .call_coordinator(group, DESCRIBE_GROUPS_VERSION, &request, |response| {
                 let mut groups = response.groups.iter();
                 groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
             })
             .await?;
-        let described = answer.groups.into_iter().next().ok_or(ClientError::Incomplete)?;
+        let described = response.groups.into_iter().next().ok_or(ClientError::Incomplete)?;
         Ok((coordinator, described))
     }
 
@@ -125,26 +125,26 @@ impl Admin {
         group: &str,
     ) -> Result<(BrokerAddress, consumer_group_describe_response::DescribedGroup), AdminError> {
         let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![group.into()] });
-        let (coordinator, answer) = self
+        let (coordinator, response) = self
             .call_coordinator(group, CONSUMER_GROUP_DESCRIBE_VERSION, &request, |response| {
                 let mut groups = response.groups.iter();
                 groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
             })
             .await?;
-        Ok((coordinator, answer.groups.into_iter().next().ok_or(ClientError::Incomplete)?))
+        Ok((coordinator, response.groups.into_iter().next().ok_or(ClientError::Incomplete)?))
     }
 
-    /// What a group has committed.
+    /// The committed offsets of a group.
     pub async fn committed_offsets(&mut self, group: &str) -> Result<BTreeMap<Partition, Committed>, AdminError> {
         let wanted = make!(OffsetFetchRequestGroup { group_id: group.into(), member_epoch: -1, topics: None });
         let request = make!(OffsetFetchRequest { groups: vec![wanted], require_stable: false });
-        let (_, answer) = self
+        let (_, response) = self
             .call_coordinator(group, OFFSET_FETCH_VERSION, &request, |response| {
                 response.groups.iter().try_for_each(|group| ApiError::check(group.error_code, None))
             })
             .await?;
         let mut committed = BTreeMap::new();
-        for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
+        for topic in response.groups.into_iter().flat_map(|group| group.topics) {
             for partition in topic.partitions {
                 ApiError::check(partition.error_code, None)?;
                 let found =
@@ -157,7 +157,7 @@ impl Admin {
         Ok(committed)
     }
 
-    /// Commits offsets for a group without members. The first partition that is refused is the error.
+    /// Commits offsets for a group without members. Fails with the error of the first rejected partition.
     pub async fn commit_offsets(&mut self, group: &str, offsets: &BTreeMap<Partition, i64>) -> Result<(), AdminError> {
         let topics = by_topic(offsets.iter().map(|(partition, offset)| (partition, *offset)));
         let topics = topics.into_iter().map(|(name, partitions)| {
@@ -184,7 +184,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Forgets what a group has committed. Each partition has an outcome of its own.
+    /// Deletes a group's committed offsets. Returns a result for each partition.
     pub async fn delete_offsets(
         &mut self,
         group: &str,
@@ -198,12 +198,12 @@ impl Admin {
             make!(OffsetDeleteRequestTopic { name: name.into(), partitions: partitions.collect() })
         });
         let request = make!(OffsetDeleteRequest { group_id: group.into(), topics: topics.collect() });
-        let (_, answer) = self
+        let (_, response) = self
             .call_coordinator(group, OFFSET_DELETE_VERSION, &request, |response| {
                 ApiError::check(response.error_code, None)
             })
             .await?;
-        let outcomes = answer.topics.iter().flat_map(|topic| {
+        let outcomes = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
                 let outcome = ApiError::check(partition.error_code, None);
                 ((topic.name.to_string(), partition.partition_index), outcome)
@@ -223,7 +223,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Asks the group's coordinator, and looks for it again when it has moved.
+    /// Sends a request to the group's coordinator, and finds the coordinator again if it has moved.
     async fn call_coordinator<R: RequestResponsePair>(
         &mut self,
         group: &str,

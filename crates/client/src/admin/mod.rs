@@ -1,7 +1,7 @@
-//! Administration: requests that are tried again within one time limit, and sent to whom they concern.
+//! The admin client. It routes each request to the right broker and retries it within one time limit.
 //!
-//! Answers are given as they came where each item has an outcome of its own; what failed as a whole is an error. There is
-//! one file for each subject.
+//! If a response has a result for each item, the caller gets those results unchanged. A failure of the whole request is
+//! an error. Each subject has its own file.
 
 mod acls;
 mod cluster;
@@ -36,18 +36,18 @@ use vltava_types::ErrorCode;
 
 use crate::{Client, ClientError, Options, Security, SettingError, Settings};
 
-/// Between the first attempts; doubled from one to the next, up to `MAX_BACKOFF`.
+/// The first retry backoff. It doubles with each attempt, up to `MAX_BACKOFF`.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// With less time than this there is no other attempt.
+/// No further attempt starts if less time than this remains.
 const MIN_ATTEMPT: Duration = Duration::from_millis(100);
 
-/// What a broker answered about one thing instead of doing it.
+/// An error that a broker returned for a request or one of its items.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ApiError {
     pub code: ErrorCode,
-    /// The broker's own words.
+    /// The broker's error message.
     pub message: Option<String>,
 }
 
@@ -61,7 +61,7 @@ impl fmt::Display for ApiError {
 }
 
 impl ApiError {
-    /// Success, or the error that stands in an answer. A code that Kafka does not define is an unknown error.
+    /// Converts a response's error code and message to a result. An undefined code becomes `UnknownServerError`.
     pub fn check(code: i16, message: Option<&StrBytes>) -> Result<(), Self> {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => Ok(()),
@@ -72,8 +72,8 @@ impl ApiError {
         }
     }
 
-    /// Whether the same request, sent elsewhere or a little later, is expected to be answered. An unknown topic is not
-    /// waited for: whoever administrates wants to hear of it.
+    /// Whether a retry, later or at another broker, is expected to succeed. An unknown topic is not transient, because
+    /// an administrator wants to see that error immediately.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         matches!(
@@ -87,7 +87,7 @@ impl ApiError {
     }
 }
 
-/// A request that has no answer to give on.
+/// A failed administrative request.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     #[error(transparent)]
@@ -105,14 +105,15 @@ impl AdminError {
     }
 }
 
-/// Whom a request concerns.
+/// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum To {
     Any,
     Broker(i32),
 }
 
-/// A client for administration. One command makes one, so its time limit is the command's: it runs from `reach`.
+/// An admin client. Its time limit starts at [`Admin::reach`] and covers all later requests, because each command
+/// creates its own client.
 pub struct Admin {
     client: Client,
     limit: Duration,
@@ -121,7 +122,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// An administration client of the cluster that `bootstrap` belongs to, which gives up after `limit`.
+    /// Creates an admin client for the `bootstrap` servers. Its requests fail once `limit` has passed.
     #[must_use]
     pub fn new(bootstrap: &str, options: Options, limit: Duration) -> Self {
         Self::with_security(bootstrap, options, Security::default(), limit)
@@ -147,7 +148,7 @@ impl Admin {
         self.reach_before(self.deadline, on_wait).await
     }
 
-    /// The same for `wait` only; what follows has the whole time limit.
+    /// As [`Admin::reach`], but waits only for `wait`. Later requests can use the full time limit.
     pub async fn reach_within(&mut self, wait: Duration) -> Result<(), ClientError> {
         self.deadline = Instant::now() + self.limit;
         self.reach_before(Instant::now() + wait, |_| ()).await
@@ -167,7 +168,7 @@ impl Admin {
         }
     }
 
-    /// Gives the requests that follow the whole time limit, for work of many rounds.
+    /// Restarts the time limit, for work that takes many rounds of requests.
     pub fn restart_time_limit(&mut self) {
         self.deadline = Instant::now() + self.limit;
     }
@@ -178,7 +179,7 @@ impl Admin {
         let mut last_error = ClientError::TimedOut;
         loop {
             let attempt = timeout_at(deadline, self.client.metadata(Some(&[]), false)).await;
-            // An attempt that the deadline cuts short says less than the one before it.
+            // If the deadline interrupts an attempt, report the previous error, which is more informative.
             let error = match attempt.unwrap_or(Err(last_error)) {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
@@ -207,18 +208,18 @@ impl Admin {
         &mut self.client
     }
 
-    /// What is left of the time limit.
+    /// The remaining time until the deadline.
     #[must_use]
     pub fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// The time that is left, as requests carry it.
+    /// The remaining time, for a request's `timeout_ms` field.
     fn timeout_ms(&self) -> i32 {
         i32::try_from(self.time_left().as_millis()).unwrap_or(i32::MAX).max(1)
     }
 
-    /// Sends a request until its answer passes `check`, its failure is final, or the time is up.
+    /// Retries a request until its response passes `check`, its error is not transient, or the deadline passes.
     async fn call<R: RequestResponsePair>(
         &mut self,
         to: To,
@@ -229,7 +230,7 @@ impl Admin {
         loop {
             match self.call_once(to, version, request, &check).await {
                 Err(error) if error.is_transient() => {
-                    if !self.pause().await || !self.may_still_answer(to).await {
+                    if !self.pause().await || !self.is_still_in_cluster(to).await {
                         return Err(error);
                     }
                 }
@@ -259,7 +260,7 @@ impl Admin {
         Ok(response)
     }
 
-    /// Waits before another attempt, which goes to another broker if any will do. `false` if there is no time for one.
+    /// Backs off before a retry, and rotates to another broker. Returns `false` if there is no time for a retry.
     async fn pause(&mut self) -> bool {
         self.pause_before(self.deadline).await
     }
@@ -267,7 +268,7 @@ impl Admin {
     async fn pause_before(&mut self, deadline: Instant) -> bool {
         self.client.ask_another();
         let left = deadline.saturating_duration_since(Instant::now());
-        // What is left after the pause must be worth an attempt.
+        // Leave enough time for an attempt after the backoff.
         let Some(longest) = left.checked_sub(MIN_ATTEMPT) else { return false };
         sleep(self.backoff.min(longest)).await;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
@@ -279,8 +280,9 @@ impl Admin {
         Instant::now() + MIN_ATTEMPT >= self.deadline
     }
 
-    /// A broker that the cluster knows no more is not waited for; one that has moved is found at its new address.
-    async fn may_still_answer(&mut self, to: To) -> bool {
+    /// Whether a retry can reach the destination. Refreshes the addresses to find a broker that has moved, and returns
+    /// `false` for one that has left the cluster.
+    async fn is_still_in_cluster(&mut self, to: To) -> bool {
         match to {
             To::Any => true,
             To::Broker(broker) => {
@@ -290,7 +292,7 @@ impl Admin {
         }
     }
 
-    /// Learns the brokers' addresses again, if one of them answers.
+    /// Refreshes the brokers' addresses, ignoring failures.
     async fn refresh(&mut self) {
         let _ = timeout_at(self.deadline, self.client.metadata(Some(&[]), false)).await;
     }
@@ -299,7 +301,7 @@ impl Admin {
 /// A partition by topic and index.
 pub type Partition = (String, i32);
 
-/// Values of partitions by topic, as requests list them.
+/// Groups per-partition values by topic, as requests list them.
 fn by_topic<'a, T>(values: impl Iterator<Item = (&'a Partition, T)>) -> BTreeMap<&'a str, Vec<(i32, T)>> {
     let mut topics: BTreeMap<&str, Vec<(i32, T)>> = BTreeMap::new();
     for ((topic, partition), value) in values {

@@ -13,12 +13,12 @@ use vltava_types::ErrorCode;
 use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
 
 const LIST_OFFSETS_VERSION: i16 = 9;
-/// The first that knows `earliest-pending-upload` (KIP-1023 and KIP-1086).
+/// The first version that supports `earliest-pending-upload` (KIP-1023 and KIP-1086).
 const LIST_OFFSETS_VERSION_OF_PENDING_UPLOAD: i16 = 11;
 const DELETE_RECORDS_VERSION: i16 = 2;
 const DESCRIBE_PRODUCERS_VERSION: i16 = 0;
 
-/// `ListOffsets`' names for places instead of times.
+/// The special timestamps of ListOffsets.
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
 pub const MAX_TIMESTAMP: i64 = -3;
@@ -26,11 +26,12 @@ pub const EARLIEST_LOCAL: i64 = -4;
 pub const LATEST_TIERED: i64 = -5;
 pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// An outcome for each partition that was asked for.
+/// A result for each requested partition.
 pub type ByPartition<T> = BTreeMap<Partition, Result<T, ApiError>>;
 
 impl Admin {
-    /// The offset of each partition for a time in milliseconds or one of the places above; -1 where there is none.
+    /// Looks up each partition's offset for a timestamp in milliseconds, or for a special one such as [`LATEST`]. The
+    /// offset is -1 if there is none.
     pub async fn list_offsets(&mut self, wanted: &BTreeMap<Partition, i64>) -> Result<ByPartition<i64>, AdminError> {
         let newest = wanted.values().any(|timestamp| *timestamp == EARLIEST_PENDING_UPLOAD);
         let version = if newest { LIST_OFFSETS_VERSION_OF_PENDING_UPLOAD } else { LIST_OFFSETS_VERSION };
@@ -43,8 +44,8 @@ impl Admin {
                 make!(ListOffsetsTopic { name: name.into(), partitions: partitions.collect() })
             });
             let request = make!(ListOffsetsRequest { replica_id: -1, topics: topics.collect() });
-            let answer = admin.call_once(To::Broker(leader), version, &request, |_| Ok(())).await?;
-            let found = answer.topics.iter().flat_map(|topic| {
+            let response = admin.call_once(To::Broker(leader), version, &request, |_| Ok(())).await?;
+            let found = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {
                     let outcome = ApiError::check(partition.error_code, None).map(|()| partition.offset);
                     ((topic.name.to_string(), partition.partition_index), outcome)
@@ -55,7 +56,7 @@ impl Admin {
         .await
     }
 
-    /// Deletes the records below each offset (-1: below the high watermark); gives the log start offsets that result.
+    /// Deletes the records below each offset (-1: below the high watermark). Returns the new log start offsets.
     pub async fn delete_records(&mut self, wanted: &BTreeMap<Partition, i64>) -> Result<ByPartition<i64>, AdminError> {
         self.call_leaders(wanted, async |admin: &mut Self, leader, wanted| {
             let topics = by_topic(wanted.iter().map(|(partition, offset)| (partition, *offset)));
@@ -66,8 +67,8 @@ impl Admin {
                 make!(DeleteRecordsTopic { name: name.into(), partitions: partitions.collect() })
             });
             let request = make!(DeleteRecordsRequest { topics: topics.collect(), timeout_ms: admin.timeout_ms() });
-            let answer = admin.call_once(To::Broker(leader), DELETE_RECORDS_VERSION, &request, |_| Ok(())).await?;
-            let found = answer.topics.iter().flat_map(|topic| {
+            let response = admin.call_once(To::Broker(leader), DELETE_RECORDS_VERSION, &request, |_| Ok(())).await?;
+            let found = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {
                     let outcome = ApiError::check(partition.error_code, None).map(|()| partition.low_watermark);
                     ((topic.name.to_string(), partition.partition_index), outcome)
@@ -78,7 +79,7 @@ impl Admin {
         .await
     }
 
-    /// The producers that a partition's leader remembers.
+    /// The producer state on each partition's leader.
     pub async fn describe_producers(
         &mut self,
         partitions: &[Partition],
@@ -102,8 +103,8 @@ impl Admin {
             make!(TopicRequest { name: name.into(), partition_indexes })
         });
         let request = make!(DescribeProducersRequest { topics: topics.collect() });
-        let answer = self.call_once(To::Broker(broker), DESCRIBE_PRODUCERS_VERSION, &request, |_| Ok(())).await?;
-        let found = answer.topics.into_iter().flat_map(|topic| {
+        let response = self.call_once(To::Broker(broker), DESCRIBE_PRODUCERS_VERSION, &request, |_| Ok(())).await?;
+        let found = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |partition| {
                 let outcome = ApiError::check(partition.error_code, partition.error_message.as_ref());
@@ -113,8 +114,8 @@ impl Admin {
         Ok(found.collect())
     }
 
-    /// Asks the leaders of partitions, and again those that were not, until each partition has an outcome or the time is
-    /// up. What is not there at all is told at once.
+    /// Sends each partition's request to its leader. Retries leadership errors until every partition has a result or
+    /// the deadline passes. An unknown partition fails immediately.
     pub(super) async fn call_leaders<W: Clone, T>(
         &mut self,
         wanted: &BTreeMap<Partition, W>,
@@ -128,9 +129,9 @@ impl Admin {
             let mut leaders: BTreeMap<Partition, Result<i32, ApiError>> = BTreeMap::new();
             for topic in self.topics(Some(&names)).await? {
                 let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
-                let whole = ApiError::check(topic.error_code, None);
+                let topic_result = ApiError::check(topic.error_code, None);
                 for partition in &topic.partitions {
-                    let leader = match (&whole, partition.leader_id) {
+                    let leader = match (&topic_result, partition.leader_id) {
                         (Err(error), _) => Err(error.clone()),
                         (Ok(()), -1) => Err(ApiError { code: ErrorCode::LeaderNotAvailable, message: None }),
                         (Ok(()), leader) => Ok(leader),
@@ -153,14 +154,14 @@ impl Admin {
                 }
             }
             for (leader, wanted) in by_leader {
-                let answer = match ask(self, leader, &wanted).await {
-                    Ok(answer) => answer,
+                let response = match ask(self, leader, &wanted).await {
+                    Ok(response) => response,
                     Err(AdminError::Client(error)) if error.is_retriable() && !self.is_late() => continue,
                     Err(error) => return Err(error),
                 };
-                for (partition, outcome) in answer {
+                for (partition, outcome) in response {
                     match outcome {
-                        Err(error) if is_of_leadership(error.code) => _ = failures.insert(partition, error),
+                        Err(error) if is_leadership_error(error.code) => _ = failures.insert(partition, error),
                         outcome => {
                             left.remove(&partition);
                             outcomes.insert(partition, outcome);
@@ -182,8 +183,8 @@ impl Admin {
     }
 }
 
-/// Whether another broker, or this one a little later, leads the partition.
-const fn is_of_leadership(code: ErrorCode) -> bool {
+/// Whether the error can clear on a retry, at this broker or at a new leader.
+const fn is_leadership_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NotLeaderOrFollower

@@ -15,7 +15,7 @@ use crate::ClientError;
 /// The first version with the times of the last fetches.
 const DESCRIBE_QUORUM_VERSION: i16 = 1;
 
-/// A voter that its leader has not heard from for this long counts as down.
+/// A voter counts as down if it has not contacted the leader for this long.
 const MAX_SILENCE_MS: i64 = 3_000;
 
 /// The result of [`Admin::check_quorum`].
@@ -45,7 +45,7 @@ impl Admin {
     }
 }
 
-/// The voters that the leader has not heard from lately, or never. Only the leader's clock is used.
+/// The voters that have not contacted the leader recently, or ever. Only the leader's clock is used.
 #[must_use]
 pub fn silent_voters(quorum: &PartitionData) -> Vec<i32> {
     let now = quorum.current_voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(-1);
@@ -72,7 +72,8 @@ fn state(response: &DescribeQuorumResponse) -> QuorumState {
     }
 }
 
-/// A leader may outlive its majority. One that was just elected has heard from nobody yet, which is no loss.
+/// A leader may outlive its majority. A newly elected leader has had no contact with any voter yet, which does not
+/// count as a lost majority.
 fn has_lost_majority(quorum: &PartitionData) -> bool {
     let (voters, silent) = (&quorum.current_voters, silent_voters(quorum));
     let has_fallen_silent =
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_missing_leader_is_an_error_that_means_loss() {
+    fn only_leader_not_available_means_a_lost_quorum() {
         assert_eq!(check(ErrorCode::LeaderNotAvailable, &[]), QuorumState::Lost);
         assert_eq!(check(ErrorCode::ClusterAuthorizationFailed, &[]), QuorumState::Unknown);
     }

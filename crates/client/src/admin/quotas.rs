@@ -12,7 +12,7 @@ use crate::ClientError;
 
 const QUOTAS_VERSION: i16 = 1;
 
-/// Whom a quota applies to: a name for each entity type (`user`, `client-id` or `ip`). `None` is the type's default.
+/// The entity of a quota: a name for each entity type (`user`, `client-id` or `ip`). `None` is the type's default.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 /// Which names of an entity type a filter selects.

@@ -1,4 +1,4 @@
-//! Topics: listed, described, created, grown and deleted.
+//! Lists, describes, creates and deletes topics, and adds partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ const CREATE_PARTITIONS_VERSION: i16 = 3;
 const DELETE_TOPICS_VERSION: i16 = 6;
 
 impl Admin {
-    /// These topics, or all, with their partitions, in order of name. Each has an error code of its own.
+    /// Lists these topics (all if `None`) with their partitions, in order of name. Each has its own error code.
     pub async fn topics(&mut self, names: Option<&[String]>) -> Result<Vec<MetadataResponseTopic>, AdminError> {
         let named = |name: &String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
         let topics = names.map(|names| names.iter().map(named).collect());
@@ -34,8 +34,8 @@ impl Admin {
         Ok(topics)
     }
 
-    /// These topics as the controller sees them, with eligible leaders (KIP-966), in order of name. A topic that is not
-    /// there has its error code; with `names` empty there are none.
+    /// Describes these topics, including their eligible leader replicas (KIP-966), in order of name. A missing topic
+    /// has an error code. Empty `names` return no topics.
     pub async fn describe_topics(
         &mut self,
         names: &[String],
@@ -78,7 +78,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Adds partitions; the first topic that is refused is the error.
+    /// Adds partitions. Fails with the error of the first rejected topic.
     pub async fn create_partitions(&mut self, topics: Vec<CreatePartitionsTopic>) -> Result<(), AdminError> {
         let timeout_ms = self.timeout_ms();
         let request = make!(CreatePartitionsRequest { topics, timeout_ms });
@@ -89,7 +89,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Deletes topics by name; the first that is refused is the error.
+    /// Deletes topics by name. Fails with the error of the first rejected topic.
     pub async fn delete_topics(&mut self, names: &[String]) -> Result<(), AdminError> {
         let request = self.deletion(names);
         self.call(To::Any, DELETE_TOPICS_VERSION, &request, |response| {
@@ -99,7 +99,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Deletes topics by name. Each has an outcome of its own.
+    /// Deletes topics by name. Returns a result for each topic.
     pub async fn delete_each_topic(
         &mut self,
         names: &[String],

@@ -14,10 +14,10 @@ use crate::{ClientError, Connection};
 /// How long a broker may be silent before the next one is asked as well. A short time limit shortens it.
 const ASK_NEXT_AFTER: Duration = Duration::from_secs(1);
 
-/// How long the other brokers get to give a better answer than one that was not accepted.
-const SECOND_OPINION: Duration = Duration::from_millis(500);
+/// After a response that was not accepted, how long the other brokers have to send an acceptable one.
+const ALTERNATIVE_WAIT: Duration = Duration::from_millis(500);
 
-/// The broker that is asked first when any broker will do.
+/// The broker to try first when any broker can serve a request.
 #[derive(Default)]
 pub(super) struct Selection {
     /// Used until it fails.
@@ -33,7 +33,7 @@ enum Candidate {
     Address(String),
 }
 
-struct Answer<T> {
+struct Reply<T> {
     /// `None` for a connection that was open already.
     address: Option<String>,
     connection: Box<Connection>,
@@ -64,21 +64,21 @@ impl Client {
         let began = Instant::now();
         let ask_next_after = ASK_NEXT_AFTER.min(deadline.saturating_duration_since(began) / 4);
         let mut candidates = self.candidates().into_iter();
-        let mut asked = FuturesUnordered::new();
-        let mut best: Result<Answer<R::Response>, ClientError> = Err(ClientError::NoBroker);
+        let mut attempts = FuturesUnordered::new();
+        let mut best: Result<Reply<R::Response>, ClientError> = Err(ClientError::NoBroker);
         loop {
             let count = if best.is_ok() { usize::MAX } else { 1 };
             for candidate in candidates.by_ref().take(count) {
-                asked.push(self.ask(candidate, version, request));
+                attempts.push(self.ask(candidate, version, request));
             }
-            match timeout_at(deadline.min(Instant::now() + ask_next_after), asked.next()).await {
-                Ok(Some(Ok(answer))) if is_accepted(&answer.response) => {
-                    best = Ok(answer);
+            match timeout_at(deadline.min(Instant::now() + ask_next_after), attempts.next()).await {
+                Ok(Some(Ok(reply))) if is_accepted(&reply.response) => {
+                    best = Ok(reply);
                     break;
                 }
-                Ok(Some(Ok(answer))) if best.is_err() => {
-                    deadline = deadline.min(Instant::now() + SECOND_OPINION);
-                    best = Ok(answer);
+                Ok(Some(Ok(reply))) if best.is_err() => {
+                    deadline = deadline.min(Instant::now() + ALTERNATIVE_WAIT);
+                    best = Ok(reply);
                 }
                 Ok(Some(Err(error @ ClientError::Authentication(_)))) if best.is_err() => return Err(error),
                 Ok(Some(Err(error))) => best = best.or(Err(error)),
@@ -91,9 +91,9 @@ impl Client {
                 }
             }
         }
-        drop(asked);
+        drop(attempts);
         self.selection.connection = self.selection.fallback.take();
-        let Answer { address, connection, response } = best?;
+        let Reply { address, connection, response } = best?;
         self.selection.connection = Some(connection);
         if address.is_some() && began.elapsed() >= ask_next_after {
             self.selection.first_address = address;
@@ -102,9 +102,9 @@ impl Client {
     }
 
     fn candidates(&mut self) -> Vec<Candidate> {
-        let mut addresses = self.in_turn(self.brokers.values().cloned());
+        let mut addresses = self.rotated(self.brokers.values().cloned());
         let bootstrap = self.bootstrap.iter().filter(|address| !address.is_empty() && !addresses.contains(address));
-        let bootstrap = self.in_turn(bootstrap.cloned());
+        let bootstrap = self.rotated(bootstrap.cloned());
         addresses.extend(bootstrap);
         addresses.sort_by_key(|address| Some(address) != self.selection.first_address.as_ref());
         let selected = self.selection.connection.take().map(Candidate::Connected);
@@ -116,7 +116,7 @@ impl Client {
         candidate: Candidate,
         version: i16,
         request: &R,
-    ) -> Result<Answer<R::Response>, ClientError> {
+    ) -> Result<Reply<R::Response>, ClientError> {
         let (mut connection, address) = match candidate {
             Candidate::Connected(connection) => (connection, None),
             Candidate::Address(address) => {
@@ -125,6 +125,6 @@ impl Client {
             }
         };
         let response = connection.call(version, request).await?;
-        Ok(Answer { address, connection, response })
+        Ok(Reply { address, connection, response })
     }
 }

@@ -14,7 +14,7 @@ use crate::{ClientError, Connection};
 const HANDSHAKE_VERSION: i16 = 1;
 const AUTHENTICATE_VERSION: i16 = 2;
 
-/// Logs in, and returns the session's lifetime if it has one. No other request may be waiting for its answer.
+/// Logs in, and returns the session's lifetime if it has one. The caller must have no request in flight.
 pub(super) async fn log_in(
     connection: &mut Connection,
     config: &sasl::ClientConfig,

@@ -1,17 +1,17 @@
-//! Who reads what: the assignments that a group's leader makes, equal to those of Kafka's own clients.
+//! The partition assignors that a classic group's leader runs. Their results equal those of Kafka's clients.
 
 use std::collections::BTreeMap;
 
-/// A way to share out partitions.
+/// A partition assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Topic by topic, to each member a run of neighbouring partitions.
+    /// Gives each member a contiguous range of each topic's partitions.
     Range,
-    /// All partitions of all topics in turn.
+    /// Distributes the partitions of all topics over the members, one at a time.
     RoundRobin,
 }
 
-/// A member as it introduced itself.
+/// A member and its subscription, from its JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscriber {
     pub member_id: String,
@@ -23,7 +23,7 @@ pub struct Subscriber {
 pub type Assignment = BTreeMap<String, Vec<i32>>;
 
 impl Assignor {
-    /// By the name in the protocol, or by that of Kafka's class.
+    /// Finds an assignor by its protocol name or by Kafka's class name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         match name {
@@ -42,14 +42,14 @@ impl Assignor {
         }
     }
 
-    /// Shares out the partitions of each topic that exists. Every member has an entry.
+    /// Assigns the partitions of each existing topic. The result has an entry for every member.
     #[must_use]
     pub fn assign(
         self,
         mut members: Vec<Subscriber>,
         partitions: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
-        // Static members by their instance first, so that a restart with a new member id changes nothing.
+        // Sort static members first, by instance id, so that a restart with a new member id keeps the assignment.
         members.sort_by(|a, b| match (&a.instance_id, &b.instance_id) {
             (Some(a), Some(b)) => a.cmp(b),
             (Some(_), None) => std::cmp::Ordering::Less,
@@ -117,15 +117,15 @@ mod tests {
             let (name, count) = topic.split_once(':').expect("name:count");
             (name.to_owned(), count.parse().expect("a number"))
         });
-        let mut told = String::new();
+        let mut output = String::new();
         for (member, assignment) in assignor.assign(members.collect(), &topics.collect()) {
-            told.push_str(&format!("{member} {assignment:?}\n"));
+            output.push_str(&format!("{member} {assignment:?}\n"));
         }
-        expected.assert_eq(&told);
+        expected.assert_eq(&output);
     }
 
     #[test]
-    fn range_gives_runs_and_the_first_members_more() {
+    fn range_assigns_contiguous_partitions_and_gives_the_remainder_to_the_first_members() {
         check(
             Assignor::Range,
             "a=t,u b=t,u",
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn round_robin_goes_on_from_topic_to_topic() {
+    fn round_robin_continues_across_topics() {
         check(
             Assignor::RoundRobin,
             "a=t,u b=t,u",
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn round_robin_passes_over_members_that_do_not_want_the_topic() {
+    fn round_robin_skips_members_that_do_not_subscribe_to_the_topic() {
         check(
             Assignor::RoundRobin,
             "a=t b=t,u c=t,u,v",

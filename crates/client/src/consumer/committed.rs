@@ -20,6 +20,6 @@ impl From<Offset> for OffsetAndMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CommittedOffset {
     pub(super) value: OffsetAndMetadata,
-    /// Of the record before the offset. The next owner of the partition detects a truncation with it.
+    /// The epoch of the record before the offset. The partition's next owner uses it to detect a truncation.
     pub(super) leader_epoch: LeaderEpoch,
 }

@@ -6,16 +6,16 @@ use super::assignor::Assignor;
 use crate::Options;
 use crate::settings::{SettingError, Settings};
 
-/// Where to begin where no position is known.
+/// Where to start if a partition has no valid position: `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
     Earliest,
     Latest,
-    /// Nowhere: it is an error.
+    /// Report an error instead.
     None,
 }
 
-/// Whether records of transactions that are not committed (yet) are delivered.
+/// Whether the consumer returns records of open and aborted transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsolationLevel {
     ReadUncommitted,
@@ -53,7 +53,7 @@ impl GroupProtocol {
     }
 }
 
-/// See Kafka's consumer configs, whose names these are.
+/// The fields are named after Kafka's consumer configs.
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
     pub bootstrap_servers: String,
@@ -80,15 +80,15 @@ pub struct ConsumerConfig {
 }
 
 impl ConsumerConfig {
-    /// The defaults, for the cluster of these servers.
+    /// The default settings with these bootstrap servers.
     #[must_use]
     pub fn new(bootstrap_servers: &str) -> Self {
         let mut settings: Settings = [("bootstrap.servers", bootstrap_servers)].into_iter().collect();
-        Self::from_settings(&mut settings).expect("the defaults fit together")
+        Self::from_settings(&mut settings).expect("the defaults are consistent")
     }
 
-    /// Takes out what a consumer knows; the caller decides what becomes of the rest. TLS and SASL are refused here:
-    /// use [`Consumer::from_settings`](crate::Consumer::from_settings), or take a [`Security`](crate::Security) first.
+    /// Consumes the consumer's settings and leaves the rest to the caller. Rejects TLS and SASL: use
+    /// [`Consumer::from_settings`](crate::Consumer::from_settings), or read a [`Security`](crate::Security) first.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let (bootstrap_servers, connection) = settings.connection("vltava-consumer")?;
         let assignors = match settings.take("partition.assignment.strategy") {

@@ -1,4 +1,4 @@
-//! From the bytes of a Fetch answer to records.
+//! Decodes the record batches of a Fetch response.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::MAX_UNCOMPRESSED_BYTES;
 /// Decoding pauses after the batch that reaches this number.
 const RECORDS_PER_STEP: usize = 500;
 
-/// A record as it lies in the log.
+/// A record that a consumer has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     pub topic: Arc<str>,
@@ -41,19 +41,19 @@ pub(super) fn payload_size(key: Option<&Bytes>, value: Option<&Bytes>) -> usize 
     key.map_or(0, Bytes::len) + value.map_or(0, Bytes::len)
 }
 
-/// What a fetch of one partition gave.
+/// The result of one decoding step.
 #[derive(Debug, Default)]
 pub(super) struct Decoded {
     pub(super) records: Vec<ConsumerRecord>,
-    /// Behind the last whole batch.
+    /// The offset after the last complete batch.
     pub(super) next_offset: Option<Offset>,
     /// The leader epoch and base offset of each batch whose epoch differs from the one before.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-/// Reads the records of a fetch from `from` on, a few batches at a time: decoded records take several times the memory
-/// of their bytes. Control records are left out, and with `ReadCommitted` those of aborted transactions. The last batch
-/// may be cut off; it comes again.
+/// Decodes the fetched records at or after `from`. It works a few batches at a time, because decoded records take
+/// several times the memory of their bytes. It skips control records, and under `ReadCommitted` the records of aborted
+/// transactions. It also skips a partial last batch, which the next fetch returns in full.
 pub(super) struct Decoder {
     topic: Arc<str>,
     partition: i32,
@@ -61,7 +61,7 @@ pub(super) struct Decoder {
     bytes: Bytes,
     from: Offset,
     isolation_level: IsolationLevel,
-    /// Those that begin in `bytes`, the first one last.
+    /// The aborted transactions that the decoder has not reached yet, in descending order of first offset.
     aborted: Vec<Aborted>,
     aborting: BTreeSet<i64>,
 }
@@ -79,7 +79,7 @@ impl Decoder {
         Self { topic: Arc::clone(topic), partition, bytes, from, isolation_level, aborted, aborting: BTreeSet::new() }
     }
 
-    /// The next whole batches. They have no records only at the end. An error ends the decoding.
+    /// Decodes the next complete batches. The result has no records only at the end. An error ends the decoding.
     pub(super) fn decode(&mut self) -> Result<Decoded, RecordError> {
         let bytes = std::mem::take(&mut self.bytes);
         let mut decoded = Decoded::default();
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// A batch of a transaction, of `count` records, or its marker.
+    /// A transactional batch of `count` records, or a transaction marker.
     fn batch(base_offset: i64, producer: i64, count: usize, marker: Option<ControlKind>) -> Bytes {
         let mut builder = BatchBuilder::new()
             .base_offset(Offset(base_offset))
@@ -178,14 +178,14 @@ mod tests {
     }
 
     #[test]
-    fn records_before_the_position_markers_and_cut_off_batches_are_left_out() {
+    fn earlier_records_markers_and_partial_batches_are_skipped() {
         let cut_off = batch(6, 1, 1, None).slice(..40);
         let log = [batch(0, 1, 3, None), batch(3, 1, 0, Some(ControlKind::Commit)), batch(4, 1, 2, None), cut_off];
         assert_eq!(offsets(&log, 1, IsolationLevel::ReadUncommitted, &[]), [1, 2, 4, 5]);
     }
 
     #[test]
-    fn aborted_transactions_are_left_out_and_their_producers_next_ones_are_not() {
+    fn an_aborted_transaction_is_skipped_but_the_next_one_of_its_producer_is_not() {
         let log = [
             batch(0, 1, 2, None),
             batch(2, 2, 1, None),

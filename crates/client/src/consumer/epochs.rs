@@ -21,7 +21,7 @@ impl Epochs {
         Self { committed: Some((offset, epoch)), starts: Vec::new() }
     }
 
-    /// Notes a fetched batch.
+    /// Records the epoch of a fetched batch.
     pub fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if self.starts.last().is_some_and(|(last, _)| *last == epoch) {
             return;
@@ -46,7 +46,7 @@ impl Epochs {
     pub fn truncate(&mut self, position: Offset, epoch: LeaderEpoch, end_offset: Offset) -> Offset {
         let own_end = self.starts.iter().find(|(own, _)| epoch < *own).map_or(position, |(_, start)| *start);
         let offset = position.min(end_offset).min(own_end);
-        // If no record is affected, the epochs go, so that the same fetch is not repeated.
+        // If no record is affected, clear the epochs, so that the consumer does not repeat the same fetch.
         self.starts.retain(|(_, start)| *start < offset && offset < position);
         self.committed = None;
         offset

@@ -43,25 +43,25 @@ const OFFSET_FETCH_VERSION: i16 = 7;
 
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the committed offsets may take to be told, over changes of the coordinator.
-const COMMITTED_PATIENCE: Duration = Duration::from_secs(60);
+/// How long to retry OffsetFetch, including coordinator changes.
+const OFFSET_FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// What Kafka's own client writes.
+/// The version that Kafka's client writes.
 const SUBSCRIPTION_VERSION: i16 = 3;
 const ASSIGNMENT_VERSION: i16 = 3;
 
 /// What a failed request to the coordinator means for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GroupStep {
-    /// The same again, after a pause.
+    /// Retry after a backoff.
     Wait,
-    /// The same again, at whoever coordinates now.
+    /// Find the coordinator again, then retry.
     FindCoordinator,
     /// Join again as the same member.
     Rejoin,
-    /// Join again as a new member: the coordinator does not know this one any more.
-    JoinAnew,
+    /// Join with a new member id, because the coordinator no longer knows the old one.
+    JoinAsNewMember,
     Fail,
 }
 
@@ -72,15 +72,15 @@ pub(super) fn group_step(code: ErrorCode) -> GroupStep {
         ErrorCode::RebalanceInProgress | ErrorCode::MemberIdRequired | ErrorCode::IllegalGeneration => {
             GroupStep::Rejoin
         }
-        ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => GroupStep::JoinAnew,
-        // There is no place any more for the offset of a deleted partition, whoever coordinates.
+        ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => GroupStep::JoinAsNewMember,
+        // No coordinator can store the offset of a deleted partition, so a retry cannot help.
         ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => GroupStep::Fail,
         code if is_retriable(code) => GroupStep::FindCoordinator,
         _ => GroupStep::Fail,
     }
 }
 
-/// What a member is known as.
+/// A member's id and generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Membership {
     pub(super) member_id: String,
@@ -96,15 +96,16 @@ impl Membership {
 pub(super) struct Joined {
     pub(super) membership: Membership,
     pub(super) assignment: Vec<TopicPartition>,
-    /// What the leader's assignment was made from: it rebalances when this changes. `None` for everybody else.
+    /// The partition counts that the group leader used for the assignment. The leader starts a rebalance when they
+    /// change. `None` for other members.
     pub(super) watched: Option<BTreeMap<String, i32>>,
 }
 
-/// What a member's heartbeats found out.
+/// A message from the heartbeat task to the consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
     Rejoin,
-    JoinAnew,
+    JoinAsNewMember,
     /// The coordinator sent an assignment (KIP-848).
     Reconcile,
     Fatal(ErrorCode),
@@ -118,12 +119,12 @@ pub(super) struct Group {
     pub(super) config: Arc<ConsumerConfig>,
     pub(super) protocol: GroupProtocol,
     pub(super) id: Arc<str>,
-    /// By what name the coordinator knows the member, from its first answer on; empty before.
+    /// The member id, from the first JoinGroup response. Empty until then.
     member_id: Arc<Mutex<String>>,
     coordinator: Arc<Mutex<Option<i32>>>,
-    /// The number of the newest commit.
+    /// The sequence number of the newest commit.
     newest_commit: Arc<AtomicU64>,
-    /// The number of the newest commit that is stored.
+    /// The sequence number of the newest commit that the coordinator has stored.
     stored_commit: Arc<AtomicU64>,
 }
 
@@ -141,8 +142,8 @@ impl Group {
         }
     }
 
-    /// Joins, or joins again, however long it takes. If it leads the group, `create_missing` says whether topics that
-    /// members want and that do not exist are created.
+    /// Joins or rejoins the group, retrying without a time limit. If this member becomes the leader, `create_missing`
+    /// decides whether its Metadata request creates missing subscribed topics.
     pub(super) async fn join(&self, topics: Vec<String>, create_missing: bool) -> Result<Joined, ConsumeError> {
         loop {
             let joined = match self.join_once(&topics, create_missing).await {
@@ -151,7 +152,7 @@ impl Group {
             };
             match self.step_after(&joined) {
                 GroupStep::Rejoin => continue,
-                GroupStep::JoinAnew => self.forget_member(),
+                GroupStep::JoinAsNewMember => self.forget_member(),
                 GroupStep::Wait | GroupStep::FindCoordinator => {}
                 GroupStep::Fail => return Err(ConsumeError::Group { group: self.id.to_string(), cause: joined }),
             }
@@ -180,9 +181,9 @@ impl Group {
             protocol_type: PROTOCOL_TYPE.into(),
             protocols: self.config.assignors.iter().map(protocol).collect(),
         });
-        // The answer waits for the other members, who may take that long.
-        let patience = self.config.max_poll_interval + Duration::from_secs(5);
-        let response = self.call(Purpose::Group, JOIN_GROUP_VERSION, &request, patience).await?;
+        // The coordinator delays the response until the other members join, which can take the full rebalance timeout.
+        let timeout = self.config.max_poll_interval + Duration::from_secs(5);
+        let response = self.call(Purpose::Group, JOIN_GROUP_VERSION, &request, timeout).await?;
         let joined = check(response.error_code);
         if matches!(joined, Ok(()) | Err(ClientError::Refused(ErrorCode::MemberIdRequired))) {
             *self.member_id.lock() = response.member_id.to_string();
@@ -200,12 +201,12 @@ impl Group {
             protocol_name: response.protocol_name.clone(),
             assignments,
         });
-        let synced = self.call(Purpose::Group, SYNC_GROUP_VERSION, &request, patience).await?;
+        let synced = self.call(Purpose::Group, SYNC_GROUP_VERSION, &request, timeout).await?;
         check(synced.error_code)?;
         let mut assignment = Vec::new();
         if !synced.assignment.is_empty() {
-            let (_, told) = decode_consumer_protocol_assignment(synced.assignment, DecodeLimits::default())?;
-            for topic in told.assigned_partitions {
+            let (_, decoded) = decode_consumer_protocol_assignment(synced.assignment, DecodeLimits::default())?;
+            for topic in decoded.assigned_partitions {
                 let of_topic =
                     topic.partitions.iter().map(|partition| TopicPartition::new(topic.topic.as_str(), *partition));
                 assignment.extend(of_topic);
@@ -215,7 +216,7 @@ impl Group {
         Ok(Joined { membership, assignment, watched })
     }
 
-    /// The leader's part: shares out what the members want.
+    /// Computes the group's assignment from the members' subscriptions. Only the group leader runs this.
     async fn assign(
         &self,
         response: &JoinGroupResponse,
@@ -258,8 +259,8 @@ impl Group {
         Ok((assignments, Some(counts)))
     }
 
-    /// Sends heartbeats until the member has to join again, or has not polled for too long, which it then tells the
-    /// coordinator. `last_poll` is in milliseconds since `started`.
+    /// Sends heartbeats until the membership ends. Leaves the group if the application has not polled within
+    /// `max.poll.interval.ms`. `last_poll` is in milliseconds since `started`.
     pub(super) async fn heartbeat(
         self,
         membership: Membership,
@@ -273,32 +274,33 @@ impl Group {
             member_id: membership.member_id.as_str().into(),
             group_instance_id: self.config.group_instance_id.as_deref().map(Into::into),
         });
-        let mut is_told = false;
+        let mut has_signaled = false;
         loop {
             tokio::time::sleep(self.config.heartbeat_interval).await;
             let polled_at = started + Duration::from_millis(last_poll.load(Ordering::Relaxed));
             if polled_at + self.config.max_poll_interval < Instant::now() {
                 self.leave().await;
-                let _ = signals.send(Signal::JoinAnew).await;
+                let _ = signals.send(Signal::JoinAsNewMember).await;
                 return;
             }
-            let patience = self.config.session_timeout;
-            let answer = self.call(Purpose::Heartbeat, HEARTBEAT_VERSION, &request, patience).await;
-            let Err(error) = answer.and_then(|response| check(response.error_code)) else { continue };
+            let timeout = self.config.session_timeout;
+            let response = self.call(Purpose::Heartbeat, HEARTBEAT_VERSION, &request, timeout).await;
+            let Err(error) = response.and_then(|response| check(response.error_code)) else { continue };
             let signal = match self.step_after(&error) {
                 GroupStep::Wait | GroupStep::FindCoordinator => continue,
                 GroupStep::Rejoin => Signal::Rejoin,
-                GroupStep::JoinAnew => Signal::JoinAnew,
+                GroupStep::JoinAsNewMember => Signal::JoinAsNewMember,
                 GroupStep::Fail => match error {
                     ClientError::Refused(code) => Signal::Fatal(code),
                     ClientError::Authentication(cause) => Signal::AuthenticationFailed(cause),
                     _ => continue,
                 },
             };
-            // After the first news of a rebalance the heartbeats go on: the member may be busy with what it has.
-            if !is_told || signal != Signal::Rejoin {
+            // Signal a rebalance once and keep sending heartbeats, because the application may still be processing
+            // records.
+            if !has_signaled || signal != Signal::Rejoin {
                 let _ = signals.send(signal.clone()).await;
-                is_told = true;
+                has_signaled = true;
             }
             if signal != Signal::Rejoin {
                 return;
@@ -315,13 +317,13 @@ impl Group {
         member_id.clone()
     }
 
-    /// The next join is that of a new member.
+    /// Clears the member id, so that the next join creates a new member.
     pub(super) fn forget_member(&self) {
         self.member_id.lock().clear();
     }
 
-    /// Goes without waiting for the session to expire, also in the midst of joining. Static members stay, for when they
-    /// come back.
+    /// Leaves the group without waiting for the session to expire, even during a join. A static member stays in the
+    /// group, because it is expected to return.
     pub(super) async fn leave(&self) {
         let member_id = std::mem::take(&mut *self.member_id.lock());
         if self.config.group_instance_id.is_some() || member_id.is_empty() {
@@ -335,20 +337,20 @@ impl Group {
         let _ = self.call(Purpose::Heartbeat, LEAVE_GROUP_VERSION, &request, LEAVE_TIMEOUT).await;
     }
 
-    /// Commits, trying again while that can help, at most `patience` long. Of several commits the one that was made last
-    /// counts, in whatever order they are awaited: the others end without an error, and may not have been sent.
+    /// Commits offsets, and retries transient errors for up to `timeout`. Among concurrent commits the one created
+    /// last wins, in whatever order they are awaited. The others return `Ok`, and may not have been sent.
     pub(super) fn commit(
         &self,
         membership: Option<Membership>,
         offsets: BTreeMap<TopicPartition, CommittedOffset>,
-        patience: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<(), ConsumeError>> + Send + use<> {
         let group = self.clone();
         let number = self.newest_commit.fetch_add(1, Ordering::Relaxed) + 1;
-        async move { group.commit_as(number, membership, offsets, patience).await }
+        async move { group.commit_as(number, membership, offsets, timeout).await }
     }
 
-    /// Whether the newest commit is stored. If not, it may be under way, or have failed.
+    /// Whether the coordinator has stored the newest commit. If not, that commit is in flight or has failed.
     pub(super) fn is_newest_commit_stored(&self) -> bool {
         self.stored_commit.load(Ordering::Relaxed) == self.newest_commit.load(Ordering::Relaxed)
     }
@@ -358,7 +360,7 @@ impl Group {
         number: u64,
         membership: Option<Membership>,
         offsets: BTreeMap<TopicPartition, CommittedOffset>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), ConsumeError> {
         let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
         for (partition, CommittedOffset { value: OffsetAndMetadata { offset, metadata }, leader_epoch }) in offsets {
@@ -383,11 +385,11 @@ impl Group {
             group_instance_id: membership.and(self.config.group_instance_id.as_deref()).map(Into::into),
             topics,
         });
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         loop {
             match self.commit_once(number, &request).await {
                 Ok(()) => return Ok(()),
-                Err(cause) => self.wait_out(cause, deadline).await?,
+                Err(cause) => self.back_off(cause, deadline).await?,
             }
         }
     }
@@ -395,7 +397,8 @@ impl Group {
     async fn commit_once(&self, number: u64, request: &OffsetCommitRequest) -> Result<(), ClientError> {
         let timeout = self.config.connection.timeout;
         let coordinator = self.coordinator().await?;
-        // Nothing is awaited between this look and the request, and requests arrive in the order in which they are sent.
+        // No await separates this check from the submission, and requests arrive in order. An older commit therefore
+        // cannot overwrite a newer one.
         if self.newest_commit.load(Ordering::Relaxed) != number {
             return Ok(());
         }
@@ -403,8 +406,8 @@ impl Group {
             GroupProtocol::Classic => OFFSET_COMMIT_VERSION,
             GroupProtocol::Consumer { .. } => MEMBER_EPOCH_OFFSET_COMMIT_VERSION,
         };
-        let answer = self.network.submit(coordinator, Purpose::Heartbeat, version, request, timeout)?;
-        commit_outcome(&answer.receive().await?)?;
+        let response = self.network.submit(coordinator, Purpose::Heartbeat, version, request, timeout)?;
+        commit_outcome(&response.receive().await?)?;
         self.stored_commit.fetch_max(number, Ordering::Relaxed);
         Ok(())
     }
@@ -429,11 +432,11 @@ impl Group {
             topics: Some(topics),
             require_stable: self.config.isolation_level == super::IsolationLevel::ReadCommitted,
         });
-        let deadline = Instant::now() + COMMITTED_PATIENCE;
+        let deadline = Instant::now() + OFFSET_FETCH_TIMEOUT;
         loop {
             match self.committed_once(&request).await {
                 Ok(committed) => return Ok(committed),
-                Err(cause) => self.wait_out(cause, deadline).await?,
+                Err(cause) => self.back_off(cause, deadline).await?,
             }
         }
     }
@@ -447,13 +450,13 @@ impl Group {
         check(response.error_code)?;
         let mut committed = BTreeMap::new();
         for topic in &response.topics {
-            for told in &topic.partitions {
-                check(told.error_code)?;
-                if told.committed_offset >= 0 {
-                    let partition = TopicPartition::new(topic.name.as_str(), told.partition_index);
-                    let metadata = told.metadata.as_deref().unwrap_or_default().to_owned();
-                    let value = OffsetAndMetadata { offset: Offset(told.committed_offset), metadata };
-                    let leader_epoch = LeaderEpoch(told.committed_leader_epoch);
+            for entry in &topic.partitions {
+                check(entry.error_code)?;
+                if entry.committed_offset >= 0 {
+                    let partition = TopicPartition::new(topic.name.as_str(), entry.partition_index);
+                    let metadata = entry.metadata.as_deref().unwrap_or_default().to_owned();
+                    let value = OffsetAndMetadata { offset: Offset(entry.committed_offset), metadata };
+                    let leader_epoch = LeaderEpoch(entry.committed_leader_epoch);
                     committed.insert(partition, CommittedOffset { value, leader_epoch });
                 }
             }
@@ -461,8 +464,8 @@ impl Group {
         Ok(committed)
     }
 
-    /// Pauses before the same request is sent again; an error if that cannot help, or not in time.
-    async fn wait_out(&self, cause: ClientError, deadline: Instant) -> Result<(), ConsumeError> {
+    /// Backs off before a retry. Fails if the error is not transient or the deadline has passed.
+    async fn back_off(&self, cause: ClientError, deadline: Instant) -> Result<(), ConsumeError> {
         let is_transient = matches!(self.step_after(&cause), GroupStep::Wait | GroupStep::FindCoordinator);
         if !is_transient || deadline <= Instant::now() {
             return Err(ConsumeError::Group { group: self.id.to_string(), cause });
@@ -489,13 +492,13 @@ impl Group {
         purpose: Purpose,
         version: i16,
         request: &R,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<R::Response, ClientError> {
         let coordinator = self.coordinator().await?;
-        self.network.submit(coordinator, purpose, version, request, patience)?.receive().await
+        self.network.submit(coordinator, purpose, version, request, timeout)?.receive().await
     }
 
-    /// Which broker coordinates the group, as far as known, else as any broker says.
+    /// Returns the cached coordinator, or finds it through any broker.
     async fn coordinator(&self) -> Result<i32, ClientError> {
         let known = *self.coordinator.lock();
         if let Some(coordinator) = known {
@@ -507,11 +510,11 @@ impl Group {
     }
 }
 
-/// The outcome for all partitions together. One that is refused for good does not hide that others may be stored at the
-/// next attempt.
+/// Combines the results of all partitions. Retriable errors take precedence, so that a permanent error of one partition
+/// does not prevent a retry for the others.
 fn commit_outcome(response: &OffsetCommitResponse) -> Result<(), ClientError> {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let refusals = partitions.filter_map(|told| check(told.error_code).err());
+    let refusals = partitions.filter_map(|entry| check(entry.error_code).err());
     let is_final =
         |error: &ClientError| matches!(error, ClientError::Refused(code) if group_step(*code) == GroupStep::Fail);
     refusals.min_by_key(is_final).map_or(Ok(()), Err)
@@ -524,22 +527,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_commit_that_a_newer_one_has_overtaken_is_not_sent() {
+    async fn a_superseded_commit_is_not_sent() {
         let config = Arc::new(ConsumerConfig::new("127.0.0.1:1"));
         let network = Network::new(&config.bootstrap_servers, config.connection.clone(), crate::Security::default());
         let group = Group::new(network, config, "g");
-        // Its address is not known, so that whatever is sent fails.
+        // The address of broker 1 is unknown, so every request fails.
         *group.coordinator.lock() = Some(1);
         let committed = |offset| CommittedOffset { value: Offset(offset).into(), leader_epoch: LeaderEpoch::NONE };
         let offsets = |offset| BTreeMap::from([(TopicPartition::new("t", 0), committed(offset))]);
         let old = group.commit(None, offsets(500), Duration::ZERO);
         let new = group.commit(None, offsets(1_000), Duration::ZERO);
-        old.await.expect("nothing to do any more");
+        old.await.expect("a superseded commit succeeds");
         new.await.expect_err("there is no broker");
     }
 
     #[test]
-    fn the_offset_of_a_deleted_partition_keeps_no_other_from_another_attempt() {
+    fn a_deleted_partition_does_not_prevent_a_retry_for_the_others() {
         let codes = [ErrorCode::UnknownTopicOrPartition, ErrorCode::NotCoordinator, ErrorCode::None];
         let partitions = codes.map(|code| make!(OffsetCommitResponsePartition { error_code: code.code() }));
         let topic = make!(OffsetCommitResponseTopic { partitions: partitions.into() });
@@ -556,7 +559,7 @@ mod tests {
             (ErrorCode::RebalanceInProgress, GroupStep::Rejoin),
             (ErrorCode::MemberIdRequired, GroupStep::Rejoin),
             (ErrorCode::IllegalGeneration, GroupStep::Rejoin),
-            (ErrorCode::UnknownMemberId, GroupStep::JoinAnew),
+            (ErrorCode::UnknownMemberId, GroupStep::JoinAsNewMember),
             (ErrorCode::UnknownTopicOrPartition, GroupStep::Fail),
             (ErrorCode::UnknownTopicId, GroupStep::Fail),
             (ErrorCode::FencedInstanceId, GroupStep::Fail),

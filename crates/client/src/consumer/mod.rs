@@ -1,7 +1,7 @@
-//! A consumer: subscribes or is assigned partitions, fetches from their leaders, and commits for its group.
+//! The consumer. It subscribes to topics or is assigned partitions, fetches from their leaders, and commits offsets.
 //!
-//! Decisions are made by values that own no socket and no clock: [`positions`], [`assignor`], [`group::group_step`].
-//! Like Kafka's consumer, this one works while it is polled; only heartbeats go on by themselves.
+//! The decision logic owns no socket or clock: see [`positions`], [`assignor`] and [`group::group_step`]. Like Kafka's
+//! consumer, it makes progress only during a poll. Only heartbeats run in the background.
 
 pub mod assignor;
 mod committed;
@@ -9,11 +9,11 @@ mod config;
 mod decode;
 mod epochs;
 mod group;
-mod news;
 mod offsets;
 mod positions;
 mod rebalance;
 mod reconciliation;
+mod requests;
 mod resets;
 mod session;
 mod stream;
@@ -39,8 +39,8 @@ use crate::network::Network;
 use crate::{ClientError, ClusterView, Security, SettingError, Settings};
 use committed::CommittedOffset;
 use group::{Group, Joined, Membership, Signal};
-use news::{Event, News};
-use positions::{Asked, Positions};
+use positions::{PartitionRequest, Positions};
+use requests::{Completion, InFlightRequest};
 use session::Session;
 
 pub use committed::OffsetAndMetadata;
@@ -52,7 +52,7 @@ pub use rebalance::{ConsumerEvent, RebalanceListener};
 pub use resets::{PositionReset, ResetCause};
 pub use topic_partition::TopicPartition;
 
-/// A consumer that cannot go on as it is.
+/// An error that the consumer cannot resolve by retrying.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsumeError {
     #[error("group {group}: {cause}")]
@@ -71,17 +71,17 @@ pub enum ConsumeError {
     Client(#[from] ClientError),
 }
 
-/// Which topics a group's member wants.
+/// What the consumer reads.
 #[derive(Clone)]
 enum Subscription {
     None,
     Assigned,
     Topics(BTreeSet<String>),
-    /// All that exist and match.
+    /// All existing topics that match the predicate.
     Matching(Arc<dyn Fn(&str) -> bool + Send + Sync>),
 }
 
-/// See the module.
+/// Reads records from assigned or subscribed partitions.
 pub struct Consumer {
     config: Arc<ConsumerConfig>,
     network: Network,
@@ -90,8 +90,8 @@ pub struct Consumer {
     view: ClusterView,
     positions: Positions,
     buffered: VecDeque<Buffered>,
-    under_way: FuturesUnordered<Event>,
-    /// Brokers with a fetch under way, and since when.
+    in_flight: FuturesUnordered<InFlightRequest>,
+    /// The brokers with a fetch in flight, and when each fetch was sent.
     fetching: BTreeMap<i32, Instant>,
     metadata: Metadata,
     membership: Member,
@@ -102,40 +102,40 @@ pub struct Consumer {
     signals: mpsc::Receiver<Signal>,
     signal_sender: mpsc::Sender<Signal>,
     next_commit: Option<Instant>,
-    /// What it committed last in this generation, or is committing; empty if that failed.
+    /// The offsets of the latest commit in this generation, which may be in flight. Empty if that commit failed.
     committed: BTreeMap<TopicPartition, Offset>,
     rebalance_times: Vec<Duration>,
-    /// No lookup or fetch before this: the last one failed.
+    /// The end of the backoff after a failed offset lookup or fetch.
     not_before: Instant,
 }
 
-/// Records on their way to the application.
+/// Fetched records that the application has not received yet.
 struct Buffered {
-    asked: Asked,
+    requested: PartitionRequest,
     records: VecDeque<ConsumerRecord>,
     next_offset: Offset,
     rest: decode::Decoder,
 }
 
-/// When to ask for metadata.
+/// The state of metadata refreshes.
 #[derive(Default)]
 struct Metadata {
     is_wanted: bool,
-    is_under_way: bool,
-    asked_at: Option<Instant>,
-    answered_at: Option<Instant>,
+    is_in_flight: bool,
+    requested_at: Option<Instant>,
+    received_at: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Member {
     state: MemberState,
     heartbeat: Option<task::JoinHandle<()>>,
-    /// What the present assignment was made from.
+    /// The subscribed topics that the current assignment is based on.
     topics: Vec<String>,
     watched: Option<BTreeMap<String, i32>>,
     /// Present in [`MemberState::InSession`].
     session: Option<Session>,
-    /// Reported as revoked, and not given up yet.
+    /// The partitions that were reported as revoked but are not released yet.
     revoking: Vec<TopicPartition>,
 }
 
@@ -145,7 +145,7 @@ enum MemberState {
     Outside,
     Joining {
         since: Instant,
-        /// How far it had come in the generation that it leaves, if it commits by itself.
+        /// With auto commit, the generation that the member is leaving and its final offsets.
         last_commit: Option<(Membership, BTreeMap<TopicPartition, CommittedOffset>)>,
     },
     Stable(Membership),
@@ -154,7 +154,7 @@ enum MemberState {
 }
 
 impl Consumer {
-    /// Nothing is asked of the cluster before the first poll.
+    /// Creates a consumer. It sends no request before the first poll.
     #[must_use]
     pub fn new(config: ConsumerConfig) -> Self {
         Self::with_protocol(config, GroupProtocol::Classic)
@@ -177,7 +177,7 @@ impl Consumer {
             subscription: Subscription::None,
             view: ClusterView::default(),
             buffered: VecDeque::new(),
-            under_way: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             fetching: BTreeMap::new(),
             metadata: Metadata::default(),
             membership: Member::default(),
@@ -207,12 +207,12 @@ impl Consumer {
         Ok(Self::with_security(ConsumerConfig::from_settings(settings)?, protocol, security))
     }
 
-    /// Becomes a member of the group for these topics, at the next poll.
+    /// Subscribes to these topics. The consumer joins the group at the next poll.
     pub fn subscribe<T: Into<String>>(&mut self, topics: impl IntoIterator<Item = T>) -> Result<(), ConsumeError> {
         self.subscribe_to(Subscription::Topics(topics.into_iter().map(Into::into).collect()))
     }
 
-    /// Becomes a member of the group for all topics that match now or later.
+    /// Subscribes to all current and future topics that match.
     pub fn subscribe_matching(
         &mut self,
         matches: impl Fn(&str) -> bool + Send + Sync + 'static,
@@ -227,7 +227,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads these partitions, without a group deciding about them.
+    /// Assigns these partitions manually, without joining a group.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = (TopicPartition, Start)>) {
         self.subscription = Subscription::Assigned;
         self.positions.assign(partitions);
@@ -235,7 +235,7 @@ impl Consumer {
         self.metadata.is_wanted = true;
     }
 
-    /// Goes on from elsewhere in a partition that it reads.
+    /// Moves the position of an assigned partition.
     pub fn seek(&mut self, partition: TopicPartition, start: Start) {
         self.positions.seek(partition, start);
     }
@@ -255,7 +255,7 @@ impl Consumer {
         self.assignment().filter(|partition| self.positions.is_paused(partition))
     }
 
-    /// The partitions that it reads now.
+    /// The currently assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.positions.assignment()
     }
@@ -292,7 +292,7 @@ impl Consumer {
         Some(self.positions.log_ends(partition)?.fetched_at)
     }
 
-    /// The generation of the group that it is a member of, if it is. Under KIP-848, the member epoch.
+    /// The group generation, or the member epoch under KIP-848. `None` if the consumer is not a member.
     #[must_use]
     pub fn generation_id(&self) -> Option<i32> {
         self.generation().map(|membership| membership.generation)
@@ -304,13 +304,13 @@ impl Consumer {
         &self.rebalance_times
     }
 
-    /// The next records, at most `max.poll.records`; none if none come in time. What was delivered before counts as
-    /// processed from now on: auto commit includes it. Nothing is lost if the future is dropped.
+    /// Returns up to `max.poll.records` records, or none after `timeout`. The records of earlier polls now count as
+    /// processed, so auto commit includes them. Safe to cancel.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         self.poll_with(timeout, &mut ()).await
     }
 
-    /// As [`Consumer::poll`], but also returns for each assignment change. Nothing is lost if the future is dropped.
+    /// As [`Consumer::poll`], but also returns for each assignment change. Safe to cancel.
     pub async fn poll_event(&mut self, timeout: Duration) -> Result<ConsumerEvent, ConsumeError> {
         self.poll_up_to(self.config.max_poll_records, timeout).await
     }
@@ -323,17 +323,17 @@ impl Consumer {
                 self.complete_revocation().await;
             }
             self.auto_commit();
-            // Before records are taken: others wait for a member that works off a backlog.
+            // Handle signals before returning records, so that a backlog here does not delay the group's rebalance.
             while self.event.is_none()
                 && let Ok(signal) = self.signals.try_recv()
             {
                 self.on_signal(signal)?;
             }
-            // Commits, above all, must not wait for the end of a backlog.
+            // Drive the requests in flight too. Commits in particular must not wait for the end of a backlog.
             while self.event.is_none()
-                && let Some(Some(news)) = self.under_way.next().now_or_never()
+                && let Some(Some(completion)) = self.in_flight.next().now_or_never()
             {
-                self.take(news)?;
+                self.on_completion(completion)?;
             }
             if self.event.is_none() {
                 self.reconcile();
@@ -344,14 +344,14 @@ impl Consumer {
             self.step();
             let records = self.take_up_to(max_records);
             if !records.is_empty() {
-                // The next fetch is under way while the application works.
+                // Prefetch while the application processes these records.
                 self.start_fetches();
                 return Ok(ConsumerEvent::Records(records));
             }
             let wake = self.next_event().map_or(deadline, |at| at.min(deadline));
             tokio::select! {
                 biased;
-                Some(news) = self.under_way.next() => self.take(news)?,
+                Some(completion) = self.in_flight.next() => self.on_completion(completion)?,
                 Some(signal) = self.signals.recv() => self.on_signal(signal)?,
                 () = tokio::time::sleep_until(wake) => {
                     if deadline <= Instant::now() {
@@ -362,7 +362,7 @@ impl Consumer {
         }
     }
 
-    /// Commits what was delivered, and waits for it.
+    /// Commits the positions of all delivered records, and waits for the result.
     pub async fn commit(&mut self) -> Result<(), ConsumeError> {
         let offsets = self.positions.consumed();
         self.commit_offsets(offsets.clone()).await?;
@@ -381,44 +381,44 @@ impl Consumer {
         Ok(self.view.partition_count(topic))
     }
 
-    /// The offsets for a time in milliseconds, or for Kafka's -1 (latest), -2 (earliest) and so on, of all partitions of a
-    /// topic; -1 where there is none. Asks once.
+    /// Looks up the offset of each partition of a topic for a timestamp in milliseconds, or for Kafka's -1 (latest), -2
+    /// (earliest) and so on. The offset is -1 if there is none. Does not retry.
     pub async fn offsets(
         &mut self,
         topic: &str,
         timestamp: i64,
     ) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
         self.partition_count(topic).await?;
-        let mut by_leader: BTreeMap<i32, Vec<(Asked, i64)>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, Vec<(PartitionRequest, i64)>> = BTreeMap::new();
         let partitions = self.view.topic(topic).map(|view| view.partitions.clone()).unwrap_or_default();
-        for (partition, told) in partitions {
-            let leader = told.leader.ok_or(ClientError::Refused(ErrorCode::LeaderNotAvailable))?;
+        for (partition, view) in partitions {
+            let leader = view.leader.ok_or(ClientError::Refused(ErrorCode::LeaderNotAvailable))?;
             let partition = TopicPartition::new(topic, partition);
-            let asked = Asked { partition, serial: 0, offset: Offset(-1) };
-            by_leader.entry(leader).or_default().push((asked, timestamp));
+            let requested = PartitionRequest { partition, serial: 0, offset: Offset(-1) };
+            by_leader.entry(leader).or_default().push((requested, timestamp));
         }
         let mut found = BTreeMap::new();
-        for (leader, asked) in by_leader {
-            let listed = news::list_offsets(&self.network, leader, &asked, self.config.isolation_level).await?;
-            for (asked, result) in listed {
+        for (leader, requested) in by_leader {
+            let listed = requests::list_offsets(&self.network, leader, &requested, self.config.isolation_level).await?;
+            for (requested, result) in listed {
                 let offset = result.map_err(ClientError::Refused)?;
-                found.insert(asked.partition, offset.unwrap_or(Offset(-1)));
+                found.insert(requested.partition, offset.unwrap_or(Offset(-1)));
             }
         }
         Ok(found)
     }
 
-    /// Commits if it commits by itself, and leaves the group.
+    /// Commits if auto commit is enabled, and leaves the group.
     pub async fn close(mut self) -> Result<(), ConsumeError> {
         let mut outcome = Ok(());
         if let Some(group) = self.group.clone() {
             if self.config.enable_auto_commit {
-                // What is under way ends here, so that a commit that is not known to be stored is made again.
+                // Closing cancels the requests in flight, so repeat a commit that is not known to be stored.
                 let is_stored = group.is_newest_commit_stored();
                 outcome = match &self.membership.state {
                     MemberState::Joining { last_commit: Some((generation, offsets)), .. } if !is_stored => {
-                        let patience = self.config.connection.timeout;
-                        group.commit(Some(generation.clone()), offsets.clone(), patience).await
+                        let timeout = self.config.connection.timeout;
+                        group.commit(Some(generation.clone()), offsets.clone(), timeout).await
                     }
                     _ if !is_stored || self.positions.consumed() != self.committed => self.commit().await,
                     _ => Ok(()),
@@ -446,7 +446,7 @@ impl Consumer {
         }
     }
 
-    /// Starts a commit of what was delivered, if it is time to.
+    /// Starts a commit of the delivered records if `auto.commit.interval.ms` has passed.
     fn auto_commit(&mut self) {
         let Some(group) = self.group.clone().filter(|_| self.config.enable_auto_commit) else { return };
         let now = Instant::now();
@@ -461,11 +461,11 @@ impl Consumer {
         }
         self.committed = offsets.clone();
         let commit = group.commit(self.generation(), self.with_epochs(offsets), self.config.auto_commit_interval);
-        // If it fails the next one includes it; if the group rebalances, that finds out by itself.
-        self.under_way.push(Box::pin(async move { News::Committed(commit.await) }));
+        // If this commit fails, the next one covers its offsets. The heartbeats detect a rebalance independently.
+        self.in_flight.push(Box::pin(async move { Completion::Committed(commit.await) }));
     }
 
-    /// Takes buffered records. What was revoked or sought away from is dropped.
+    /// Takes buffered records. Drops those that a revocation or a seek has made stale.
     fn take_up_to(&mut self, max_records: usize) -> Vec<ConsumerRecord> {
         let mut taken = Vec::new();
         let mut paused = 0;
@@ -473,11 +473,11 @@ impl Consumer {
         let (mut bytes, max_bytes) = (0, self.config.fetch_max_bytes.max(1) as usize);
         while taken.len() < max_records && bytes < max_bytes {
             let Some(front) = self.buffered.get_mut(paused) else { break };
-            if !self.positions.is_current(&front.asked) {
+            if !self.positions.is_current(&front.requested) {
                 self.buffered.remove(paused);
                 continue;
             }
-            if self.positions.is_paused(&front.asked.partition) {
+            if self.positions.is_paused(&front.requested.partition) {
                 paused += 1;
                 continue;
             }
@@ -489,13 +489,13 @@ impl Consumer {
             if front.records.is_empty()
                 && let Ok(decoded) = front.rest.decode()
             {
-                self.positions.on_epochs(&front.asked, &decoded.epochs);
+                self.positions.on_epochs(&front.requested, &decoded.epochs);
                 front.records = decoded.records.into();
                 front.next_offset = front.next_offset.max(decoded.next_offset.unwrap_or(front.next_offset));
             }
             let is_all = front.records.is_empty();
             let next_offset = front.records.front().map_or(front.next_offset, |record| record.offset);
-            self.positions.on_delivered(&front.asked, next_offset, is_all);
+            self.positions.on_delivered(&front.requested, next_offset, is_all);
             if is_all {
                 self.buffered.remove(paused);
             }
@@ -515,21 +515,21 @@ impl Consumer {
                 return Err(ClientError::Authentication(cause).into());
             }
             (Signal::Rejoin, MemberState::Stable(_)) => self.revoke_and_rejoin(),
-            (Signal::JoinAnew, MemberState::Stable(_)) => {
-                self.group.as_ref().expect("it joined by it").forget_member();
+            (Signal::JoinAsNewMember, MemberState::Stable(_)) => {
+                self.group.as_ref().expect("only a consumer with a group joins").forget_member();
                 self.lose_membership();
             }
-            (Signal::JoinAnew | Signal::Rejoin, MemberState::InSession) => self.lose_membership(),
+            (Signal::JoinAsNewMember | Signal::Rejoin, MemberState::InSession) => self.lose_membership(),
             // It only wakes the poll.
             (Signal::Reconcile, _) => {}
-            // From before the join that is under way.
+            // The signal predates the current join.
             (_, MemberState::Outside | MemberState::Joining { .. }) => {}
         }
         Ok(())
     }
 
     fn join(&mut self) {
-        let group = self.group.clone().expect("checked when it subscribed");
+        let group = self.group.clone().expect("subscribe checked that there is a group");
         let GroupProtocol::Consumer { remote_assignor } = group.protocol.clone() else { return self.start_join(None) };
         self.positions.assign([]);
         self.committed.clear();
@@ -540,7 +540,7 @@ impl Consumer {
         self.membership.state = MemberState::InSession;
     }
 
-    /// Commits, gives up all partitions, and joins again; the member goes on as whom it was.
+    /// Commits if auto commit is enabled, releases all partitions, and rejoins with the same member id.
     fn rejoin(&mut self) {
         let last_commit = self
             .generation()
@@ -550,23 +550,23 @@ impl Consumer {
     }
 
     fn start_join(&mut self, last_commit: Option<(Membership, BTreeMap<TopicPartition, CommittedOffset>)>) {
-        let group = self.group.clone().expect("checked when it subscribed");
+        let group = self.group.clone().expect("subscribe checked that there is a group");
         self.stop_heartbeat();
         self.positions.assign([]);
         self.buffered.clear();
         self.committed.clear();
         let topics = self.wanted_topics();
         self.membership.topics.clone_from(&topics);
-        let patience = self.config.max_poll_interval.min(self.config.connection.timeout);
-        let commit = last_commit.clone().map(|(generation, offsets)| group.commit(Some(generation), offsets, patience));
+        let timeout = self.config.max_poll_interval.min(self.config.connection.timeout);
+        let commit = last_commit.clone().map(|(generation, offsets)| group.commit(Some(generation), offsets, timeout));
         self.membership.state = MemberState::Joining { since: Instant::now(), last_commit };
         let create_missing = self.creates_topics();
-        self.under_way.push(Box::pin(async move {
+        self.in_flight.push(Box::pin(async move {
             if let Some(commit) = commit {
-                // Refused only if another member has the partitions already.
+                // The coordinator rejects this commit only if another member already owns the partitions.
                 let _ = commit.await;
             }
-            News::Joined(group.join(topics, create_missing).await)
+            Completion::Joined(group.join(topics, create_missing).await)
         }));
     }
 
@@ -579,7 +579,7 @@ impl Consumer {
         self.positions.assign([]);
         self.add_partitions(assignment);
         self.metadata.is_wanted = true;
-        let group = self.group.clone().expect("it joined by it");
+        let group = self.group.clone().expect("only a consumer with a group joins");
         let heartbeat =
             group.heartbeat(membership, self.started, Arc::clone(&self.last_poll), self.signal_sender.clone());
         self.membership.heartbeat = Some(task::spawn(heartbeat));
@@ -589,16 +589,16 @@ impl Consumer {
         if let Some(heartbeat) = self.membership.heartbeat.take() {
             heartbeat.abort();
         }
-        // What it said is about a generation that is over.
+        // Discard its pending signals, which belong to the previous generation.
         while self.signals.try_recv().is_ok() {}
     }
 
-    /// Whether asking for topics may create them. One that a pattern matched must not come back once it is deleted.
+    /// Whether Metadata requests may create topics. A pattern subscription must not recreate a deleted topic.
     fn creates_topics(&self) -> bool {
         self.config.allow_auto_create_topics && !matches!(self.subscription, Subscription::Matching(_))
     }
 
-    /// The topics of the subscription that exist, as far as a pattern is concerned.
+    /// The subscribed topics. For a pattern, these are the matching topics in the cached metadata.
     fn wanted_topics(&self) -> Vec<String> {
         match &self.subscription {
             Subscription::None | Subscription::Assigned => vec![],

@@ -1,7 +1,7 @@
-//! Where a consumer stands in each of its partitions, and what it has to find out or fetch next.
+//! A consumer's position in each partition, and the offset lookup or fetch that each partition needs next.
 //!
-//! Owns no socket and no clock. Each partition has a serial number that changes with every assignment, seek or change of
-//! leader: what was asked for under an older one is not taken in.
+//! Owns no socket or clock. Each partition has a serial number that changes with every assignment, seek or leader
+//! change. A response to a request with an older serial number is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,17 +13,17 @@ use super::{OffsetReset, PositionReset, ResetCause, TopicPartition};
 use crate::ClusterView;
 use crate::error::is_retriable;
 
-/// Where to begin.
+/// Where to start reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the group's committed offset, else where `auto.offset.reset` says.
+    /// The group's committed offset, or the result of `auto.offset.reset` if there is none.
     Committed,
     Earliest,
     Latest,
     Offset(Offset),
 }
 
-/// What a partition waits for.
+/// The offset lookup that a partition needs before it can be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookup {
     Committed,
@@ -34,21 +34,21 @@ pub enum Lookup {
 pub(crate) const EARLIEST: i64 = -2;
 pub(crate) const LATEST: i64 = -1;
 
-/// A question asked under a serial number.
+/// One partition's part of a lookup or fetch, with the partition's serial number at the time of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct PartitionRequest {
     pub partition: TopicPartition,
     pub serial: u64,
     /// Where a fetch begins.
     pub offset: Offset,
 }
 
-/// What an error of a partition means.
+/// How the consumer must handle a partition's error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
-    /// The leader may be another one.
-    AskForLeader,
-    /// The position is looked up anew.
+pub enum PartitionError {
+    /// The leader may have changed.
+    RefreshMetadata,
+    /// The position was reset and will be looked up again.
     Reset,
     NoOffset(TopicPartition),
     Fatal(ErrorCode),
@@ -72,7 +72,7 @@ struct Position {
     consumed: Option<Offset>,
     is_paused: bool,
     ends: Option<LogEnds>,
-    /// The number of the last fetch result that had records for it.
+    /// The value of `results` when a fetch last returned records for this partition.
     served: u64,
     epochs: Epochs,
     /// The offset that was out of range, until the next one is found.
@@ -83,11 +83,11 @@ struct Position {
 enum State {
     Unknown(Lookup),
     LookedUp(Lookup),
-    /// To be fetched from here.
+    /// The next fetch starts at this offset.
     Ready(Offset),
-    /// Asked for at this broker.
+    /// A fetch from this offset is in flight to this broker.
     Fetching(Offset, i32),
-    /// Fetched and not delivered in full.
+    /// Records were fetched, and some are not delivered yet.
     Buffered,
 }
 
@@ -122,7 +122,7 @@ impl Positions {
         }
     }
 
-    /// Goes on from elsewhere; also adds a partition.
+    /// Moves a partition's position. Adds the partition if it is not assigned.
     pub fn seek(&mut self, partition: TopicPartition, start: Start) {
         let state = match start {
             Start::Committed => State::Unknown(Lookup::Committed),
@@ -179,8 +179,8 @@ impl Positions {
         self.partitions.get(partition)?.ends
     }
 
-    pub fn on_log_ends(&mut self, asked: &Asked, ends: LogEnds) {
-        if let Some(position) = self.asked(asked) {
+    pub fn on_log_ends(&mut self, requested: &PartitionRequest, ends: LogEnds) {
+        if let Some(position) = self.current_position(requested) {
             position.ends = Some(ends);
         }
     }
@@ -191,50 +191,59 @@ impl Positions {
         position.map_or(LeaderEpoch::NONE, |position| position.epochs.before(offset))
     }
 
-    pub fn on_epochs(&mut self, asked: &Asked, epochs: &[(LeaderEpoch, Offset)]) {
-        if let Some(position) = self.asked(asked) {
+    pub fn on_epochs(&mut self, requested: &PartitionRequest, epochs: &[(LeaderEpoch, Offset)]) {
+        if let Some(position) = self.current_position(requested) {
             epochs.iter().for_each(|(epoch, base_offset)| position.epochs.observe(*epoch, *base_offset));
         }
     }
 
     /// The leader's log does not have the record before the position: its `epoch` ends at `end_offset`. As in Kafka,
     /// the position moves to where the logs diverge, unless there is no reset policy.
-    pub fn on_diverged(&mut self, asked: &Asked, epoch: LeaderEpoch, end_offset: Offset) -> Result<(), Trouble> {
+    pub fn on_diverged(
+        &mut self,
+        requested: &PartitionRequest,
+        epoch: LeaderEpoch,
+        end_offset: Offset,
+    ) -> Result<(), PartitionError> {
         let may_move = self.reset != OffsetReset::None;
-        let Some(position) = self.asked(asked) else { return Ok(()) };
+        let Some(position) = self.current_position(requested) else { return Ok(()) };
         let mut epochs = position.epochs.clone();
-        let to = epochs.truncate(asked.offset, epoch, end_offset);
-        let is_truncated = to < asked.offset;
+        let to = epochs.truncate(requested.offset, epoch, end_offset);
+        let is_truncated = to < requested.offset;
         if may_move || !is_truncated {
             (position.state, position.consumed, position.epochs) = (State::Ready(to), Some(to), epochs);
             position.ends = None;
         }
         if is_truncated {
-            self.report_reset(asked, asked.offset, to, ResetCause::Truncation);
+            self.report_reset(requested, requested.offset, to, ResetCause::Truncation);
         }
-        if may_move || !is_truncated { Ok(()) } else { Err(Trouble::NoOffset(asked.partition.clone())) }
+        if may_move || !is_truncated { Ok(()) } else { Err(PartitionError::NoOffset(requested.partition.clone())) }
     }
 
     pub fn take_resets(&mut self) -> Vec<PositionReset> {
         std::mem::take(&mut self.resets).into_values().collect()
     }
 
-    /// The positions to look up in the group's commits; marks them as asked for.
-    pub fn take_committed_lookups(&mut self) -> Vec<Asked> {
+    /// Returns the partitions that need their committed offset, and marks those lookups as in flight.
+    pub fn take_committed_lookups(&mut self) -> Vec<PartitionRequest> {
         let mut taken = Vec::new();
         for (partition, position) in &mut self.partitions {
             if position.state == State::Unknown(Lookup::Committed) {
                 position.state = State::LookedUp(Lookup::Committed);
-                taken.push(Asked { partition: partition.clone(), serial: position.serial, offset: Offset(-1) });
+                taken.push(PartitionRequest {
+                    partition: partition.clone(),
+                    serial: position.serial,
+                    offset: Offset(-1),
+                });
             }
         }
         taken
     }
 
-    /// The positions to ask the leaders for, by broker, each with its timestamp; marks them as asked for. Partitions
-    /// without a leader wait; returns whether there are any.
-    pub fn take_leader_lookups(&mut self, view: &ClusterView) -> (BTreeMap<i32, Vec<(Asked, i64)>>, bool) {
-        let mut by_broker: BTreeMap<i32, Vec<(Asked, i64)>> = BTreeMap::new();
+    /// Returns the ListOffsets lookups by leader, each with its timestamp, and marks them as in flight. The flag is set
+    /// if a partition has to wait because its leader is unknown.
+    pub fn take_leader_lookups(&mut self, view: &ClusterView) -> (BTreeMap<i32, Vec<(PartitionRequest, i64)>>, bool) {
+        let mut by_broker: BTreeMap<i32, Vec<(PartitionRequest, i64)>> = BTreeMap::new();
         let mut lacks_leader = false;
         for (partition, position) in &mut self.partitions {
             let State::Unknown(lookup @ Lookup::ByTime(timestamp)) = position.state else { continue };
@@ -243,20 +252,21 @@ impl Positions {
                 continue;
             };
             position.state = State::LookedUp(lookup);
-            let asked = Asked { partition: partition.clone(), serial: position.serial, offset: Offset(-1) };
-            by_broker.entry(leader).or_default().push((asked, timestamp));
+            let requested =
+                PartitionRequest { partition: partition.clone(), serial: position.serial, offset: Offset(-1) };
+            by_broker.entry(leader).or_default().push((requested, timestamp));
         }
         (by_broker, lacks_leader)
     }
 
-    /// What to fetch, by broker; marks it as asked for. `is_free` tells which brokers take a fetch now. Returns also
-    /// whether partitions lack a leader.
+    /// Returns the fetches by leader, and marks them as in flight. `is_free` selects the brokers that can take a fetch
+    /// now. The flag is set if a partition's leader is unknown.
     pub fn take_fetches(
         &mut self,
         view: &ClusterView,
         is_free: impl Fn(i32) -> bool,
-    ) -> (BTreeMap<i32, Vec<Asked>>, bool) {
-        let mut by_broker: BTreeMap<i32, Vec<Asked>> = BTreeMap::new();
+    ) -> (BTreeMap<i32, Vec<PartitionRequest>>, bool) {
+        let mut by_broker: BTreeMap<i32, Vec<PartitionRequest>> = BTreeMap::new();
         let mut lacks_leader = false;
         let deferred = self.deferred_brokers(view);
         let is_free = |broker| is_free(broker) && !deferred.contains(&broker);
@@ -266,15 +276,15 @@ impl Positions {
                 None => lacks_leader = true,
                 Some(leader) if is_free(leader) => {
                     position.state = State::Fetching(offset, leader);
-                    let asked = Asked { partition: partition.clone(), serial: position.serial, offset };
-                    by_broker.entry(leader).or_default().push(asked);
+                    let requested = PartitionRequest { partition: partition.clone(), serial: position.serial, offset };
+                    by_broker.entry(leader).or_default().push(requested);
                 }
                 Some(_) => {}
             }
         }
-        // A broker fills its response in the order of the request, so those that were served last go last.
-        for asked in by_broker.values_mut() {
-            asked.sort_by_key(|asked| self.partitions[&asked.partition].served);
+        // A broker fills its response in request order, so put the most recently served partitions last.
+        for requested in by_broker.values_mut() {
+            requested.sort_by_key(|requested| self.partitions[&requested.partition].served);
         }
         (by_broker, lacks_leader)
     }
@@ -295,35 +305,39 @@ impl Positions {
         deferred
     }
 
-    /// A position was found; `None` if there is none to be found.
-    pub fn on_found(&mut self, asked: &Asked, offset: Option<Offset>) -> Result<(), Trouble> {
-        let Some(position) = self.asked(asked) else { return Ok(()) };
+    /// Applies the result of a lookup. `None` means that there is no such offset, so the reset policy applies.
+    pub fn on_found(&mut self, requested: &PartitionRequest, offset: Option<Offset>) -> Result<(), PartitionError> {
+        let Some(position) = self.current_position(requested) else { return Ok(()) };
         match offset {
             Some(offset) => {
                 position.state = State::Ready(offset);
                 position.consumed = Some(offset);
                 position.epochs = Epochs::default();
                 if let Some(from) = position.out_of_range.take() {
-                    self.report_reset(asked, from, offset, ResetCause::OutOfRange);
+                    self.report_reset(requested, from, offset, ResetCause::OutOfRange);
                 }
                 Ok(())
             }
-            None => self.reset(asked),
+            None => self.reset(requested),
         }
     }
 
     /// The group's offset was found, with the leader epoch of the record before it.
-    pub fn on_committed(&mut self, asked: &Asked, committed: Option<(Offset, LeaderEpoch)>) -> Result<(), Trouble> {
-        self.on_found(asked, committed.map(|(offset, _)| offset))?;
-        if let (Some(position), Some((offset, epoch))) = (self.asked(asked), committed) {
+    pub fn on_committed(
+        &mut self,
+        requested: &PartitionRequest,
+        committed: Option<(Offset, LeaderEpoch)>,
+    ) -> Result<(), PartitionError> {
+        self.on_found(requested, committed.map(|(offset, _)| offset))?;
+        if let (Some(position), Some((offset, epoch))) = (self.current_position(requested), committed) {
             position.epochs = Epochs::committed(offset, epoch);
         }
         Ok(())
     }
 
-    /// An answer did not come, or not from the right broker. The question is asked again.
-    pub fn on_unanswered(&mut self, asked: &Asked) {
-        if let Some(position) = self.asked(asked) {
+    /// The request got no response, or went to the wrong broker. Schedules a retry.
+    pub fn on_no_response(&mut self, requested: &PartitionRequest) {
+        if let Some(position) = self.current_position(requested) {
             match position.state {
                 State::LookedUp(lookup) => position.state = State::Unknown(lookup),
                 State::Fetching(offset, _) => (position.state, position.ends) = (State::Ready(offset), None),
@@ -332,27 +346,27 @@ impl Positions {
         }
     }
 
-    /// A lookup or a fetch was refused.
-    pub fn on_refused(&mut self, asked: &Asked, code: ErrorCode) -> Trouble {
-        if self.asked(asked).is_none() {
-            return Trouble::AskForLeader;
+    /// Handles the error code of a lookup or a fetch.
+    pub fn on_refused(&mut self, requested: &PartitionRequest, code: ErrorCode) -> PartitionError {
+        if self.current_position(requested).is_none() {
+            return PartitionError::RefreshMetadata;
         }
         if code == ErrorCode::OffsetOutOfRange {
-            return match self.reset(asked) {
-                Ok(()) => Trouble::Reset,
-                Err(trouble) => trouble,
+            return match self.reset(requested) {
+                Ok(()) => PartitionError::Reset,
+                Err(error) => error,
             };
         }
-        self.on_unanswered(asked);
-        if is_retriable(code) { Trouble::AskForLeader } else { Trouble::Fatal(code) }
+        self.on_no_response(requested);
+        if is_retriable(code) { PartitionError::RefreshMetadata } else { PartitionError::Fatal(code) }
     }
 
-    /// Records came. Returns false if nobody waits for them any more. Without records the next fetch goes on from
-    /// `next_offset`; with some it waits until they are delivered, see [`Positions::on_delivered`].
-    pub fn on_fetched(&mut self, asked: &Asked, has_records: bool, next_offset: Offset) -> bool {
+    /// Applies a fetch result. Returns false if the request is stale. Without records, the next fetch starts at
+    /// `next_offset`. With records, it waits until they are delivered: see [`Positions::on_delivered`].
+    pub fn on_fetched(&mut self, requested: &PartitionRequest, has_records: bool, next_offset: Offset) -> bool {
         self.results += 1;
         let result = self.results;
-        let Some(position) = self.asked(asked) else { return false };
+        let Some(position) = self.current_position(requested) else { return false };
         if has_records {
             position.served = result;
             position.state = State::Buffered;
@@ -363,14 +377,14 @@ impl Positions {
         true
     }
 
-    /// Whether what was fetched under this serial number is still wanted.
-    pub fn is_current(&self, asked: &Asked) -> bool {
-        self.partitions.get(&asked.partition).is_some_and(|position| position.serial == asked.serial)
+    /// Whether the request's serial number is still the partition's current one.
+    pub fn is_current(&self, requested: &PartitionRequest) -> bool {
+        self.partitions.get(&requested.partition).is_some_and(|position| position.serial == requested.serial)
     }
 
-    /// The application has everything below `next_offset`; `is_all` if nothing more is buffered.
-    pub fn on_delivered(&mut self, asked: &Asked, next_offset: Offset, is_all: bool) {
-        if let Some(position) = self.asked(asked) {
+    /// The application has received all records below `next_offset`. `is_all` means that none remain buffered.
+    pub fn on_delivered(&mut self, requested: &PartitionRequest, next_offset: Offset, is_all: bool) {
+        if let Some(position) = self.current_position(requested) {
             position.consumed = Some(next_offset);
             if is_all {
                 position.state = State::Ready(next_offset);
@@ -378,7 +392,7 @@ impl Positions {
         }
     }
 
-    /// What is asked for at a broker that is no leader any more is asked for at the new one at once.
+    /// Abandons fetches in flight to former leaders, so that the consumer fetches from the new leaders immediately.
     pub fn on_metadata(&mut self, view: &ClusterView) {
         for (partition, position) in &mut self.partitions {
             if let State::Fetching(offset, broker) = position.state
@@ -391,29 +405,29 @@ impl Positions {
         }
     }
 
-    fn asked(&mut self, asked: &Asked) -> Option<&mut Position> {
-        self.partitions.get_mut(&asked.partition).filter(|position| position.serial == asked.serial)
+    fn current_position(&mut self, requested: &PartitionRequest) -> Option<&mut Position> {
+        self.partitions.get_mut(&requested.partition).filter(|position| position.serial == requested.serial)
     }
 
-    fn report_reset(&mut self, asked: &Asked, from: Offset, to: Offset, cause: ResetCause) {
-        let reset = PositionReset { partition: asked.partition.clone(), from, to, cause };
+    fn report_reset(&mut self, requested: &PartitionRequest, from: Offset, to: Offset, cause: ResetCause) {
+        let reset = PositionReset { partition: requested.partition.clone(), from, to, cause };
         // Without a reset policy, every fetch finds the same truncation.
-        if self.resets.insert(asked.partition.clone(), reset.clone()).as_ref() != Some(&reset) {
+        if self.resets.insert(requested.partition.clone(), reset.clone()).as_ref() != Some(&reset) {
             self.unlogged_resets.push(reset);
         }
     }
 
-    fn reset(&mut self, asked: &Asked) -> Result<(), Trouble> {
+    fn reset(&mut self, requested: &PartitionRequest) -> Result<(), PartitionError> {
         let timestamp = match self.reset {
             OffsetReset::Earliest => EARLIEST,
             OffsetReset::Latest => LATEST,
             OffsetReset::None => {
-                // Asked again, and the same error again, until the application says where to go on.
-                self.on_unanswered(asked);
-                return Err(Trouble::NoOffset(asked.partition.clone()));
+                // Every retry returns the same error until the application seeks.
+                self.on_no_response(requested);
+                return Err(PartitionError::NoOffset(requested.partition.clone()));
             }
         };
-        if let Some(position) = self.asked(asked) {
+        if let Some(position) = self.current_position(requested) {
             if let State::Fetching(offset, _) = position.state {
                 (position.out_of_range, position.ends) = (Some(offset), None);
             }
@@ -443,28 +457,28 @@ mod tests {
         TopicPartition::new("t", 0)
     }
 
-    fn fetch(positions: &mut Positions, view: &ClusterView) -> Option<(i32, Asked)> {
+    fn fetch(positions: &mut Positions, view: &ClusterView) -> Option<(i32, PartitionRequest)> {
         let (fetches, _) = positions.take_fetches(view, |_| true);
-        fetches.into_iter().next().map(|(broker, mut asked)| (broker, asked.remove(0)))
+        fetches.into_iter().next().map(|(broker, mut requested)| (broker, requested.remove(0)))
     }
 
     #[test]
-    fn a_group_without_a_commit_begins_where_the_reset_policy_says() {
+    fn a_partition_without_a_committed_offset_follows_the_reset_policy() {
         let mut positions = Positions::new(OffsetReset::Earliest);
         positions.assign([(partition(), Start::Committed)]);
-        let asked = positions.take_committed_lookups().remove(0);
-        assert!(positions.take_committed_lookups().is_empty(), "asked once");
-        positions.on_found(&asked, None).expect("reset");
+        let requested = positions.take_committed_lookups().remove(0);
+        assert!(positions.take_committed_lookups().is_empty(), "the lookup is already in flight");
+        positions.on_found(&requested, None).expect("reset");
         let (lookups, _) = positions.take_leader_lookups(&led_by(1, 0));
-        let (asked, timestamp) = &lookups[&1][0];
+        let (requested, timestamp) = &lookups[&1][0];
         assert_eq!(*timestamp, EARLIEST);
-        positions.on_found(asked, Some(Offset(4))).expect("found");
+        positions.on_found(requested, Some(Offset(4))).expect("found");
         assert_eq!(fetch(&mut positions, &led_by(1, 0)).expect("ready").1.offset, Offset(4));
         assert_eq!(positions.consumed(), BTreeMap::from([(partition(), Offset(4))]));
     }
 
     #[test]
-    fn an_empty_partition_does_not_delay_a_busy_one_and_is_asked_for_first() {
+    fn an_empty_partition_does_not_delay_a_busy_one_and_is_fetched_first() {
         let partitions =
             [0, 1].map(|partition_index| make!(MetadataResponsePartition { partition_index, leader_id: 1 }));
         let topic = make!(MetadataResponseTopic { name: Some("t".into()), partitions: partitions.into() });
@@ -472,19 +486,19 @@ mod tests {
         view.update(&make!(MetadataResponse { topics: vec![topic] }));
         let mut positions = Positions::new(OffsetReset::None);
         positions.assign([0, 1].map(|index| (TopicPartition::new("t", index), Start::Offset(Offset(0)))));
-        let asked = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
-        for (asked, end, next) in [(&asked[0], 100, 10), (&asked[1], 0, 0)] {
+        let requested = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
+        for (requested, end, next) in [(&requested[0], 100, 10), (&requested[1], 0, 0)] {
             positions.on_log_ends(
-                asked,
+                requested,
                 LogEnds { high_watermark: Offset(end), readable: Offset(end), fetched_at: Instant::now() },
             );
-            positions.on_fetched(asked, next > 0, Offset(next));
+            positions.on_fetched(requested, next > 0, Offset(next));
         }
         assert_eq!(fetch(&mut positions, &view), None, "the broker would hold this fetch");
-        positions.on_delivered(&asked[0], Offset(10), true);
-        let asked = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
-        assert_eq!(asked.iter().map(|asked| asked.partition.partition).collect::<Vec<_>>(), [1, 0]);
-        positions.on_unanswered(&asked[1]);
+        positions.on_delivered(&requested[0], Offset(10), true);
+        let requested = positions.take_fetches(&view, |_| true).0.remove(&1).expect("both are ready");
+        assert_eq!(requested.iter().map(|requested| requested.partition.partition).collect::<Vec<_>>(), [1, 0]);
+        positions.on_no_response(&requested[1]);
         assert_eq!(positions.log_ends(&partition()), None, "the lag is unknown after a failed fetch");
     }
 
@@ -492,37 +506,37 @@ mod tests {
     fn without_a_policy_a_missing_commit_is_an_error() {
         let mut positions = Positions::new(OffsetReset::None);
         positions.assign([(partition(), Start::Committed)]);
-        let asked = positions.take_committed_lookups().remove(0);
-        assert_eq!(positions.on_found(&asked, None), Err(Trouble::NoOffset(partition())));
+        let requested = positions.take_committed_lookups().remove(0);
+        assert_eq!(positions.on_found(&requested, None), Err(PartitionError::NoOffset(partition())));
     }
 
     #[test]
-    fn only_what_was_delivered_counts_as_consumed() {
+    fn only_delivered_records_count_as_consumed() {
         let view = led_by(1, 0);
         let mut positions = Positions::new(OffsetReset::Latest);
         positions.assign([(partition(), Start::Offset(Offset(0)))]);
-        let (_, asked) = fetch(&mut positions, &view).expect("ready");
-        assert!(positions.on_fetched(&asked, true, Offset(10)));
-        assert!(fetch(&mut positions, &view).is_none(), "not while records wait");
-        positions.on_delivered(&asked, Offset(6), false);
+        let (_, requested) = fetch(&mut positions, &view).expect("ready");
+        assert!(positions.on_fetched(&requested, true, Offset(10)));
+        assert!(fetch(&mut positions, &view).is_none(), "no fetch while records are buffered");
+        positions.on_delivered(&requested, Offset(6), false);
         assert_eq!(positions.consumed()[&partition()], Offset(6));
-        positions.on_delivered(&asked, Offset(10), true);
+        positions.on_delivered(&requested, Offset(10), true);
         assert_eq!(fetch(&mut positions, &view).expect("ready").1.offset, Offset(10));
     }
 
     #[test]
-    fn an_answer_from_before_a_seek_is_not_taken_in() {
+    fn a_response_from_before_a_seek_is_ignored() {
         let view = led_by(1, 0);
         let mut positions = Positions::new(OffsetReset::Latest);
         positions.assign([(partition(), Start::Offset(Offset(0)))]);
-        let (_, asked) = fetch(&mut positions, &view).expect("ready");
+        let (_, requested) = fetch(&mut positions, &view).expect("ready");
         positions.seek(partition(), Start::Offset(Offset(100)));
-        assert!(!positions.on_fetched(&asked, true, Offset(10)));
+        assert!(!positions.on_fetched(&requested, true, Offset(10)));
         assert_eq!(fetch(&mut positions, &view).expect("ready").1.offset, Offset(100));
     }
 
     #[test]
-    fn a_new_leader_is_asked_while_the_former_one_has_not_answered() {
+    fn a_fetch_moves_to_the_new_leader_without_waiting_for_the_former_one() {
         let mut positions = Positions::new(OffsetReset::Latest);
         positions.assign([(partition(), Start::Offset(Offset(3)))]);
         let (_, old) = fetch(&mut positions, &led_by(1, 0)).expect("ready");
@@ -533,17 +547,17 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_to_do() {
+    fn error_codes_map_to_actions() {
         let mut positions = Positions::new(OffsetReset::Earliest);
-        let mut trouble = |code| {
+        let mut error = |code| {
             positions.assign([(partition(), Start::Offset(Offset(3)))]);
-            let (_, asked) = fetch(&mut positions, &led_by(1, 0)).expect("ready");
-            positions.on_refused(&asked, code)
+            let (_, requested) = fetch(&mut positions, &led_by(1, 0)).expect("ready");
+            positions.on_refused(&requested, code)
         };
-        assert_eq!(trouble(ErrorCode::NotLeaderOrFollower), Trouble::AskForLeader);
-        assert_eq!(trouble(ErrorCode::UnknownTopicOrPartition), Trouble::AskForLeader);
-        assert_eq!(trouble(ErrorCode::OffsetOutOfRange), Trouble::Reset);
+        assert_eq!(error(ErrorCode::NotLeaderOrFollower), PartitionError::RefreshMetadata);
+        assert_eq!(error(ErrorCode::UnknownTopicOrPartition), PartitionError::RefreshMetadata);
+        assert_eq!(error(ErrorCode::OffsetOutOfRange), PartitionError::Reset);
         let forbidden = ErrorCode::TopicAuthorizationFailed;
-        assert_eq!(trouble(forbidden), Trouble::Fatal(forbidden));
+        assert_eq!(error(forbidden), PartitionError::Fatal(forbidden));
     }
 }

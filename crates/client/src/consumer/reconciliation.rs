@@ -12,7 +12,7 @@ pub(super) type Partitions = BTreeSet<(TopicId, i32)>;
 pub(super) struct Reconciliation {
     /// The coordinator's latest assignment.
     pub(super) target: Partitions,
-    /// What the application has been given.
+    /// The partitions that were reported to the application as assigned.
     owned: BTreeMap<(TopicId, i32), TopicPartition>,
 }
 

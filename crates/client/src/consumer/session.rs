@@ -96,7 +96,7 @@ impl Session {
             let polled_at = started + Duration::from_millis(last_poll.load(Ordering::Relaxed));
             if polled_at + config.max_poll_interval < Instant::now() {
                 self.leave().await;
-                break Signal::JoinAnew;
+                break Signal::JoinAsNewMember;
             }
             let status = self.status();
             let mut request = self.request(self.state.lock().member_epoch);
@@ -118,10 +118,10 @@ impl Session {
                 }
                 Err(error) => match (self.group.step_after(&error), error) {
                     (GroupStep::Wait | GroupStep::FindCoordinator, _) => tokio::time::sleep(config.retry_backoff).await,
-                    (GroupStep::Rejoin | GroupStep::JoinAnew, _) => break Signal::JoinAnew,
+                    (GroupStep::Rejoin | GroupStep::JoinAsNewMember, _) => break Signal::JoinAsNewMember,
                     // The group was deleted after this member's session had expired.
                     (_, ClientError::Refused(ErrorCode::GroupIdNotFound)) if request.member_epoch > JOIN_EPOCH => {
-                        break Signal::JoinAnew;
+                        break Signal::JoinAsNewMember;
                     }
                     (GroupStep::Fail, ClientError::Refused(code)) => break Signal::Fatal(code),
                     (GroupStep::Fail, ClientError::Authentication(cause)) => break Signal::AuthenticationFailed(cause),

@@ -11,7 +11,7 @@ impl Consumer {
     /// Waits for the next record. The position advances by this record only, so a commit never includes a record that
     /// the application has not received. Like [`Consumer::poll`], it hides rebalances and is safe to cancel.
     pub async fn recv(&mut self) -> Result<ConsumerRecord, ConsumeError> {
-        // A poll looks at every partition, which is too much work for each record. One a millisecond is enough.
+        // A poll visits every partition, which is too much work for each record. One poll per millisecond is enough.
         if self.last_poll.load(Ordering::Relaxed) == self.millis_since_start()
             && self.event.is_none()
             && self.membership.revoking.is_empty()

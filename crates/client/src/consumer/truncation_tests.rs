@@ -13,7 +13,7 @@ use vltava_protocol::messages::metadata_response::{MetadataResponsePartition, Me
 use vltava_protocol::messages::{FetchResponse, MetadataResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-use super::news::News;
+use super::requests::Completion;
 use super::{ConsumeError, Consumer, ConsumerConfig, OffsetReset, ResetCause, Start, TopicPartition};
 
 fn partition() -> TopicPartition {
@@ -33,9 +33,9 @@ fn consumer(reset: OffsetReset, start: Start) -> Consumer {
 
 /// Answers one fetch as a leader whose record at each offset has the epoch `log[offset]`.
 fn fetch(consumer: &mut Consumer, log: &[i32]) -> Result<(), ConsumeError> {
-    let asked = consumer.positions.take_fetches(&consumer.view, |_| true).0.remove(&1).unwrap();
-    let request = consumer.fetch_request(&asked);
-    let (offset, last_epoch) = (asked[0].offset.0 as usize, request.topics[0].partitions[0].last_fetched_epoch);
+    let requested = consumer.positions.take_fetches(&consumer.view, |_| true).0.remove(&1).unwrap();
+    let request = consumer.fetch_request(&requested);
+    let (offset, last_epoch) = (requested[0].offset.0 as usize, request.topics[0].partitions[0].last_fetched_epoch);
     let end = log.partition_point(|epoch| *epoch <= last_epoch);
     let epoch = end.checked_sub(1).map_or(last_epoch, |last| log[last]);
     let mut data = make!(PartitionData { high_watermark: log.len() as i64 });
@@ -53,7 +53,7 @@ fn fetch(consumer: &mut Consumer, log: &[i32]) -> Result<(), ConsumeError> {
         data.records = Some(batches.collect());
     }
     let topic = make!(FetchableTopicResponse { topic: "t".into(), partitions: vec![data] });
-    consumer.take(News::Fetched(1, asked, Ok(make!(FetchResponse { responses: vec![topic] }))))
+    consumer.on_completion(Completion::Fetched(1, requested, Ok(make!(FetchResponse { responses: vec![topic] }))))
 }
 
 fn resets(consumer: &mut Consumer) -> Vec<(i64, i64, ResetCause)> {
@@ -133,8 +133,8 @@ fn the_next_owner_detects_a_truncation_by_the_committed_epoch() {
     assert_eq!([0, 2, 3, 4, 5].map(epoch), [0, 2, 2, 2, -1]);
 
     let mut next = consumer(OffsetReset::Latest, Start::Committed);
-    let asked = next.positions.take_committed_lookups();
-    next.take(News::CommittedOffsets(asked, Ok(first.with_epochs(first.positions())))).unwrap();
+    let requested = next.positions.take_committed_lookups();
+    next.on_completion(Completion::CommittedOffsets(requested, Ok(first.with_epochs(first.positions())))).unwrap();
     fetch(&mut next, &[0, 0, 2, 3, 3]).unwrap();
     assert_eq!(resets(&mut next), [(4, 3, ResetCause::Truncation)]);
 }
@@ -147,9 +147,9 @@ fn a_reset_after_an_offset_out_of_range_is_reported_and_a_first_position_is_not(
         if start != Start::Latest {
             fetch(&mut consumer, &[0, 0]).unwrap();
         }
-        let asked = consumer.positions.take_leader_lookups(&consumer.view).0.remove(&1).unwrap();
-        let listed = vec![(asked[0].0.clone(), Ok(Some(Offset(2))))];
-        consumer.take(News::Listed(asked, Ok(listed))).unwrap();
+        let requested = consumer.positions.take_leader_lookups(&consumer.view).0.remove(&1).unwrap();
+        let listed = vec![(requested[0].0.clone(), Ok(Some(Offset(2))))];
+        consumer.on_completion(Completion::Listed(requested, Ok(listed))).unwrap();
         assert_eq!(resets(&mut consumer), expected);
     }
 }

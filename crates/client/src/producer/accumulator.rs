@@ -1,8 +1,8 @@
-//! All partitions' queues, and what each broker is to be sent next.
+//! Holds the queues of all partitions, and builds the next Produce requests for each broker.
 
 use std::collections::BTreeMap;
 
-use super::queue::{Attempt, Completed, Identity, Millis, PartitionQueue, RecordFields, ToSend};
+use super::queue::{Attempt, Completed, Millis, PartitionQueue, ProducerIdAndEpoch, RecordFields, ToSend};
 use super::step::Outcome;
 use super::{ProduceError, Rules};
 use crate::ClusterView;
@@ -13,13 +13,13 @@ pub(crate) type TopicPartition = (String, i32);
 #[derive(Debug)]
 pub struct Accumulator<T> {
     rules: Rules,
-    identity: Option<Identity>,
+    identity: Option<ProducerIdAndEpoch>,
     is_transactional: bool,
-    /// An empty queue keeps its place, for its numbers' sake.
+    /// Empty queues are kept, because they hold the partition's next sequence number.
     queues: BTreeMap<TopicPartition, PartitionQueue<T>>,
-    /// How many requests each broker has not answered.
+    /// The number of requests in flight to each broker.
     in_flight: BTreeMap<i32, usize>,
-    /// The last partition that found a place in a request: the next request begins after it.
+    /// The last partition that was added to a request. For fairness, the next request starts after it.
     last_served: Option<TopicPartition>,
 }
 
@@ -34,10 +34,10 @@ pub struct Request {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Work {
     pub requests: Vec<Request>,
-    /// Partitions have something to send and no known leader.
+    /// A partition has records to send but no known leader.
     pub needs_metadata: bool,
     pub needs_identity: bool,
-    /// When to look again, if nothing happens before.
+    /// When the sender must run again, unless something wakes it earlier.
     pub next_event: Option<Millis>,
 }
 
@@ -53,14 +53,14 @@ impl<T> Accumulator<T> {
         }
     }
 
-    /// Returns whether the sender has something new to look at.
+    /// Appends a record. Returns whether the sender must be woken.
     pub fn append(&mut self, to: TopicPartition, record: &RecordFields<'_>, waiting: T, now: Millis) -> bool {
         let queue = self.queues.entry(to).or_insert_with(|| PartitionQueue::new(self.is_transactional));
         queue.append(&self.rules, record, waiting, now)
     }
 
-    /// Gives up what waits too long, and takes what is to be sent now. In a `hurry` batches do not linger.
-    pub fn work(&mut self, view: &ClusterView, hurry: bool, now: Millis) -> (Work, Vec<Completed<T>>) {
+    /// Expires overdue batches and returns the requests to send now. With `ignore_linger`, batches ignore `linger.ms`.
+    pub fn work(&mut self, view: &ClusterView, ignore_linger: bool, now: Millis) -> (Work, Vec<Completed<T>>) {
         let mut completed = Vec::new();
         for queue in self.queues.values_mut() {
             completed.extend(queue.expire(&self.rules, now));
@@ -79,7 +79,7 @@ impl<T> Accumulator<T> {
                 keys.rotate_left(after);
             }
             while self.in_flight.get(&broker).is_none_or(|count| *count < self.rules.requests_in_flight) {
-                let batches = self.fill(broker, &keys, hurry, now);
+                let batches = self.fill(broker, &keys, ignore_linger, now);
                 if batches.is_empty() {
                     break;
                 }
@@ -97,7 +97,7 @@ impl<T> Accumulator<T> {
         &mut self,
         broker: i32,
         keys: &[TopicPartition],
-        hurry: bool,
+        ignore_linger: bool,
         now: Millis,
     ) -> Vec<(TopicPartition, ToSend)> {
         let mut batches = Vec::new();
@@ -106,8 +106,8 @@ impl<T> Accumulator<T> {
             if size >= self.rules.max_request_size {
                 break;
             }
-            let queue = self.queues.get_mut(key).expect("listed from there");
-            if let Some(to_send) = queue.send(&self.rules, broker, self.identity, hurry, now) {
+            let queue = self.queues.get_mut(key).expect("the keys come from the queues");
+            if let Some(to_send) = queue.send(&self.rules, broker, self.identity, ignore_linger, now) {
                 size += to_send.bytes.len();
                 self.last_served = Some(key.clone());
                 batches.push((key.clone(), to_send));
@@ -116,10 +116,10 @@ impl<T> Accumulator<T> {
         batches
     }
 
-    /// A request to this broker has ended, however it ended.
+    /// Records that a request to this broker has completed or failed.
     pub fn request_ended(&mut self, broker: i32) {
-        let count = self.in_flight.get_mut(&broker).expect("it was counted when it was sent");
-        *count = count.checked_sub(1).expect("it was counted when it was sent");
+        let count = self.in_flight.get_mut(&broker).expect("the request was counted when it was sent");
+        *count = count.checked_sub(1).expect("the request was counted when it was sent");
     }
 
     pub fn on_outcome(
@@ -132,31 +132,31 @@ impl<T> Accumulator<T> {
         self.queues.get_mut(partition)?.on_outcome(&self.rules, attempt, outcome, now)
     }
 
-    /// The leaders may have changed from `before`.
+    /// Notifies each queue whose leader or leader epoch differs between the two views.
     pub fn on_metadata(&mut self, before: &ClusterView, now: &ClusterView) {
         for ((topic, partition), queue) in &mut self.queues {
-            let told = now.partition(topic, *partition);
-            if before.partition(topic, *partition) != told
-                && let Some(leader) = told.and_then(|told| told.leader)
+            let current = now.partition(topic, *partition);
+            if before.partition(topic, *partition) != current
+                && let Some(leader) = current.and_then(|current| current.leader)
             {
                 queue.on_new_leader(&self.rules, leader);
             }
         }
     }
 
-    pub fn set_identity(&mut self, identity: Identity) {
+    pub fn set_identity(&mut self, identity: ProducerIdAndEpoch) {
         self.identity = Some(identity);
     }
 
     /// Sets the identity of the next transaction. All queues must be empty.
-    pub fn set_transactional_identity(&mut self, identity: Identity) {
+    pub fn set_transactional_identity(&mut self, identity: ProducerIdAndEpoch) {
         self.is_transactional = true;
         if self.identity.replace(identity) != Some(identity) {
             self.queues.values_mut().for_each(PartitionQueue::restart_sequence);
         }
     }
 
-    /// Nothing of what is here now lingers any longer.
+    /// Makes all current batches ready to send, regardless of `linger.ms`.
     pub fn make_urgent(&mut self) {
         self.queues.values_mut().for_each(PartitionQueue::make_urgent);
     }

@@ -7,7 +7,7 @@ use vltava_protocol::compression::Compression;
 use crate::Options;
 use crate::settings::{SettingError, Settings};
 
-/// See Kafka's producer configs, whose names these are.
+/// The fields are named after Kafka's producer configs.
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
     pub bootstrap_servers: String,
@@ -31,19 +31,20 @@ pub struct ProducerConfig {
     pub partitioner_ignore_keys: bool,
 }
 
-/// What `max.in.flight.requests.per.connection` may be for an idempotent producer: brokers remember so many batches.
+/// The largest `max.in.flight.requests.per.connection` for an idempotent producer. Brokers keep this many batches of
+/// each producer to detect duplicates.
 pub(super) const MAX_IN_FLIGHT_IDEMPOTENT: usize = 5;
 
 impl ProducerConfig {
-    /// The defaults, for the cluster of these servers.
+    /// The default settings with these bootstrap servers.
     #[must_use]
     pub fn new(bootstrap_servers: &str) -> Self {
         let mut settings: Settings = [("bootstrap.servers", bootstrap_servers)].into_iter().collect();
-        Self::from_settings(&mut settings).expect("the defaults fit together")
+        Self::from_settings(&mut settings).expect("the defaults are consistent")
     }
 
-    /// Takes out what a producer knows; the caller decides what becomes of the rest. TLS and SASL are refused here:
-    /// use [`Producer::from_settings`](crate::Producer::from_settings), or take a [`Security`](crate::Security) first.
+    /// Consumes the producer's settings and leaves the rest to the caller. Rejects TLS and SASL: use
+    /// [`Producer::from_settings`](crate::Producer::from_settings), or read a [`Security`](crate::Security) first.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let (bootstrap_servers, mut connection) = settings.connection("vltava-producer")?;
         let acks = settings.choice("acks", -1, &[("all", -1), ("-1", -1), ("0", 0), ("1", 1)])?;
@@ -51,8 +52,9 @@ impl ProducerConfig {
         let mut enable_idempotence = settings.flag("enable.idempotence", true)?;
         let retries = settings.number("retries", i32::MAX.cast_unsigned(), 0)?;
         let max_in_flight = settings.number("max.in.flight.requests.per.connection", 5, 1)?;
-        // As Kafka does: what was asked for outright must fit together, and a default gives way.
-        let obstacle = if acks != -1 {
+        // As in Kafka, a conflicting setting is an error if idempotence was enabled explicitly, and disables it
+        // otherwise.
+        let conflict = if acks != -1 {
             Some(
                 "Must set acks to all in order to use the idempotent producer. Otherwise we cannot guarantee idempotence.",
             )
@@ -63,9 +65,9 @@ impl ProducerConfig {
         } else {
             None
         };
-        if let Some(obstacle) = obstacle.filter(|_| enable_idempotence) {
+        if let Some(conflict) = conflict.filter(|_| enable_idempotence) {
             if explicit_idempotence {
-                return Err(SettingError::Conflict(obstacle.to_owned()));
+                return Err(SettingError::Conflict(conflict.to_owned()));
             }
             enable_idempotence = false;
         }
@@ -111,8 +113,8 @@ impl ProducerConfig {
         })
     }
 
-    /// How many batches of one partition may be without an answer. One where order could not be kept otherwise: a
-    /// batch that is sent again would come after its successors.
+    /// How many batches of one partition may be in flight. With retries but without idempotence the limit is one,
+    /// because a retried batch would be written after its successors.
     pub(super) fn batches_in_flight_per_partition(&self) -> usize {
         if self.enable_idempotence || self.retries == 0 { self.max_in_flight } else { 1 }
     }
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn idempotence_is_the_default_and_gives_way_to_weaker_settings() {
+    fn idempotence_is_the_default_unless_a_setting_conflicts() {
         assert!(config(&[]).expect("defaults").enable_idempotence);
         assert!(!config(&[("acks", "1")]).expect("valid").enable_idempotence);
         assert!(config(&[("acks", "1"), ("enable.idempotence", "true")]).is_err());
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_kept_with_one_batch_in_flight_where_nothing_else_keeps_it() {
+    fn retries_without_idempotence_allow_one_batch_in_flight() {
         assert_eq!(config(&[]).expect("defaults").batches_in_flight_per_partition(), 5);
         assert_eq!(config(&[("acks", "1")]).expect("valid").batches_in_flight_per_partition(), 1);
     }

@@ -1,8 +1,8 @@
-//! A producer: records in, batches out to the partitions' leaders, outcomes back.
+//! The producer. It batches records, sends the batches to the partition leaders, and reports each record's outcome.
 //!
-//! Decisions are made by values that own no socket and no clock: [`partitioner`], [`step`], [`queue`], [`accumulator`].
-//! [`sender`] is the task that carries them out. Order within a partition is always kept, also where Kafka's producer
-//! would give it up (retries without idempotence).
+//! The decision logic owns no socket or clock: see [`partitioner`], [`step`], [`queue`] and [`accumulator`]. The
+//! [`sender`] task performs the I/O. Order within a partition is always preserved, even with retries and without
+//! idempotence, where Kafka's producer can reorder.
 
 mod accumulator;
 mod config;
@@ -40,9 +40,9 @@ pub use transactional::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerRecord {
     pub topic: String,
-    /// Chosen by the key, or at will if there is none.
+    /// If `None`, the partitioner hashes the key, or uses the sticky partition for a record without a key.
     pub partition: Option<i32>,
-    /// Now, if not given.
+    /// Defaults to the current time.
     pub timestamp: Option<TimestampMs>,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
@@ -55,11 +55,11 @@ impl ProducerRecord {
     }
 }
 
-/// Where a record went.
+/// The partition, offset and timestamp of an acknowledged record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
     pub partition: i32,
-    /// `None` where the broker does not tell.
+    /// `None` if the broker returned no offset.
     pub offset: Option<Offset>,
     pub timestamp: TimestampMs,
 }
@@ -75,10 +75,10 @@ pub enum ProduceError {
     TooLarge { size: usize, limit: usize },
     #[error("failed to allocate {size} bytes within max.block.ms, {after_ms} ms")]
     BufferFull { size: usize, after_ms: u64 },
-    /// It may have been written.
+    /// The record may have been written.
     #[error("{after_ms} ms have passed without an acknowledgement{}", last_refusal.map(|code| format!(" (last: {code})")).unwrap_or_default())]
     TimedOut { after_ms: u64, last_refusal: Option<ErrorCode> },
-    /// It may have been written.
+    /// The record may have been written.
     #[error("no answer from the broker, and no retries are left")]
     NoAnswer,
     #[error("the broker answered {0}")]
@@ -90,7 +90,7 @@ pub enum ProduceError {
     Closed,
 }
 
-/// What the pure parts need of the settings.
+/// The subset of the settings that the batching and retry logic uses.
 #[derive(Clone, Debug)]
 pub struct Rules {
     pub is_idempotent: bool,
@@ -100,9 +100,9 @@ pub struct Rules {
     pub retries: u32,
     pub retry_backoff_ms: u64,
     pub retry_backoff_max_ms: u64,
-    /// Batches of one partition that may be without an answer.
+    /// The maximum number of batches in flight for one partition.
     pub batches_in_flight: usize,
-    /// Requests to one broker that may be without an answer.
+    /// The maximum number of requests in flight to one broker.
     pub requests_in_flight: usize,
     pub max_request_size: usize,
     pub compression: Compression,
@@ -131,8 +131,8 @@ impl Rules {
 
 type Report = Box<dyn FnOnce(Result<RecordMetadata, ProduceError>) + Send>;
 
-/// A record's way back to whoever sent it. Holds its share of the buffer memory.
-struct Waiting {
+/// The callback of a record that has no outcome yet. Holds the record's share of the buffer memory.
+struct PendingRecord {
     report: Report,
     partition: i32,
     timestamp: TimestampMs,
@@ -155,7 +155,7 @@ struct Admitted {
 #[derive(Clone)]
 pub struct Producer {
     shared: Arc<Shared>,
-    /// The sender ends when the last clone is gone.
+    /// The sender task ends when the last clone is dropped.
     _alive: watch::Receiver<()>,
 }
 
@@ -167,24 +167,24 @@ struct Shared {
     started: Instant,
     pending: Mutex<Pending>,
     topics: Mutex<Topics>,
-    /// Raised whenever something about topics was learnt.
-    topics_learnt: watch::Sender<u64>,
+    /// Incremented whenever a Metadata request completes.
+    metadata_updates: watch::Sender<u64>,
     /// Wakes the sender.
     wake: Notify,
     memory: Arc<Semaphore>,
-    /// Callers that wait for memory: batches do not linger while there are any.
-    starved: AtomicUsize,
-    /// Raised whenever the records of some generation are all done.
+    /// The number of callers that wait for buffer memory. Batches ignore `linger.ms` while it is not zero.
+    memory_waiters: AtomicUsize,
+    /// Incremented whenever all records of a generation have an outcome.
     finished: watch::Sender<u64>,
 }
 
 struct Pending {
-    accumulator: Accumulator<Waiting>,
+    accumulator: Accumulator<PendingRecord>,
     generations: Generations,
     is_closed: bool,
 }
 
-/// Records without an outcome, counted by the flush that they came before.
+/// Counts the records without an outcome by generation. Each flush starts a new generation and waits for earlier ones.
 #[derive(Debug, Default)]
 struct Generations {
     current: u64,
@@ -219,13 +219,13 @@ struct Topics {
     refused: BTreeMap<String, ErrorCode>,
     /// The cause, if the last request for metadata failed to authenticate.
     authentication_failure: Option<String>,
-    /// Those that records were sent to, and so to be kept up to date.
+    /// The topics that the application has sent to. The sender keeps their metadata up to date.
     used: BTreeSet<String>,
     sticky: StickyPartitions,
 }
 
 impl Producer {
-    /// Starts a producer. Nothing is asked of the cluster before the first record.
+    /// Starts a producer. It sends no request before the first record.
     #[must_use]
     pub fn new(config: ProducerConfig) -> Self {
         Self::with_security(config, Security::default())
@@ -256,10 +256,10 @@ impl Producer {
                 is_closed: false,
             }),
             topics: Mutex::default(),
-            topics_learnt: watch::Sender::new(0),
+            metadata_updates: watch::Sender::new(0),
             wake: Notify::new(),
             memory: Arc::new(Semaphore::new(memory)),
-            starved: AtomicUsize::new(0),
+            memory_waiters: AtomicUsize::new(0),
             finished: watch::Sender::new(0),
             config,
         });
@@ -268,8 +268,8 @@ impl Producer {
         Self { shared, _alive: alive }
     }
 
-    /// Takes a record in, as soon as its topic is known and there is memory for it; `report` is called once, when its
-    /// outcome is known. An error means that the record was not taken in, and then `report` is not called.
+    /// Buffers a record, after waiting for its topic's metadata and for buffer memory. Calls `report` once with the
+    /// record's outcome. An error means that the record was not buffered, and `report` is not called.
     pub async fn produce(
         &self,
         record: ProducerRecord,
@@ -299,16 +299,16 @@ impl Producer {
         let Admitted { mut record, partition, timestamp, memory } = admitted;
         let topic = std::mem::take(&mut record.topic);
         let fields = record.fields(timestamp);
-        let news = {
+        let must_wake = {
             let mut pending = shared.pending.lock();
             if pending.is_closed {
                 return Err(ProduceError::Closed);
             }
             let generation = pending.generations.begin_record();
-            let waiting = Waiting { report, partition, timestamp, generation, _memory: memory };
+            let waiting = PendingRecord { report, partition, timestamp, generation, _memory: memory };
             pending.accumulator.append((topic, partition), &fields, waiting, shared.now())
         };
-        if news {
+        if must_wake {
             shared.wake.notify_one();
         }
         Ok(())
@@ -321,14 +321,14 @@ impl Producer {
     ) -> Result<impl Future<Output = Result<RecordMetadata, ProduceError>> + use<>, ProduceError> {
         let (report, outcome) = oneshot::channel();
         self.produce(record, move |result| {
-            // Who does not care has dropped the future.
+            // The caller may have dropped the future.
             let _ = report.send(result);
         })
         .await?;
         Ok(async move { outcome.await.unwrap_or(Err(ProduceError::Closed)) })
     }
 
-    /// Waits until every record taken in before has its outcome. Batches do not linger meanwhile.
+    /// Sends all buffered records regardless of `linger.ms`, and waits until each has an outcome.
     pub async fn flush(&self) {
         let mut finished = self.shared.finished.subscribe();
         let generation = {
@@ -345,8 +345,8 @@ impl Producer {
         }
     }
 
-    /// Takes in no more records, and waits until those taken in have their outcome or `timeout` is over; what is left
-    /// then fails.
+    /// Rejects further records, and waits up to `timeout` for the outcomes of the buffered ones. Records that remain
+    /// after that fail.
     pub async fn close(&self, timeout: std::time::Duration) {
         self.shared.pending.lock().is_closed = true;
         if tokio::time::timeout(timeout, self.flush()).await.is_err() {
@@ -355,7 +355,7 @@ impl Producer {
         }
     }
 
-    /// The number of the topic's partitions; asks the cluster if needed, at most `max.block.ms` long.
+    /// The number of the topic's partitions. Waits up to `max.block.ms` for the metadata if it is not cached.
     pub async fn partition_count(&self, topic: &str) -> Result<i32, ProduceError> {
         let deadline = Instant::now() + self.shared.config.max_block;
         self.with_topic(topic, deadline, |view, _| view.partitions.len() as i32).await
@@ -364,7 +364,7 @@ impl Producer {
     async fn choose_partition(
         &self,
         topic: &str,
-        asked_for: Option<i32>,
+        requested: Option<i32>,
         key: Option<&[u8]>,
         size: usize,
         deadline: Instant,
@@ -372,7 +372,7 @@ impl Producer {
         let config = &self.shared.config;
         self.with_topic(topic, deadline, |view, sticky| {
             let count = view.partitions.len() as i32;
-            match (asked_for, key) {
+            match (requested, key) {
                 (Some(partition), _) if (0..count).contains(&partition) => Ok(partition),
                 (Some(partition), _) => {
                     Err(ProduceError::NoSuchPartition { topic: topic.to_owned(), partition, count })
@@ -387,22 +387,22 @@ impl Producer {
         .await?
     }
 
-    /// Looks at a topic once it is known.
+    /// Waits for a topic's metadata, then calls `read` with it.
     async fn with_topic<R>(
         &self,
         topic: &str,
         deadline: Instant,
-        look: impl Fn(&crate::TopicView, &mut StickyPartitions) -> R,
+        read: impl Fn(&crate::TopicView, &mut StickyPartitions) -> R,
     ) -> Result<R, ProduceError> {
         let shared = &self.shared;
-        let mut learnt = None;
+        let mut updates = None;
         let mut has_waited = false;
         loop {
             let why = {
                 let mut topics = shared.topics.lock();
                 let topics = &mut *topics;
                 if let Some(view) = topics.view.topic(topic).filter(|view| !view.partitions.is_empty()) {
-                    return Ok(look(view, &mut topics.sticky));
+                    return Ok(read(view, &mut topics.sticky));
                 }
                 if let Some(cause) = topics.authentication_failure.as_ref().filter(|_| has_waited) {
                     return Err(ProduceError::Authentication(cause.clone()));
@@ -414,13 +414,13 @@ impl Producer {
                 }
                 why
             };
-            // Subscribed before the second look, so that no news falls between.
-            let Some(news) = &mut learnt else {
-                learnt = Some(shared.topics_learnt.subscribe());
+            // Subscribe and then check again, so that an update between the check and the wait is not missed.
+            let Some(receiver) = &mut updates else {
+                updates = Some(shared.metadata_updates.subscribe());
                 shared.wake.notify_one();
                 continue;
             };
-            let waited = tokio::time::timeout_at(deadline, news.changed()).await;
+            let waited = tokio::time::timeout_at(deadline, receiver.changed()).await;
             if !matches!(waited, Ok(Ok(()))) {
                 let after_ms = u64::try_from(shared.config.max_block.as_millis()).unwrap_or(u64::MAX);
                 return Err(ProduceError::NoMetadata { topic: topic.to_owned(), after_ms, why });
@@ -435,7 +435,7 @@ impl Producer {
         if let Ok(memory) = Arc::clone(&shared.memory).try_acquire_many_owned(permits) {
             return Ok(memory);
         }
-        let _starving = Starving::new(shared);
+        let _waiter = MemoryWaiter::new(shared);
         let acquired = tokio::time::timeout_at(deadline, Arc::clone(&shared.memory).acquire_many_owned(permits)).await;
         match acquired {
             Ok(memory) => Ok(memory.expect("the semaphore is never closed")),
@@ -447,20 +447,20 @@ impl Producer {
     }
 }
 
-/// Counts a caller that waits for memory, also one that gives up waiting.
-struct Starving<'a>(&'a Shared);
+/// Counts a caller while it waits for buffer memory. The drop also covers a timeout or cancellation.
+struct MemoryWaiter<'a>(&'a Shared);
 
-impl<'a> Starving<'a> {
+impl<'a> MemoryWaiter<'a> {
     fn new(shared: &'a Shared) -> Self {
-        shared.starved.fetch_add(1, Ordering::Relaxed);
+        shared.memory_waiters.fetch_add(1, Ordering::Relaxed);
         shared.wake.notify_one();
         Self(shared)
     }
 }
 
-impl Drop for Starving<'_> {
+impl Drop for MemoryWaiter<'_> {
     fn drop(&mut self) {
-        self.0.starved.fetch_sub(1, Ordering::Relaxed);
+        self.0.memory_waiters.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -483,11 +483,11 @@ impl Shared {
     }
 
     fn now(&self) -> Millis {
-        u64::try_from(self.started.elapsed().as_millis()).expect("a process ends before its milliseconds do")
+        u64::try_from(self.started.elapsed().as_millis()).expect("the uptime in milliseconds fits in a u64")
     }
 
-    /// Tells outcomes to those who wait for them. Not to be called with a lock held: reports are foreign code.
-    fn report(&self, completed: impl IntoIterator<Item = Completed<Waiting>>) {
+    /// Calls the records' callbacks. The caller must hold no lock, because callbacks are application code.
+    fn report(&self, completed: impl IntoIterator<Item = Completed<PendingRecord>>) {
         let mut generations = Vec::new();
         for Completed { waiting, result } in completed {
             for (index, waiting) in waiting.into_iter().enumerate() {

@@ -1,10 +1,10 @@
-//! Which partition a record goes to: as Kafka's own producer chooses since KIP-794.
+//! Chooses a record's partition, as Kafka's producer does since KIP-794.
 
 use std::collections::BTreeMap;
 
 use crate::TopicView;
 
-/// Austin Appleby's MurmurHash2 in 32 bits, with Kafka's seed. Every client of Kafka's agrees on it.
+/// Austin Appleby's 32-bit MurmurHash2 with Kafka's seed, which Kafka clients use to partition by key.
 #[must_use]
 pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
@@ -29,14 +29,14 @@ pub fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// Records with this key, as long as the topic has `partitions` partitions.
+/// The partition for this key in a topic with `partitions` partitions.
 #[must_use]
 pub fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & 0x7fff_ffff).cast_signed() % partitions
 }
 
-/// Where records without a key go: to one partition until a batch's worth went there, then to another one at random.
-/// Whole batches cost less than the same records spread thin.
+/// Chooses partitions for records without a key. It uses one partition for `batch.size` bytes, then picks one at
+/// random. Full batches cost less than the same records in many small batches.
 #[derive(Clone, Debug, Default)]
 pub struct StickyPartitions {
     topics: BTreeMap<String, Sticky>,
@@ -49,7 +49,7 @@ struct Sticky {
 }
 
 impl StickyPartitions {
-    /// The partition for a record of `size` bytes: one that has a leader, if any has.
+    /// The partition for a record of `size` bytes. Prefers partitions that have a leader.
     pub fn next(
         &mut self,
         name: &str,
@@ -58,7 +58,7 @@ impl StickyPartitions {
         batch_size: usize,
         random: impl FnOnce() -> u64,
     ) -> Option<i32> {
-        let has_leader = |partition: i32| topic.partitions.get(&partition).is_some_and(|told| told.leader.is_some());
+        let has_leader = |partition: i32| topic.partitions.get(&partition).is_some_and(|view| view.leader.is_some());
         if let Some(sticky) = self.topics.get_mut(name)
             && sticky.bytes < batch_size
             && has_leader(sticky.partition)
@@ -101,7 +101,7 @@ mod tests {
         }
     }
 
-    /// Three partitions, of which these have a leader.
+    /// A topic with three partitions. Only the listed ones have a leader.
     fn topic(with_leader: &[i32]) -> TopicView {
         let partition = |index: i32| {
             let leader = with_leader.contains(&index).then_some(1);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_without_a_leader_are_left_alone() {
+    fn partitions_without_a_leader_are_avoided() {
         let mut sticky = StickyPartitions::default();
         assert_eq!(sticky.next("t", &topic(&[0, 1, 2]), 1, 100, || 0), Some(0));
         assert_eq!(sticky.next("t", &topic(&[1, 2]), 1, 100, || 1), Some(2));

@@ -1,12 +1,14 @@
-//! The records of one partition on their way to its leader: filled into batches, numbered, sent, sent again, done.
+//! The producer's queue for one partition: it batches records, assigns sequence numbers, and retries batches.
 //!
-//! Owns no socket and no clock. `T` stands for whatever waits for a record's outcome.
+//! Owns no socket or clock. `T` is the caller's handle for a record, returned with the record's outcome.
 //!
-//! Invariant: numbered batches are kept in the order of their numbers, and one is sent only if each before it was sent.
-//! Invariant: an idempotent batch keeps its number until a broker has refused it because its predecessor is missing, and
-//! for ever once an attempt may have been written, or may yet come late, after its predecessor, and be taken.
-//! Invariant: until one batch was acknowledged, one is on the wire at most. A broker that does not know the producer takes any
-//! number for its first (KIP-360), also that of a second batch whose first was refused.
+//! Invariants:
+//! - Batches are kept in sequence order. A batch is sent only after all earlier ones were sent.
+//! - An idempotent batch keeps its sequence number unless a broker rejects it because its predecessor is missing. If
+//!   any attempt may have been written, or may still reach a broker after its predecessor and be accepted, the number
+//!   never changes: the batch could be written twice.
+//! - At most one batch is in flight until the first acknowledgement. A broker without state for the producer accepts
+//!   any first sequence number (KIP-360), so it could accept the second batch after rejecting the first.
 
 use std::collections::VecDeque;
 
@@ -21,18 +23,18 @@ use crate::MAX_UNCOMPRESSED_BYTES;
 /// Milliseconds on the producer's monotonic clock.
 pub type Millis = u64;
 
-/// As whom a partition's batches are numbered. The epoch is the partition's own: brokers keep it per partition.
+/// The producer id and epoch of a partition's batches. Each partition has its own epoch, as on the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ProducerIdAndEpoch {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
-/// Names one sending of one batch, so that an answer that comes too late is not taken for another one's.
+/// Identifies one attempt to send a batch, so that a late response is not mistaken for that of another attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Attempt(pub u64);
 
-/// A batch to put on the wire now.
+/// A batch to send now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToSend {
     pub attempt: Attempt,
@@ -46,7 +48,7 @@ pub struct Completed<T> {
     pub result: Result<Written, ProduceError>,
 }
 
-/// What a record consists of.
+/// The borrowed fields of a record.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordFields<'a> {
     pub timestamp: TimestampMs,
@@ -56,7 +58,7 @@ pub struct RecordFields<'a> {
 }
 
 impl RecordFields<'_> {
-    /// The record's size in a batch, at most.
+    /// An upper bound on the record's size in a batch.
     #[must_use]
     pub fn size_bound(&self) -> usize {
         let headers: usize =
@@ -67,48 +69,48 @@ impl RecordFields<'_> {
 
 #[derive(Debug)]
 pub struct PartitionQueue<T> {
-    identity: Option<Identity>,
+    identity: Option<ProducerIdAndEpoch>,
     is_transactional: bool,
     next_sequence: i32,
-    /// A batch was acknowledged under this identity.
+    /// Whether a batch was acknowledged under the current producer id and epoch.
     is_known: bool,
-    /// Numbered, and sent at least once or about to be.
-    numbered: VecDeque<Numbered<T>>,
-    /// Full batches without a number.
-    full: VecDeque<Unnumbered<T>>,
-    /// Takes further records.
-    open: Option<Unnumbered<T>>,
-    /// Set by [`Step::Renumber`]; carried out once nothing is on the wire.
-    must_renumber: bool,
+    /// Batches with a sequence number. Each was sent at least once, or is about to be.
+    sequenced: VecDeque<SequencedBatch<T>>,
+    /// Full batches without a sequence number.
+    full: VecDeque<PendingBatch<T>>,
+    /// The batch that accepts new records.
+    open: Option<PendingBatch<T>>,
+    /// Set by [`Step::BumpEpoch`]. The epoch is bumped once no batch is in flight.
+    must_bump_epoch: bool,
     retry_at: Millis,
     next_attempt: u64,
 }
 
 #[derive(Debug)]
-struct Unnumbered<T> {
+struct PendingBatch<T> {
     builder: BatchBuilder,
     waiting: Vec<T>,
     created: Millis,
-    /// Somebody waits for it: it does not linger.
+    /// A flush waits for this batch, so it ignores `linger.ms`.
     is_urgent: bool,
 }
 
 #[derive(Debug)]
-struct Numbered<T> {
+struct SequencedBatch<T> {
     bytes: Bytes,
     base_sequence: i32,
     waiting: Vec<T>,
     created: Millis,
     attempts: u32,
-    on_wire: Option<OnWire>,
-    /// An attempt was not answered, or refused by a broker that may have written it. It stays true: nobody knows how long
-    /// bytes can be under way.
+    in_flight: Option<InFlight>,
+    /// An attempt got no response, or an error that does not rule out a write. This is never cleared, because a request
+    /// can be delayed in the network for any length of time.
     may_be_written: bool,
     last_refusal: Option<ErrorCode>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct OnWire {
+struct InFlight {
     attempt: Attempt,
     broker: i32,
 }
@@ -120,10 +122,10 @@ impl<T> Default for PartitionQueue<T> {
             is_transactional: false,
             next_sequence: 0,
             is_known: false,
-            numbered: VecDeque::new(),
+            sequenced: VecDeque::new(),
             full: VecDeque::new(),
             open: None,
-            must_renumber: false,
+            must_bump_epoch: false,
             retry_at: 0,
             next_attempt: 0,
         }
@@ -142,65 +144,65 @@ impl<T> PartitionQueue<T> {
         *self = Self { next_attempt: self.next_attempt, ..Self::new(self.is_transactional) };
     }
 
-    /// Adds a record to the open batch, or to a new one. Returns whether the sender has something new to look at.
+    /// Adds a record to the open batch, or to a new one. Returns whether the sender must be woken.
     pub fn append(&mut self, rules: &Rules, record: &RecordFields<'_>, waiting: T, now: Millis) -> bool {
         let size = record.size_bound();
-        let fits = |open: &Unnumbered<T>| open.builder.uncompressed_size() + size <= rules.batch_size;
-        let mut news = false;
+        let fits = |open: &PendingBatch<T>| open.builder.uncompressed_size() + size <= rules.batch_size;
+        let mut must_wake = false;
         if let Some(open) = self.open.take_if(|open| !fits(open)) {
             self.full.push_back(open);
-            news = true;
+            must_wake = true;
         }
         let open = self.open.get_or_insert_with(|| {
-            news = true;
+            must_wake = true;
             let builder = empty_batch(rules, self.is_transactional);
-            Unnumbered { builder, waiting: Vec::new(), created: now, is_urgent: false }
+            PendingBatch { builder, waiting: Vec::new(), created: now, is_urgent: false }
         });
         open.builder.append_record(record.timestamp, record.key, record.value, record.headers);
         open.waiting.push(waiting);
-        news
+        must_wake
     }
 
-    /// The next batch for this broker, the partition's leader; call until `None`. `identity` is the producer's, for a
-    /// partition that has none yet. In a `hurry` batches do not linger.
+    /// Returns the next batch to send to `broker`, the partition's leader. Call it until it returns `None`. The
+    /// partition adopts the producer's `identity` if it has none yet. With `ignore_linger`, batches ignore `linger.ms`.
     pub fn send(
         &mut self,
         rules: &Rules,
         broker: i32,
-        identity: Option<Identity>,
-        hurry: bool,
+        identity: Option<ProducerIdAndEpoch>,
+        ignore_linger: bool,
         now: Millis,
     ) -> Option<ToSend> {
-        if self.must_renumber && !self.renumber(identity) {
+        if self.must_bump_epoch && !self.bump_epoch(identity) {
             return None;
         }
-        if now < self.retry_at || self.numbered.iter().any(|b| b.on_wire.is_some_and(|wire| wire.broker != broker)) {
+        if now < self.retry_at || self.sequenced.iter().any(|b| b.in_flight.is_some_and(|sent| sent.broker != broker)) {
             return None;
         }
-        if rules.is_idempotent && !self.is_known && self.numbered.iter().any(|batch| batch.on_wire.is_some()) {
+        if rules.is_idempotent && !self.is_known && self.sequenced.iter().any(|batch| batch.in_flight.is_some()) {
             return None;
         }
-        let index = match self.numbered.iter().position(|batch| batch.on_wire.is_none()) {
+        let index = match self.sequenced.iter().position(|batch| batch.in_flight.is_none()) {
             Some(index) => index,
-            None if self.numbered.len() < rules.batches_in_flight => {
+            None if self.sequenced.len() < rules.batches_in_flight => {
                 if rules.is_idempotent && self.identity.is_none() {
                     self.identity = Some(identity?);
                     self.next_sequence = 0;
                 }
-                self.number_next(rules, hurry, now)?;
-                self.numbered.len() - 1
+                self.sequence_next(rules, ignore_linger, now)?;
+                self.sequenced.len() - 1
             }
             None => return None,
         };
         let attempt = Attempt(self.next_attempt);
         self.next_attempt += 1;
-        let batch = &mut self.numbered[index];
+        let batch = &mut self.sequenced[index];
         batch.attempts += 1;
-        batch.on_wire = Some(OnWire { attempt, broker });
+        batch.in_flight = Some(InFlight { attempt, broker });
         Some(ToSend { attempt, bytes: batch.bytes.clone() })
     }
 
-    /// Takes in how an attempt ended; what was given up meanwhile is nobody's any more.
+    /// Applies the outcome of an attempt. Ignores an attempt that has expired or was abandoned.
     pub fn on_outcome(
         &mut self,
         rules: &Rules,
@@ -208,9 +210,9 @@ impl<T> PartitionQueue<T> {
         outcome: Outcome,
         now: Millis,
     ) -> Option<Completed<T>> {
-        let index = self.numbered.iter().position(|b| b.on_wire.is_some_and(|wire| wire.attempt == attempt))?;
-        let batch = &mut self.numbered[index];
-        batch.on_wire = None;
+        let index = self.sequenced.iter().position(|b| b.in_flight.is_some_and(|sent| sent.attempt == attempt))?;
+        let batch = &mut self.sequenced[index];
+        batch.in_flight = None;
         batch.may_be_written |= outcome.may_be_written();
         let facts = BatchFacts {
             may_be_written: batch.may_be_written,
@@ -234,8 +236,8 @@ impl<T> PartitionQueue<T> {
                 return None;
             }
             // Only the coordinator may raise the epoch of a transactional producer.
-            Step::Renumber if !self.is_transactional => {
-                self.must_renumber = true;
+            Step::BumpEpoch if !self.is_transactional => {
+                self.must_bump_epoch = true;
                 return None;
             }
             Step::Split => {
@@ -243,22 +245,22 @@ impl<T> PartitionQueue<T> {
                 return None;
             }
             Step::Unknown => Err(ProduceError::NoAnswer),
-            Step::Fail | Step::Renumber => Err(match outcome {
+            Step::Fail | Step::BumpEpoch => Err(match outcome {
                 Outcome::Refused(code) => ProduceError::Refused(code),
-                Outcome::Written(_) | Outcome::Unanswered => ProduceError::NoAnswer,
+                Outcome::Written(_) | Outcome::NoResponse => ProduceError::NoAnswer,
             }),
         };
-        let batch = self.numbered.remove(index).expect("found above");
+        let batch = self.sequenced.remove(index).expect("found above");
         Some(Completed { waiting: batch.waiting, result })
     }
 
-    /// Gives up what waits longer than `delivery.timeout.ms`. Of a batch that was sent it stays unknown whether it
-    /// was written; its successors go on under their numbers, and the broker tells if there is a gap.
+    /// Fails the batches that are older than `delivery.timeout.ms`. An expired batch that was sent may have been
+    /// written. Its successors keep their sequence numbers, and the broker reports a gap if there is one.
     pub fn expire(&mut self, rules: &Rules, now: Millis) -> Vec<Completed<T>> {
         let is_late = |created: Millis| created + rules.delivery_timeout_ms <= now;
         let mut expired = Vec::new();
-        while self.numbered.front().is_some_and(|batch| is_late(batch.created)) {
-            let batch = self.numbered.pop_front().expect("seen above");
+        while self.sequenced.front().is_some_and(|batch| is_late(batch.created)) {
+            let batch = self.sequenced.pop_front().expect("seen above");
             let last_refusal = batch.last_refusal;
             expired.push((batch.waiting, last_refusal));
         }
@@ -270,40 +272,40 @@ impl<T> PartitionQueue<T> {
         expired.into_iter().map(|(waiting, refusal)| Completed { waiting, result: Err(error(refusal)) }).collect()
     }
 
-    /// The partition has another leader. What is on the wire to the former one is sent to the new one at once: an
-    /// idempotent batch that was written after all is not written twice. Others wait for their answers.
+    /// Handles a leader change. Idempotent batches in flight to the former leader are resent immediately, because the
+    /// new leader detects duplicates. Other batches wait for their responses.
     pub fn on_new_leader(&mut self, rules: &Rules, leader: i32) {
         self.retry_at = 0;
         if rules.is_idempotent {
-            for batch in &mut self.numbered {
-                batch.may_be_written |= batch.on_wire.take_if(|wire| wire.broker != leader).is_some();
+            for batch in &mut self.sequenced {
+                batch.may_be_written |= batch.in_flight.take_if(|sent| sent.broker != leader).is_some();
             }
         }
     }
 
-    /// Fails everything at once.
+    /// Fails all batches immediately.
     pub fn abort(&mut self, error: &ProduceError) -> Vec<Completed<T>> {
-        let numbered = self.numbered.drain(..).map(|batch| batch.waiting);
+        let sequenced = self.sequenced.drain(..).map(|batch| batch.waiting);
         let rest = self.full.drain(..).chain(self.open.take()).map(|batch| batch.waiting);
-        numbered.chain(rest).map(|waiting| Completed { waiting, result: Err(error.clone()) }).collect()
+        sequenced.chain(rest).map(|waiting| Completed { waiting, result: Err(error.clone()) }).collect()
     }
 
-    /// Nothing of what is here now lingers any longer.
+    /// Makes the open batch ready to send, regardless of `linger.ms`.
     pub fn make_urgent(&mut self) {
         if let Some(open) = &mut self.open {
             open.is_urgent = true;
         }
     }
 
-    /// When time alone changes what this queue has to do, after `now`.
+    /// The next time after `now` at which a backoff, linger time or delivery timeout ends.
     #[must_use]
     pub fn next_event(&self, rules: &Rules, now: Millis) -> Option<Millis> {
         let expiry = |created: Millis| created + rules.delivery_timeout_ms;
         let open = self.open.as_ref();
         let events = [
-            self.numbered.iter().any(|batch| batch.on_wire.is_none()).then_some(self.retry_at),
+            self.sequenced.iter().any(|batch| batch.in_flight.is_none()).then_some(self.retry_at),
             open.map(|open| open.created + rules.linger_ms),
-            self.numbered.front().map(|batch| expiry(batch.created)),
+            self.sequenced.front().map(|batch| expiry(batch.created)),
             self.full.front().map(|batch| expiry(batch.created)),
             open.map(|open| expiry(open.created)),
         ];
@@ -312,25 +314,26 @@ impl<T> PartitionQueue<T> {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.numbered.is_empty() && self.full.is_empty() && self.open.is_none()
+        self.sequenced.is_empty() && self.full.is_empty() && self.open.is_none()
     }
 
-    /// Whether it waits for the producer to have another identity than this.
+    /// Whether the queue needs a new producer id: it has none, or its epoch is exhausted and `producer` has the same
+    /// id.
     #[must_use]
-    pub fn needs_identity(&self, producer: Option<Identity>) -> bool {
+    pub fn needs_identity(&self, producer: Option<ProducerIdAndEpoch>) -> bool {
         match (self.identity, producer) {
             (None, None) => !self.is_empty(),
             (None, Some(_)) => false,
             (Some(own), producer) => {
-                let is_used_up = self.must_renumber && own.epoch.0 == i16::MAX;
-                is_used_up && producer.is_none_or(|producer| producer.id == own.id)
+                let is_exhausted = self.must_bump_epoch && own.epoch.0 == i16::MAX;
+                is_exhausted && producer.is_none_or(|producer| producer.id == own.id)
             }
         }
     }
 
-    fn number_next(&mut self, rules: &Rules, hurry: bool, now: Millis) -> Option<()> {
-        let is_ready = |open: &mut Unnumbered<T>| {
-            hurry
+    fn sequence_next(&mut self, rules: &Rules, ignore_linger: bool, now: Millis) -> Option<()> {
+        let is_ready = |open: &mut PendingBatch<T>| {
+            ignore_linger
                 || open.is_urgent
                 || open.created + rules.linger_ms <= now
                 || open.builder.uncompressed_size() >= rules.batch_size
@@ -345,37 +348,37 @@ impl<T> PartitionQueue<T> {
             Some(identity) => next.builder.producer(identity.id, identity.epoch, Sequence(base_sequence)),
             None => next.builder,
         };
-        self.numbered.push_back(Numbered {
+        self.sequenced.push_back(SequencedBatch {
             bytes: builder.build(),
             base_sequence,
             waiting: next.waiting,
             created: next.created,
             attempts: 0,
-            on_wire: None,
+            in_flight: None,
             may_be_written: false,
             last_refusal: None,
         });
         Some(())
     }
 
-    /// Numbers all batches from 0 in the next epoch, or as the given identity after the last epoch. Returns false while
-    /// that has to wait.
-    fn renumber(&mut self, fresh: Option<Identity>) -> bool {
-        if self.numbered.iter().any(|batch| batch.on_wire.is_some()) {
+    /// Bumps the epoch and reassigns all sequence numbers from 0. If the epoch is exhausted, switches to the `fresh`
+    /// producer id. Returns false while a batch is in flight or no new producer id is available.
+    fn bump_epoch(&mut self, fresh: Option<ProducerIdAndEpoch>) -> bool {
+        if self.sequenced.iter().any(|batch| batch.in_flight.is_some()) {
             return false;
         }
         let next = match self.identity {
-            Some(Identity { id, epoch }) if epoch.0 < i16::MAX => {
-                Some(Identity { id, epoch: ProducerEpoch(epoch.0 + 1) })
+            Some(ProducerIdAndEpoch { id, epoch }) if epoch.0 < i16::MAX => {
+                Some(ProducerIdAndEpoch { id, epoch: ProducerEpoch(epoch.0 + 1) })
             }
-            used_up => fresh.filter(|fresh| used_up.is_none_or(|used_up| used_up.id != fresh.id)),
+            exhausted => fresh.filter(|fresh| exhausted.is_none_or(|exhausted| exhausted.id != fresh.id)),
         };
         let Some(identity) = next else { return false };
         self.identity = next;
-        self.must_renumber = false;
+        self.must_bump_epoch = false;
         self.is_known = false;
         self.next_sequence = 0;
-        for batch in &mut self.numbered {
+        for batch in &mut self.sequenced {
             batch.base_sequence = self.next_sequence;
             self.next_sequence = advance(self.next_sequence, batch.waiting.len());
             let mut bytes = BytesMut::from(&batch.bytes[..]);
@@ -385,12 +388,12 @@ impl<T> PartitionQueue<T> {
         true
     }
 
-    /// Replaces a batch by its halves, under the numbers that its records have.
+    /// Splits a batch in two. The records keep their sequence numbers.
     fn split(&mut self, rules: &Rules, index: usize) {
-        let batch = &mut self.numbered[index];
+        let batch = &mut self.sequenced[index];
         let records = batch::records(&batch.bytes, MAX_UNCOMPRESSED_BYTES)
             .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .expect("a batch that was written here can be read here");
+            .expect("a batch that this producer built can be decoded");
         let middle = records.len() / 2;
         let (first, second) = records.split_at(middle);
         let mut tokens = std::mem::take(&mut batch.waiting);
@@ -411,20 +414,20 @@ impl<T> PartitionQueue<T> {
                 );
             }
             let bytes = builder.build();
-            Numbered {
+            SequencedBatch {
                 bytes,
                 base_sequence,
                 waiting,
                 created,
                 attempts,
-                on_wire: None,
+                in_flight: None,
                 may_be_written,
                 last_refusal: None,
             }
         };
         let second = half(second, second_tokens, advance(base_sequence, middle));
-        self.numbered[index] = half(first, tokens, base_sequence);
-        self.numbered.insert(index + 1, second);
+        self.sequenced[index] = half(first, tokens, base_sequence);
+        self.sequenced.insert(index + 1, second);
     }
 }
 
@@ -433,7 +436,7 @@ fn empty_batch(rules: &Rules, is_transactional: bool) -> BatchBuilder {
     if is_transactional { builder.transactional() } else { builder }
 }
 
-/// The number after `count` more records: from the largest number it goes on with 0.
+/// The sequence number after `count` more records. It wraps from `i32::MAX` to 0.
 fn advance(sequence: i32, count: usize) -> i32 {
     let sum = i64::from(sequence) + count as i64;
     (sum % (i64::from(i32::MAX) + 1)) as i32

@@ -1,4 +1,4 @@
-//! Stories of one partition's queue, and a broker that loses requests and answers.
+//! Tests of one partition's queue, including a model of a broker that loses requests and responses.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use vltava_types::Offset;
 
 use super::*;
 
-const IDENTITY: Option<Identity> = Some(Identity { id: ProducerId(7), epoch: ProducerEpoch(0) });
+const IDENTITY: Option<ProducerIdAndEpoch> = Some(ProducerIdAndEpoch { id: ProducerId(7), epoch: ProducerEpoch(0) });
 
 fn rules() -> Rules {
     Rules {
@@ -27,7 +27,7 @@ fn rules() -> Rules {
     }
 }
 
-/// A queue, a clock, and one batch for each record.
+/// A queue with its settings and a manual clock.
 struct Story {
     rules: Rules,
     queue: PartitionQueue<u32>,
@@ -36,7 +36,7 @@ struct Story {
 
 impl Story {
     fn new() -> Self {
-        // Some batch was acknowledged earlier, with the numbers going on from 0.
+        // Start as if a batch had been acknowledged, but with the next sequence number at 0.
         Self { rules: rules(), queue: PartitionQueue { is_known: true, ..PartitionQueue::default() }, now: 0 }
     }
 
@@ -59,16 +59,16 @@ impl Story {
         self.queue.send(&self.rules, broker, IDENTITY, false, self.now)
     }
 
-    /// Sends all that may be sent now; tells epoch and first sequence number of each batch.
+    /// Sends all ready batches. Returns their attempts, and `epoch:base_sequence+record_count` for each.
     fn send_all(&mut self, broker: i32) -> (Vec<Attempt>, String) {
         let mut attempts = Vec::new();
-        let mut told = Vec::new();
+        let mut sent = Vec::new();
         while let Some(to_send) = self.send(broker) {
             let header = BatchHeader::parse(&to_send.bytes).expect("a batch");
-            told.push(format!("{}:{}+{}", header.producer_epoch, header.base_sequence, header.record_count));
+            sent.push(format!("{}:{}+{}", header.producer_epoch, header.base_sequence, header.record_count));
             attempts.push(to_send.attempt);
         }
-        (attempts, told.join(" "))
+        (attempts, sent.join(" "))
     }
 
     fn answer(&mut self, attempt: Attempt, outcome: Outcome) -> Option<Completed<u32>> {
@@ -85,7 +85,7 @@ fn written(base_offset: i64) -> Outcome {
 }
 
 #[test]
-fn records_linger_until_time_or_size_or_somebody_is_waiting() {
+fn records_linger_until_the_timeout_a_full_batch_or_a_flush() {
     let mut story = Story::new();
     story.append(1);
     assert!(story.send(1).is_none());
@@ -93,7 +93,7 @@ fn records_linger_until_time_or_size_or_somebody_is_waiting() {
     story.now = 5;
     assert_eq!(story.send_all(1).1, "0:0+1");
     (0..60).for_each(|value| story.append(value));
-    assert_eq!(story.send_all(1).1, "0:1+10 0:11+10 0:21+10 0:31+10", "full ones go, with the first one five");
+    assert_eq!(story.send_all(1).1, "0:1+10 0:11+10 0:21+10 0:31+10", "full batches are sent, up to five in flight");
     let mut story = Story::new();
     story.append(1);
     story.queue.make_urgent();
@@ -101,12 +101,12 @@ fn records_linger_until_time_or_size_or_somebody_is_waiting() {
 }
 
 #[test]
-fn a_batch_sent_again_keeps_its_number_and_goes_before_new_ones() {
+fn a_retried_batch_keeps_its_sequence_number_and_precedes_new_batches() {
     let mut story = Story::new();
     story.batch(&[1, 2]);
     story.batch(&[3]);
-    let (attempts, told) = story.send_all(1);
-    assert_eq!(told, "0:0+2 0:2+1");
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "0:0+2 0:2+1");
     story.refuse(attempts[0], ErrorCode::NotLeaderOrFollower);
     story.refuse(attempts[1], ErrorCode::NotLeaderOrFollower);
     story.batch(&[4]);
@@ -116,41 +116,41 @@ fn a_batch_sent_again_keeps_its_number_and_goes_before_new_ones() {
 }
 
 #[test]
-fn a_gap_that_no_predecessor_will_fill_is_closed_by_the_next_epoch() {
+fn a_permanent_sequence_gap_bumps_the_epoch() {
     let mut story = Story::new();
     story.batch(&[1]);
     story.batch(&[2]);
     story.batch(&[3]);
     let (attempts, _) = story.send_all(1);
-    let failed = story.refuse(attempts[0], ErrorCode::InvalidRecord).expect("the broker will not have it");
+    let failed = story.refuse(attempts[0], ErrorCode::InvalidRecord).expect("the error is not retriable");
     assert_eq!(failed.waiting, [1]);
     story.refuse(attempts[1], ErrorCode::OutOfOrderSequenceNumber);
     story.now += 50;
-    assert!(story.send(1).is_none(), "the third is still on the wire under its old number");
+    assert!(story.send(1).is_none(), "the third batch is still in flight in the old epoch");
     story.refuse(attempts[2], ErrorCode::OutOfOrderSequenceNumber);
     story.now += 50;
-    let (attempts, told) = story.send_all(1);
-    assert_eq!(told, "1:0+1", "nobody knows the new epoch yet");
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "1:0+1", "one batch at a time until the new epoch is acknowledged");
     story.answer(attempts[0], written(0)).expect("done");
     assert_eq!(story.send_all(1).1, "1:1+1");
 }
 
 #[test]
-fn a_batch_that_may_still_come_late_gets_no_second_number() {
+fn a_batch_that_may_arrive_late_gets_no_new_sequence_number() {
     let mut story = Story::new();
     story.batch(&[1]);
     story.batch(&[2]);
     story.batch(&[3]);
     let (attempts, _) = story.send_all(1);
-    story.answer(attempts[0], Outcome::Unanswered);
-    story.answer(attempts[1], Outcome::Unanswered);
+    story.answer(attempts[0], Outcome::NoResponse);
+    story.answer(attempts[1], Outcome::NoResponse);
     story.refuse(attempts[2], ErrorCode::NotEnoughReplicas);
     story.now = story.rules.delivery_timeout_ms;
-    story.queue.numbered[1].created = story.now;
-    story.queue.numbered[2].created = story.now;
+    story.queue.sequenced[1].created = story.now;
+    story.queue.sequenced[2].created = story.now;
     assert_eq!(story.queue.expire(&story.rules, story.now).len(), 1);
-    let (again, told) = story.send_all(1);
-    assert_eq!(told, "0:1+1 0:2+1");
+    let (again, sent) = story.send_all(1);
+    assert_eq!(sent, "0:1+1 0:2+1");
     let given_up = story.refuse(again[0], ErrorCode::OutOfOrderSequenceNumber).expect("its outcome stays unknown");
     assert_eq!((given_up.waiting, given_up.result), (vec![2], Err(ProduceError::NoAnswer)));
     assert!(story.refuse(again[1], ErrorCode::OutOfOrderSequenceNumber).is_none());
@@ -158,24 +158,24 @@ fn a_batch_that_may_still_come_late_gets_no_second_number() {
 }
 
 #[test]
-fn trap_20_a_broker_that_does_not_know_the_producer_gets_one_batch_at_a_time() {
+fn a_broker_that_does_not_know_the_producer_gets_one_batch_at_a_time() {
     let mut story = Story::new();
     story.queue.is_known = false;
     story.batch(&[1]);
     story.batch(&[2]);
     story.batch(&[3]);
-    let (attempts, told) = story.send_all(1);
-    assert_eq!(told, "0:0+1", "any first number would be taken, the second one's too");
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "0:0+1", "the broker would accept any first sequence number, including the second batch's");
     story.refuse(attempts[0], ErrorCode::NotLeaderOrFollower);
     story.now += 50;
-    let (attempts, told) = story.send_all(1);
-    assert_eq!(told, "0:0+1");
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "0:0+1");
     story.answer(attempts[0], written(0)).expect("done");
     assert_eq!(story.send_all(1).1, "0:1+1 0:2+1");
 }
 
 #[test]
-fn trap_20_a_batch_that_a_replaced_leader_may_have_written_gets_no_second_number() {
+fn a_batch_that_a_replaced_leader_may_have_written_gets_no_second_number() {
     for code in [ErrorCode::NotLeaderOrFollower, ErrorCode::NotEnoughReplicasAfterAppend, ErrorCode::RequestTimedOut] {
         let mut story = Story::new();
         story.batch(&[1]);
@@ -201,36 +201,36 @@ fn a_gap_before_a_later_batch_waits_for_the_predecessor() {
 }
 
 #[test]
-fn a_new_leader_gets_what_the_former_one_did_not_answer() {
+fn batches_in_flight_to_a_former_leader_are_resent_to_the_new_one() {
     let mut story = Story::new();
     story.batch(&[1]);
     let (old, _) = story.send_all(1);
-    assert!(story.send(2).is_none(), "nothing goes to two brokers at once");
+    assert!(story.send(2).is_none(), "batches are never in flight to two brokers");
     story.queue.on_new_leader(&story.rules, 2);
-    let (new, told) = story.send_all(2);
-    assert_eq!(told, "0:0+1");
-    assert!(story.answer(old[0], written(5)).is_none(), "the old attempt was given up");
+    let (new, sent) = story.send_all(2);
+    assert_eq!(sent, "0:0+1");
+    assert!(story.answer(old[0], written(5)).is_none(), "the old attempt was abandoned");
     assert_eq!(story.answer(new[0], written(6)).expect("done").waiting, [1]);
 }
 
 #[test]
-fn without_idempotence_a_new_leader_waits_for_the_former_one_s_answer() {
+fn without_idempotence_a_resend_waits_for_the_former_leader() {
     let mut story = Story::new();
     story.rules.is_idempotent = false;
     story.rules.batches_in_flight = 1;
     story.batch(&[1]);
     story.batch(&[2]);
-    let (attempts, told) = story.send_all(1);
-    assert_eq!(told, "-1:-1+1");
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "-1:-1+1");
     story.queue.on_new_leader(&story.rules, 2);
     assert!(story.send(2).is_none());
-    story.answer(attempts[0], Outcome::Unanswered);
+    story.answer(attempts[0], Outcome::NoResponse);
     story.now += 10;
     assert_eq!(story.send_all(2).1, "-1:-1+1", "the same one again");
 }
 
 #[test]
-fn halves_of_a_batch_that_is_too_large_keep_the_numbers() {
+fn a_split_batch_keeps_its_sequence_numbers() {
     let mut story = Story::new();
     story.batch(&[1, 2, 3]);
     story.batch(&[4]);
@@ -238,13 +238,13 @@ fn halves_of_a_batch_that_is_too_large_keep_the_numbers() {
     assert!(story.refuse(attempts[0], ErrorCode::MessageTooLarge).is_none());
     story.refuse(attempts[1], ErrorCode::OutOfOrderSequenceNumber);
     story.now += 50;
-    let (attempts, told) = story.send_all(1);
-    assert_eq!(told, "0:0+1 0:1+2 0:3+1");
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "0:0+1 0:1+2 0:3+1");
     assert_eq!(story.answer(attempts[1], written(1)).expect("done").waiting, [2, 3]);
 }
 
 #[test]
-fn what_waits_too_long_fails_and_its_successors_go_on() {
+fn an_expired_batch_fails_and_its_successors_continue() {
     let mut story = Story::new();
     story.batch(&[1]);
     story.now = 500;
@@ -260,42 +260,42 @@ fn what_waits_too_long_fails_and_its_successors_go_on() {
 }
 
 #[test]
-fn an_epoch_that_cannot_grow_needs_another_identity() {
+fn an_exhausted_epoch_needs_a_new_producer_id() {
     let mut story = Story::new();
     story.batch(&[1]);
-    story.queue.identity = Some(Identity { id: ProducerId(7), epoch: ProducerEpoch(i16::MAX) });
+    story.queue.identity = Some(ProducerIdAndEpoch { id: ProducerId(7), epoch: ProducerEpoch(i16::MAX) });
     let (attempts, _) = story.send_all(1);
     story.refuse(attempts[0], ErrorCode::OutOfOrderSequenceNumber);
     story.now += 50;
     assert!(story.send(1).is_none());
     assert!(story.queue.needs_identity(IDENTITY));
-    let other = Some(Identity { id: ProducerId(8), epoch: ProducerEpoch(0) });
+    let other = Some(ProducerIdAndEpoch { id: ProducerId(8), epoch: ProducerEpoch(0) });
     assert!(story.queue.send(&story.rules, 1, other, false, story.now).is_some());
 }
 
 #[test]
-fn numbers_go_on_with_0_after_the_largest() {
+fn sequence_numbers_wrap_to_0() {
     assert_eq!(advance(i32::MAX - 1, 1), i32::MAX);
     assert_eq!(advance(i32::MAX, 1), 0);
     assert_eq!(advance(i32::MAX - 1, 3), 1);
 }
 
-/// What a leader keeps of a producer.
+/// A model of a leader's log and producer state.
 #[derive(Default)]
 struct Broker {
     log: Vec<u32>,
-    /// Until then it takes any first sequence number (KIP-360).
+    /// While this is false, the broker accepts any first sequence number (KIP-360).
     knows_the_producer: bool,
     epoch: i16,
     next_sequence: i32,
-    /// First sequence numbers of the last five batches, and where those went.
+    /// The base sequence and base offset of the last five batches.
     recent: Vec<(i32, i64)>,
 }
 
 impl Broker {
     fn produce(&mut self, bytes: &Bytes) -> Outcome {
-        let view = batch::batches(bytes).next().expect("a batch").expect("whole");
-        view.verify_crc().expect("intact, also under its second number");
+        let view = batch::batches(bytes).next().expect("a batch").expect("a complete batch");
+        view.verify_crc().expect("the CRC is valid, also after an epoch bump");
         let header = view.header;
         if header.producer_epoch.0 < self.epoch {
             return Outcome::Refused(ErrorCode::InvalidProducerEpoch);
@@ -333,13 +333,13 @@ impl Broker {
     }
 }
 
-/// Requests are lost or come late, answers are lost, requests are refused, leaders change, records expire. What was acknowledged
-/// is in the log at its offset, nothing is there twice, and the order is that of the appends.
+/// Requests are lost, delayed or rejected, responses are lost, leaders change and records expire. Every acknowledged
+/// record must be in the log at its offset, without duplicates and in append order.
 #[test]
-fn whatever_is_lost_on_the_way_nothing_is_lost_doubled_or_reordered() {
-    let mut expired_in_all = 0;
-    let mut renumbered_in_all = 0;
-    let mut unknown_in_all = 0;
+fn random_faults_never_lose_duplicate_or_reorder_acknowledged_records() {
+    let mut expirations = 0;
+    let mut epoch_bumps = 0;
+    let mut unknown_outcomes = 0;
     for seed in 0..400_u64 {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut random = move |bound: u64| {
@@ -364,27 +364,27 @@ fn whatever_is_lost_on_the_way_nothing_is_lost_doubled_or_reordered() {
                 appended += 1;
             }
             let expired = story.queue.expire(&story.rules, story.now);
-            expired_in_all += expired.len();
+            expirations += expired.len();
             if random(15) == 0 {
-                // A leader that fails takes the answers that it owes with it.
+                // A failed leader never sends its outstanding responses.
                 leader += 1;
                 if random(2) == 0 {
                     story.queue.on_new_leader(&story.rules, leader);
                     wire.clear();
                 } else {
-                    wire.iter_mut().for_each(|(_, outcome)| *outcome = Outcome::Unanswered);
+                    wire.iter_mut().for_each(|(_, outcome)| *outcome = Outcome::NoResponse);
                 }
             }
             if let Some(to_send) = story.send(leader) {
                 let outcome = match random(12) {
-                    0 => Outcome::Unanswered,
+                    0 => Outcome::NoResponse,
                     10 => {
                         late.push_back(to_send.bytes.clone());
-                        Outcome::Unanswered
+                        Outcome::NoResponse
                     }
                     1 => {
                         broker.produce(&to_send.bytes);
-                        Outcome::Unanswered
+                        Outcome::NoResponse
                     }
                     2 => Outcome::Refused(ErrorCode::NotLeaderOrFollower),
                     11 => {
@@ -410,25 +410,28 @@ fn whatever_is_lost_on_the_way_nothing_is_lost_doubled_or_reordered() {
             {
                 let written = match completed.result {
                     Err(ProduceError::NoAnswer) => {
-                        unknown_in_all += 1;
+                        unknown_outcomes += 1;
                         continue;
                     }
-                    result => result.expect("nothing is refused for good"),
+                    result => result.expect("the model returns no permanent error"),
                 };
-                let base = written.base_offset.expect("told");
+                let base = written.base_offset.expect("the model returns an offset");
                 for (index, value) in completed.waiting.into_iter().enumerate() {
                     acknowledged.insert(value, base.0 as usize + index);
                 }
             }
         }
-        renumbered_in_all += usize::from(broker.epoch > 0);
+        epoch_bumps += usize::from(broker.epoch > 0);
         assert!(broker.log.is_sorted_by(|a, b| a < b), "seed {seed}: {:?}", broker.log);
         for (value, offset) in acknowledged {
             assert_eq!(broker.log.get(offset), Some(&value), "seed {seed}");
         }
     }
-    let told = (expired_in_all, renumbered_in_all, unknown_in_all);
-    assert!(told.0 > 100 && told.1 > 20 && told.2 > 20, "{told:?}: too quiet a story");
+    let counts = (expirations, epoch_bumps, unknown_outcomes);
+    assert!(
+        counts.0 > 100 && counts.1 > 20 && counts.2 > 20,
+        "{counts:?}: too few expiries, epoch bumps or unknown outcomes"
+    );
 }
 
 #[test]

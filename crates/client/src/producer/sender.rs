@@ -1,4 +1,4 @@
-//! The task that carries out what the accumulator decides: requests out, answers in, metadata kept fresh.
+//! The producer's I/O task. It sends the accumulator's requests, handles the responses and refreshes the metadata.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -18,40 +18,41 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::accumulator::{Request, TopicPartition, Work};
-use super::queue::{Attempt, Identity};
+use super::queue::{Attempt, ProducerIdAndEpoch};
 use super::step::{Outcome, Written};
 use super::{ProduceError, Shared, TransactionVersion};
 use crate::ClientError;
 use crate::error::check;
 use crate::network::Purpose;
 
-/// The newest versions in which topics go by name.
+/// The newest versions that identify topics by name.
 const PRODUCE_VERSION: i16 = 9;
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 /// Tells the leader to add the partition to the transaction (KIP-890).
 const TRANSACTION_V2_PRODUCE_VERSION: i16 = 12;
 
-/// A request without an answer for so long is a reason to ask whether its broker is still the leader. It may be cut off
-/// without knowing.
-const DOUBT_AFTER: Duration = Duration::from_secs(1);
+/// If a request has no response for this long, the sender checks whether the leader has changed. The broker may be
+/// isolated without knowing it.
+const LEADER_CHECK_AFTER: Duration = Duration::from_secs(1);
 
-type Event = Pin<Box<dyn Future<Output = News> + Send>>;
+type InFlightRequest = Pin<Box<dyn Future<Output = Completion> + Send>>;
 
-enum News {
-    Produced { broker: i32, sent: Vec<(TopicPartition, Attempt)>, answer: Result<ProduceResponse, ClientError> },
+/// The result of a request that the sender started.
+enum Completion {
+    Produced { broker: i32, sent: Vec<(TopicPartition, Attempt)>, response: Result<ProduceResponse, ClientError> },
     Metadata(Result<MetadataResponse, ClientError>),
-    Identity(Result<InitProducerIdResponse, ClientError>),
+    ProducerId(Result<InitProducerIdResponse, ClientError>),
 }
 
-/// Runs until the last producer handle is gone.
+/// Runs until the last producer handle is dropped.
 pub(super) async fn run(shared: Arc<Shared>, owners: watch::Sender<()>) {
     let mut sender = Sender {
-        metadata: Errand::new(shared.config.retry_backoff),
-        identity: Errand::new(shared.config.retry_backoff),
+        metadata: RequestSchedule::new(shared.config.retry_backoff),
+        identity: RequestSchedule::new(shared.config.retry_backoff),
         metadata_at: None,
         unanswered: BTreeMap::new(),
-        doubted_at: None,
-        under_way: FuturesUnordered::new(),
+        leader_checked_at: None,
+        in_flight: FuturesUnordered::new(),
         shared,
     };
     loop {
@@ -59,7 +60,7 @@ pub(super) async fn run(shared: Arc<Shared>, owners: watch::Sender<()>) {
         tokio::select! {
             biased;
             () = owners.closed() => break,
-            Some(news) = sender.under_way.next() => sender.take(news),
+            Some(completion) = sender.in_flight.next() => sender.on_completion(completion),
             () = sender.shared.wake.notified() => {}
             () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
         }
@@ -71,61 +72,61 @@ pub(super) async fn run(shared: Arc<Shared>, owners: watch::Sender<()>) {
 
 struct Sender {
     shared: Arc<Shared>,
-    under_way: FuturesUnordered<Event>,
-    metadata: Errand,
-    identity: Errand,
-    /// When the last answer about topics came.
+    in_flight: FuturesUnordered<InFlightRequest>,
+    metadata: RequestSchedule,
+    identity: RequestSchedule,
+    /// When the last Metadata response arrived.
     metadata_at: Option<Instant>,
-    /// When each broker was sent the requests that it has not answered, oldest first.
+    /// The send times of the requests in flight to each broker, oldest first.
     unanswered: BTreeMap<i32, VecDeque<Instant>>,
-    /// When the leaders were last asked for because of one of these.
-    doubted_at: Option<Instant>,
+    /// When a late response last triggered a metadata refresh.
+    leader_checked_at: Option<Instant>,
 }
 
-/// A question to any broker: one at a time, and not again at once.
-struct Errand {
-    is_under_way: bool,
+/// Schedules a Metadata or InitProducerId request: at most one is in flight, with a backoff between two.
+struct RequestSchedule {
+    is_in_flight: bool,
     is_wanted: bool,
     not_before: Instant,
     backoff: Duration,
 }
 
-impl Errand {
+impl RequestSchedule {
     fn new(backoff: Duration) -> Self {
-        Self { is_under_way: false, is_wanted: false, not_before: Instant::now(), backoff }
+        Self { is_in_flight: false, is_wanted: false, not_before: Instant::now(), backoff }
     }
 
-    /// Whether to ask now.
+    /// Returns whether to send the request now, and if so marks it as in flight.
     fn begin(&mut self) -> bool {
-        let begin = self.is_wanted && !self.is_under_way && self.not_before <= Instant::now();
+        let begin = self.is_wanted && !self.is_in_flight && self.not_before <= Instant::now();
         if begin {
             self.is_wanted = false;
-            self.is_under_way = true;
+            self.is_in_flight = true;
         }
         begin
     }
 
     fn end(&mut self) {
-        self.is_under_way = false;
+        self.is_in_flight = false;
         self.not_before = Instant::now() + self.backoff;
     }
 
     fn next_event(&self) -> Option<Instant> {
-        (self.is_wanted && !self.is_under_way).then_some(self.not_before)
+        (self.is_wanted && !self.is_in_flight).then_some(self.not_before)
     }
 }
 
 impl Sender {
-    /// Does what is to be done now; returns when to look again.
+    /// Starts all requests that are due. Returns when to run again.
     fn step(&mut self) -> Option<Instant> {
         let shared = Arc::clone(&self.shared);
-        let hurry = shared.starved.load(Ordering::Relaxed) > 0;
+        let ignore_linger = shared.memory_waiters.load(Ordering::Relaxed) > 0;
         let now = shared.now();
         let (Work { requests, needs_metadata, needs_identity, next_event }, completed) = {
             let topics = shared.topics.lock();
             let mut pending = shared.pending.lock();
-            let hurry = hurry || pending.is_closed;
-            pending.accumulator.work(&topics.view, hurry, now)
+            let ignore_linger = ignore_linger || pending.is_closed;
+            pending.accumulator.work(&topics.view, ignore_linger, now)
         };
         shared.report(completed);
         for request in requests {
@@ -136,37 +137,38 @@ impl Sender {
             topics.used.iter().any(|topic| topics.view.topic(topic).is_none_or(|view| view.partitions.is_empty()))
         };
         let is_stale = self.metadata_at.is_some_and(|at| at + shared.config.metadata_max_age <= Instant::now());
-        if self.doubt_at().is_some_and(|at| at <= Instant::now()) {
-            self.doubted_at = Some(Instant::now());
+        if self.leader_check_at().is_some_and(|at| at <= Instant::now()) {
+            self.leader_checked_at = Some(Instant::now());
             self.metadata.is_wanted = true;
         }
         self.metadata.is_wanted |= needs_metadata || has_unknown_topics || is_stale;
         let stale_at = self.metadata_at.map(|at| at + shared.config.metadata_max_age);
         self.identity.is_wanted |= needs_identity;
-        self.run_errands();
+        self.start_scheduled_requests();
         let events = [
             next_event.map(|at| shared.started + Duration::from_millis(at)),
             self.metadata.next_event(),
             self.identity.next_event(),
-            self.doubt_at(),
-            // Once it has passed, what matters is when the question may be asked again.
+            self.leader_check_at(),
+            // Once the metadata is stale, the backoff of the Metadata request decides when to wake up.
             stale_at.filter(|_| !is_stale),
         ];
         events.into_iter().flatten().min()
     }
 
-    /// When the oldest unanswered request is a reason to ask who leads.
-    fn doubt_at(&self) -> Option<Instant> {
+    /// When the oldest request in flight becomes so late that the sender should check for a new leader.
+    fn leader_check_at(&self) -> Option<Instant> {
         let oldest = self.unanswered.values().filter_map(VecDeque::front).min()?;
-        let since = self.doubted_at.map_or(*oldest, |doubted| doubted.max(*oldest));
-        Some(since + DOUBT_AFTER)
+        let since = self.leader_checked_at.map_or(*oldest, |checked| checked.max(*oldest));
+        Some(since + LEADER_CHECK_AFTER)
     }
 
-    fn run_errands(&mut self) {
+    fn start_scheduled_requests(&mut self) {
         if self.metadata.begin() {
             let network = self.shared.network.clone();
             let topics: Vec<String> = self.shared.topics.lock().used.iter().cloned().collect();
-            self.under_way.push(Box::pin(async move { News::Metadata(network.metadata(Some(&topics), true).await) }));
+            self.in_flight
+                .push(Box::pin(async move { Completion::Metadata(network.metadata(Some(&topics), true).await) }));
         }
         if self.identity.begin() {
             let network = self.shared.network.clone();
@@ -176,8 +178,8 @@ impl Sender {
                 producer_id: -1,
                 producer_epoch: -1,
             });
-            self.under_way.push(Box::pin(async move {
-                News::Identity(network.call_any(INIT_PRODUCER_ID_VERSION, &request).await)
+            self.in_flight.push(Box::pin(async move {
+                Completion::ProducerId(network.call_any(INIT_PRODUCER_ID_VERSION, &request).await)
             }));
         }
     }
@@ -211,40 +213,40 @@ impl Sender {
         });
         let network = &self.shared.network;
         if config.acks == 0 {
-            let answer = network.submit_unanswered(broker, version, &request);
-            self.under_way.push(Box::pin(async move {
-                // What went out is written as far as anybody will ever know.
-                let answer = match answer {
-                    Ok(went_out) => went_out.await.unwrap_or(Err(ClientError::Closed)),
+            let response = network.submit_one_way(broker, version, &request);
+            self.in_flight.push(Box::pin(async move {
+                // With acks=0, a request counts as written once it is sent.
+                let response = match response {
+                    Ok(sent_signal) => sent_signal.await.unwrap_or(Err(ClientError::Closed)),
                     Err(error) => Err(error),
                 };
-                News::Produced { broker, sent, answer: answer.map(|()| ProduceResponse::default()) }
+                Completion::Produced { broker, sent, response: response.map(|()| ProduceResponse::default()) }
             }));
             return;
         }
-        let answer = network.submit(broker, Purpose::Data, version, &request, timeout);
+        let response = network.submit(broker, Purpose::Data, version, &request, timeout);
         self.unanswered.entry(broker).or_default().push_back(Instant::now());
-        self.under_way.push(Box::pin(async move {
-            let answer = match answer {
-                Ok(answer) => answer.receive_throttled(|response| response.throttle_time_ms).await,
+        self.in_flight.push(Box::pin(async move {
+            let response = match response {
+                Ok(response) => response.receive_throttled(|response| response.throttle_time_ms).await,
                 Err(error) => Err(error),
             };
-            News::Produced { broker, sent, answer }
+            Completion::Produced { broker, sent, response }
         }));
     }
 
-    fn take(&mut self, news: News) {
-        match news {
-            News::Produced { broker, sent, answer } => self.on_produced(broker, sent, answer),
-            News::Metadata(answer) => self.on_metadata(answer),
-            News::Identity(answer) => {
+    fn on_completion(&mut self, completion: Completion) {
+        match completion {
+            Completion::Produced { broker, sent, response } => self.on_produced(broker, sent, response),
+            Completion::Metadata(response) => self.on_metadata(response),
+            Completion::ProducerId(response) => {
                 self.identity.end();
-                let answer = answer.and_then(|response| check(response.error_code).map(|()| response));
-                match answer {
+                let response = response.and_then(|response| check(response.error_code).map(|()| response));
+                match response {
                     Ok(response) => {
                         let id = ProducerId(response.producer_id);
                         let epoch = ProducerEpoch(response.producer_epoch);
-                        self.shared.pending.lock().accumulator.set_identity(Identity { id, epoch });
+                        self.shared.pending.lock().accumulator.set_identity(ProducerIdAndEpoch { id, epoch });
                     }
                     Err(ClientError::Authentication(cause)) => self.fail_records(cause),
                     Err(error) => {
@@ -266,7 +268,7 @@ impl Sender {
         &mut self,
         broker: i32,
         sent: Vec<(TopicPartition, Attempt)>,
-        answer: Result<ProduceResponse, ClientError>,
+        response: Result<ProduceResponse, ClientError>,
     ) {
         let acks = self.shared.config.acks;
         let now = self.shared.now();
@@ -276,35 +278,35 @@ impl Sender {
             let mut pending = self.shared.pending.lock();
             pending.accumulator.request_ended(broker);
             for (partition, attempt) in sent {
-                let outcome = match &answer {
+                let outcome = match &response {
                     Ok(_) if acks == 0 => {
                         Outcome::Written(Written { base_offset: None, log_append_time: TimestampMs::NONE })
                     }
                     Ok(response) => outcome_of(response, &partition),
                     Err(ClientError::Authentication(_)) => Outcome::Refused(ErrorCode::SaslAuthenticationFailed),
-                    Err(_) => Outcome::Unanswered,
+                    Err(_) => Outcome::NoResponse,
                 };
                 is_refused |= !matches!(outcome, Outcome::Written(_));
                 completed.extend(pending.accumulator.on_outcome(&partition, attempt, outcome, now));
             }
         }
-        if let Err(ClientError::Authentication(cause)) = answer {
+        if let Err(ClientError::Authentication(cause)) = response {
             completed.iter_mut().for_each(|batch| batch.result = Err(ProduceError::Authentication(cause.clone())));
         }
-        // Answers come in the order of the requests.
+        // Responses arrive in request order.
         self.unanswered.get_mut(&broker).and_then(VecDeque::pop_front);
         if is_refused {
-            // Whoever was asked last may be cut off, and name itself the leader again and again.
+            // The broker that sent the metadata may be isolated and keep naming itself as the leader.
             self.shared.network.ask_another();
             self.metadata.is_wanted = true;
         }
         self.shared.report(completed);
     }
 
-    fn on_metadata(&mut self, answer: Result<MetadataResponse, ClientError>) {
+    fn on_metadata(&mut self, response: Result<MetadataResponse, ClientError>) {
         self.metadata.end();
         self.shared.topics.lock().authentication_failure = None;
-        match answer {
+        match response {
             Ok(response) => {
                 self.metadata_at = Some(Instant::now());
                 let mut topics = self.shared.topics.lock();
@@ -328,10 +330,10 @@ impl Sender {
                 }
                 self.fail_records(cause);
             }
-            // The next question goes to another broker.
+            // The retry goes to another broker.
             Err(_) => self.metadata.is_wanted = true,
         }
-        self.shared.topics_learnt.send_modify(|count| *count += 1);
+        self.shared.metadata_updates.send_modify(|count| *count += 1);
     }
 
     /// Fails every record without an outcome, because the cluster refuses this client.
@@ -343,12 +345,12 @@ impl Sender {
 
 fn outcome_of(response: &ProduceResponse, partition: &TopicPartition) -> Outcome {
     let of_topic = response.responses.iter().filter(|topic| topic.name.as_str() == partition.0);
-    let told = of_topic.flat_map(|topic| &topic.partition_responses).find(|told| told.index == partition.1);
-    let Some(told) = told else { return Outcome::Unanswered };
-    match ErrorCode::from_code(told.error_code) {
+    let entry = of_topic.flat_map(|topic| &topic.partition_responses).find(|entry| entry.index == partition.1);
+    let Some(entry) = entry else { return Outcome::NoResponse };
+    match ErrorCode::from_code(entry.error_code) {
         Some(ErrorCode::None) => Outcome::Written(Written {
-            base_offset: (told.base_offset >= 0).then_some(Offset(told.base_offset)),
-            log_append_time: TimestampMs(told.log_append_time_ms),
+            base_offset: (entry.base_offset >= 0).then_some(Offset(entry.base_offset)),
+            log_append_time: TimestampMs(entry.log_append_time_ms),
         }),
         Some(code) => Outcome::Refused(code),
         None => Outcome::Refused(ErrorCode::UnknownServerError),

@@ -1,28 +1,28 @@
-//! What the answer to a batch means for what happens to it next.
+//! Decides what to do with a batch after each Produce attempt.
 
 use vltava_types::{ErrorCode, Offset, TimestampMs};
 
 use crate::error::is_retriable;
 
-/// How one attempt to have a batch written ended.
+/// The outcome of one attempt to write a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Written(Written),
     Refused(ErrorCode),
-    /// No answer came. The batch may have been written.
-    Unanswered,
+    /// No response arrived. The batch may have been written.
+    NoResponse,
 }
 
 impl Outcome {
-    /// Whether the batch may be in a log all the same, or come into one later.
+    /// Whether a failed attempt may still have written the batch, or may write it later.
     #[must_use]
     pub const fn may_be_written(self) -> bool {
         match self {
             Self::Written(_) => false,
-            Self::Unanswered => true,
+            Self::NoResponse => true,
             Self::Refused(code) => matches!(
                 code,
-                // A leader that is replaced while it waits for its followers says so.
+                // A leader returns this if it is replaced after the append, while it waits for its followers.
                 ErrorCode::NotLeaderOrFollower
                     | ErrorCode::NotEnoughReplicasAfterAppend
                     | ErrorCode::RequestTimedOut
@@ -33,20 +33,20 @@ impl Outcome {
     }
 }
 
-/// Where a batch went.
+/// The offset and timestamp of an acknowledged batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// `None` where the broker does not tell: acks=0, or a duplicate of a batch that it does not remember exactly.
+    /// `None` if the broker returned no offset: with acks=0, or for a duplicate whose offset it no longer has.
     pub base_offset: Option<Offset>,
-    /// [`TimestampMs::NONE`] unless the topic's timestamps are the broker's.
+    /// [`TimestampMs::NONE`] unless the topic uses `LogAppendTime`.
     pub log_append_time: TimestampMs,
 }
 
-/// What is known of the batch.
+/// The state of a batch that the decision depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchFacts {
     pub is_idempotent: bool,
-    /// No batch before it waits for its outcome.
+    /// All earlier batches have an outcome.
     pub is_first: bool,
     pub has_one_record: bool,
     pub has_retries_left: bool,
@@ -58,15 +58,15 @@ pub struct BatchFacts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Done(Written),
-    /// Again, under the same sequence number: should the batch be there already, the broker finds out.
+    /// Retry with the same sequence number, so that the broker can detect a duplicate.
     Retry,
-    /// Again, with the partition's batches numbered from 0 in the next epoch. The broker lacks the batch's predecessor,
-    /// and so it has none of the successors either.
-    Renumber,
-    /// Again, in two halves.
+    /// Bump the epoch, reassign the partition's sequence numbers from 0, and retry. The broker lacks the batch's
+    /// predecessor, so it cannot have any of the successors.
+    BumpEpoch,
+    /// Split the batch in two and retry.
     Split,
     Fail,
-    /// Given up: it may be written or not, and sending it under another number could write it twice.
+    /// Fail with an unknown outcome. The batch may have been written, so a new sequence number could duplicate it.
     Unknown,
 }
 
@@ -75,14 +75,14 @@ pub fn next_step(outcome: Outcome, batch: BatchFacts) -> Step {
     let retry = if batch.has_retries_left { Step::Retry } else { Step::Fail };
     let code = match outcome {
         Outcome::Written(written) => return Step::Done(written),
-        Outcome::Unanswered => return retry,
+        Outcome::NoResponse => return retry,
         Outcome::Refused(code) => code,
     };
     match code {
         ErrorCode::DuplicateSequenceNumber if batch.is_idempotent => {
             Step::Done(Written { base_offset: None, log_append_time: TimestampMs::NONE })
         }
-        // A gap before the batch closes by itself while a predecessor is still to be written.
+        // An earlier batch is still pending, and its retry can close the gap.
         ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
             if batch.is_idempotent && !batch.is_first =>
         {
@@ -91,7 +91,7 @@ pub fn next_step(outcome: Outcome, batch: BatchFacts) -> Step {
         ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId if batch.is_idempotent => {
             match batch.has_retries_left {
                 _ if batch.may_be_written => Step::Unknown,
-                true => Step::Renumber,
+                true => Step::BumpEpoch,
                 false => Step::Fail,
             }
         }
@@ -120,17 +120,17 @@ mod tests {
         let last = BatchFacts { has_retries_left: false, ..FACTS };
         let plain = BatchFacts { is_idempotent: false, ..FACTS };
         let unanswered = BatchFacts { may_be_written: true, ..FACTS };
-        let unknown_place = Step::Done(Written { base_offset: None, log_append_time: TimestampMs::NONE });
+        let duplicate = Step::Done(Written { base_offset: None, log_append_time: TimestampMs::NONE });
         let cases = [
             (ErrorCode::NotLeaderOrFollower, FACTS, Step::Retry),
             (ErrorCode::NotLeaderOrFollower, last, Step::Fail),
             (ErrorCode::NotEnoughReplicasAfterAppend, FACTS, Step::Retry),
-            (ErrorCode::DuplicateSequenceNumber, FACTS, unknown_place),
+            (ErrorCode::DuplicateSequenceNumber, FACTS, duplicate),
             (ErrorCode::OutOfOrderSequenceNumber, later, Step::Retry),
-            (ErrorCode::OutOfOrderSequenceNumber, FACTS, Step::Renumber),
+            (ErrorCode::OutOfOrderSequenceNumber, FACTS, Step::BumpEpoch),
             (ErrorCode::OutOfOrderSequenceNumber, unanswered, Step::Unknown),
             (ErrorCode::OutOfOrderSequenceNumber, plain, Step::Fail),
-            (ErrorCode::UnknownProducerId, FACTS, Step::Renumber),
+            (ErrorCode::UnknownProducerId, FACTS, Step::BumpEpoch),
             (ErrorCode::InvalidProducerEpoch, FACTS, Step::Fail),
             (ErrorCode::MessageTooLarge, FACTS, Step::Split),
             (ErrorCode::MessageTooLarge, single, Step::Fail),
@@ -140,7 +140,7 @@ mod tests {
         for (code, facts, step) in cases {
             assert_eq!(next_step(Outcome::Refused(code), facts), step, "{code} {facts:?}");
         }
-        assert_eq!(next_step(Outcome::Unanswered, FACTS), Step::Retry);
-        assert_eq!(next_step(Outcome::Unanswered, last), Step::Fail);
+        assert_eq!(next_step(Outcome::NoResponse, FACTS), Step::Retry);
+        assert_eq!(next_step(Outcome::NoResponse, last), Step::Fail);
     }
 }

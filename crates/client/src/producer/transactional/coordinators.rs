@@ -18,7 +18,7 @@ use vltava_types::{ErrorCode, ProducerEpoch, ProducerId};
 use super::{TransactionConfig, TransactionVersion};
 use crate::error::check;
 use crate::network::{CoordinatorType, Network, Purpose};
-use crate::producer::queue::Identity;
+use crate::producer::queue::ProducerIdAndEpoch;
 use crate::{ClientError, GroupMetadata, OffsetAndMetadata, ProducerConfig, TopicPartition, wire_millis};
 
 const API_VERSIONS_VERSION: i16 = 3;
@@ -31,7 +31,7 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(5);
 
 pub(super) struct Coordinators {
     pub(super) version: TransactionVersion,
-    pub(super) identity: Identity,
+    pub(super) identity: ProducerIdAndEpoch,
     transactional_id: StrBytes,
     transaction_timeout: Duration,
     max_block: Duration,
@@ -217,6 +217,6 @@ impl Coordinators {
     }
 }
 
-const fn identity(id: i64, epoch: i16) -> Identity {
-    Identity { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+const fn identity(id: i64, epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }

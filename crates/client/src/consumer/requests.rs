@@ -1,4 +1,4 @@
-//! What a consumer starts, and what it does with what comes back.
+//! Starts a consumer's metadata, offset and fetch requests, and handles their results.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -16,43 +16,44 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 use super::committed::CommittedOffset;
 use super::decode::{Aborted, Decoder};
 use super::group::Joined;
-use super::positions::{Asked, LogEnds, Trouble};
+use super::positions::{LogEnds, PartitionError, PartitionRequest};
 use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
 use crate::ClientError;
 use crate::network::{Network, Purpose};
 
-/// The newest versions in which topics go by name.
+/// The newest versions that identify topics by name.
 const FETCH_VERSION: i16 = 12;
 const LIST_OFFSETS_VERSION: i16 = 7;
 
-/// An unanswered fetch is a reason to ask who leads once it is so much later than its own time limit.
-const DOUBT_AFTER: Duration = Duration::from_secs(1);
+/// If a fetch is this much later than `fetch.max.wait.ms`, the consumer checks whether the leader has changed.
+const LEADER_CHECK_AFTER: Duration = Duration::from_secs(1);
 
-pub(super) type Event = Pin<Box<dyn Future<Output = News> + Send>>;
+pub(super) type InFlightRequest = Pin<Box<dyn Future<Output = Completion> + Send>>;
 
-type Listed = Vec<(Asked, Result<Option<Offset>, ErrorCode>)>;
+type Listed = Vec<(PartitionRequest, Result<Option<Offset>, ErrorCode>)>;
 
-pub(super) enum News {
-    /// About these topics, or about all if `None`.
+/// The result of a request that the consumer started.
+pub(super) enum Completion {
+    /// The requested topics (all if `None`) and the response.
     Metadata(Option<Vec<String>>, Result<MetadataResponse, ClientError>),
     Joined(Result<Joined, ConsumeError>),
     Committed(Result<(), ConsumeError>),
-    CommittedOffsets(Vec<Asked>, Result<BTreeMap<TopicPartition, CommittedOffset>, ConsumeError>),
-    Listed(Vec<(Asked, i64)>, Result<Listed, ClientError>),
-    Fetched(i32, Vec<Asked>, Result<FetchResponse, ClientError>),
+    CommittedOffsets(Vec<PartitionRequest>, Result<BTreeMap<TopicPartition, CommittedOffset>, ConsumeError>),
+    Listed(Vec<(PartitionRequest, i64)>, Result<Listed, ClientError>),
+    Fetched(i32, Vec<PartitionRequest>, Result<FetchResponse, ClientError>),
 }
 
 impl Consumer {
-    /// Starts whatever is to be started now.
+    /// Starts all requests that are due.
     pub(super) fn step(&mut self) {
         let now = Instant::now();
         let max_age = self.config.metadata_max_age;
-        self.metadata.is_wanted |= self.metadata.answered_at.is_some_and(|at| at + max_age <= now);
-        if self.doubt_at().is_some_and(|at| at <= now) {
+        self.metadata.is_wanted |= self.metadata.received_at.is_some_and(|at| at + max_age <= now);
+        if self.leader_check_at().is_some_and(|at| at <= now) {
             self.metadata.is_wanted = true;
         }
         self.start_metadata();
-        if self.is_subscribed() && self.membership.state == MemberState::Outside && self.metadata.answered_at.is_some()
+        if self.is_subscribed() && self.membership.state == MemberState::Outside && self.metadata.received_at.is_some()
         {
             self.join();
         }
@@ -60,42 +61,42 @@ impl Consumer {
             return;
         }
         if let Some(group) = self.group.clone() {
-            let asked = self.positions.take_committed_lookups();
-            if !asked.is_empty() {
-                self.under_way.push(Box::pin(async move {
-                    let partitions: Vec<_> = asked.iter().map(|asked| asked.partition.clone()).collect();
+            let requested = self.positions.take_committed_lookups();
+            if !requested.is_empty() {
+                self.in_flight.push(Box::pin(async move {
+                    let partitions: Vec<_> = requested.iter().map(|requested| requested.partition.clone()).collect();
                     let committed = group.committed(&partitions).await;
-                    News::CommittedOffsets(asked, committed)
+                    Completion::CommittedOffsets(requested, committed)
                 }));
             }
         } else {
             // Without a group nothing is committed.
-            for asked in self.positions.take_committed_lookups() {
-                let _ = self.positions.on_found(&asked, None);
+            for requested in self.positions.take_committed_lookups() {
+                let _ = self.positions.on_found(&requested, None);
             }
         }
         let (lookups, lacks_leader) = self.positions.take_leader_lookups(&self.view);
         self.metadata.is_wanted |= lacks_leader;
-        for (broker, asked) in lookups {
+        for (broker, requested) in lookups {
             let network = self.network.clone();
             let isolation_level = self.config.isolation_level;
-            self.under_way.push(Box::pin(async move {
-                let listed = list_offsets(&network, broker, &asked, isolation_level).await;
-                News::Listed(asked, listed)
+            self.in_flight.push(Box::pin(async move {
+                let listed = list_offsets(&network, broker, &requested, isolation_level).await;
+                Completion::Listed(requested, listed)
             }));
         }
         self.start_fetches();
     }
 
-    /// When time alone changes what there is to do.
+    /// The next time at which the poll must wake up even without a response.
     pub(super) fn next_event(&self) -> Option<Instant> {
         let now = Instant::now();
         let events = [
-            self.metadata.answered_at.map(|at| at + self.config.metadata_max_age),
-            self.metadata_not_before().filter(|_| self.metadata.is_wanted && !self.metadata.is_under_way),
-            self.doubt_at(),
+            self.metadata.received_at.map(|at| at + self.config.metadata_max_age),
+            self.metadata_not_before().filter(|_| self.metadata.is_wanted && !self.metadata.is_in_flight),
+            self.leader_check_at(),
             Some(self.not_before),
-            // To wait for records is to poll, and the heartbeats have to see that.
+            // Waiting for records counts as polling, so wake up to refresh `last_poll` for the heartbeat task.
             Some(now + self.config.heartbeat_interval.min(self.config.max_poll_interval / 2)),
         ];
         events.into_iter().flatten().filter(|at| now < *at).min()
@@ -108,61 +109,61 @@ impl Consumer {
         let fetching = &self.fetching;
         let (fetches, lacks_leader) = self.positions.take_fetches(&self.view, |broker| !fetching.contains_key(&broker));
         self.metadata.is_wanted |= lacks_leader;
-        for (broker, asked) in fetches {
-            let request = self.fetch_request(&asked);
-            let patience = self.config.fetch_max_wait + self.config.connection.timeout;
-            let answer = self.network.submit(broker, Purpose::Fetch, FETCH_VERSION, &request, patience);
+        for (broker, requested) in fetches {
+            let request = self.fetch_request(&requested);
+            let timeout = self.config.fetch_max_wait + self.config.connection.timeout;
+            let response = self.network.submit(broker, Purpose::Fetch, FETCH_VERSION, &request, timeout);
             self.fetching.insert(broker, Instant::now());
-            self.under_way.push(Box::pin(async move {
-                let answer = match answer {
-                    Ok(answer) => answer.receive_throttled(|response| response.throttle_time_ms).await,
+            self.in_flight.push(Box::pin(async move {
+                let response = match response {
+                    Ok(response) => response.receive_throttled(|response| response.throttle_time_ms).await,
                     Err(error) => Err(error),
                 };
-                News::Fetched(broker, asked, answer)
+                Completion::Fetched(broker, requested, response)
             }));
         }
     }
 
-    pub(super) fn take(&mut self, news: News) -> Result<(), ConsumeError> {
-        let outcome = match news {
-            News::Metadata(asked, answer) => self.on_metadata(asked.as_deref(), answer),
-            News::Joined(Ok(joined)) => {
+    pub(super) fn on_completion(&mut self, completion: Completion) -> Result<(), ConsumeError> {
+        let outcome = match completion {
+            Completion::Metadata(requested, response) => self.on_metadata(requested.as_deref(), response),
+            Completion::Joined(Ok(joined)) => {
                 self.on_joined(joined);
                 Ok(())
             }
-            News::Joined(Err(error)) => {
+            Completion::Joined(Err(error)) => {
                 self.membership.state = MemberState::Outside;
                 Err(error)
             }
-            News::Committed(outcome) => {
+            Completion::Committed(outcome) => {
                 if outcome.is_err() {
                     self.committed.clear();
                 }
                 Ok(())
             }
-            News::CommittedOffsets(asked, Ok(committed)) => first_error(asked.iter().map(|asked| {
-                let found = committed.get(&asked.partition).map(|found| (found.value.offset, found.leader_epoch));
-                let outcome = self.positions.on_committed(asked, found);
-                self.after(&asked.partition, outcome)
+            Completion::CommittedOffsets(requested, Ok(committed)) => first_error(requested.iter().map(|requested| {
+                let found = committed.get(&requested.partition).map(|found| (found.value.offset, found.leader_epoch));
+                let outcome = self.positions.on_committed(requested, found);
+                self.handle_partition_outcome(&requested.partition, outcome)
             })),
-            News::CommittedOffsets(asked, Err(error)) => {
-                asked.iter().for_each(|asked| self.positions.on_unanswered(asked));
-                // A member that lost its place finds out by its heartbeats.
+            Completion::CommittedOffsets(requested, Err(error)) => {
+                requested.iter().for_each(|requested| self.positions.on_no_response(requested));
+                // If the member was removed from the group, its heartbeats will report that.
                 if self.generation().is_some() { Ok(()) } else { Err(error) }
             }
-            News::Listed(_, Ok(listed)) => first_error(listed.into_iter().map(|(asked, result)| {
+            Completion::Listed(_, Ok(listed)) => first_error(listed.into_iter().map(|(requested, result)| {
                 let outcome = match result {
-                    Ok(offset) => self.positions.on_found(&asked, offset),
-                    Err(code) => Err(self.positions.on_refused(&asked, code)),
+                    Ok(offset) => self.positions.on_found(&requested, offset),
+                    Err(code) => Err(self.positions.on_refused(&requested, code)),
                 };
-                self.after(&asked.partition, outcome)
+                self.handle_partition_outcome(&requested.partition, outcome)
             })),
-            News::Listed(asked, Err(error)) => {
-                asked.iter().for_each(|(asked, _)| self.positions.on_unanswered(asked));
-                self.ask_for_leaders();
+            Completion::Listed(requested, Err(error)) => {
+                requested.iter().for_each(|(requested, _)| self.positions.on_no_response(requested));
+                self.refresh_leaders();
                 report_authentication_failure(error)
             }
-            News::Fetched(broker, asked, answer) => self.on_fetched(broker, &asked, answer),
+            Completion::Fetched(broker, requested, response) => self.on_fetched(broker, &requested, response),
         };
         self.positions.unlogged_resets.drain(..).for_each(crate::warning::warn);
         outcome
@@ -171,16 +172,16 @@ impl Consumer {
     fn on_fetched(
         &mut self,
         broker: i32,
-        asked: &[Asked],
-        answer: Result<FetchResponse, ClientError>,
+        requested: &[PartitionRequest],
+        response: Result<FetchResponse, ClientError>,
     ) -> Result<(), ConsumeError> {
         self.fetching.remove(&broker);
-        let response = match answer.and_then(|response| crate::error::check(response.error_code).map(|()| response)) {
+        let response = match response.and_then(|response| crate::error::check(response.error_code).map(|()| response)) {
             Ok(response) => response,
             Err(error) => {
-                asked.iter().for_each(|asked| self.positions.on_unanswered(asked));
+                requested.iter().for_each(|requested| self.positions.on_no_response(requested));
                 self.network.ask_another();
-                self.ask_for_leaders();
+                self.refresh_leaders();
                 return report_authentication_failure(error);
             }
         };
@@ -188,33 +189,33 @@ impl Consumer {
         for topic in response.responses {
             let name: Arc<str> = topic.topic.as_str().into();
             for data in topic.partitions {
-                let is_it = |asked: &&Asked| {
-                    asked.partition.partition == data.partition_index && *asked.partition.topic == *name
+                let is_same_partition = |requested: &&PartitionRequest| {
+                    requested.partition.partition == data.partition_index && *requested.partition.topic == *name
                 };
-                let Some(asked) = asked.iter().find(is_it) else { continue };
-                outcome = outcome.and(self.on_partition_fetched(&name, asked, data, now));
+                let Some(requested) = requested.iter().find(is_same_partition) else { continue };
+                outcome = outcome.and(self.on_partition_fetched(&name, requested, data, now));
             }
         }
-        // A partition that the answer leaves out, or whose records make no sense, is asked for again.
-        asked.iter().for_each(|asked| self.positions.on_unanswered(asked));
+        // Retry the partitions that the response omits or whose records cannot be decoded.
+        requested.iter().for_each(|requested| self.positions.on_no_response(requested));
         outcome
     }
 
     fn on_partition_fetched(
         &mut self,
         topic: &Arc<str>,
-        asked: &Asked,
+        requested: &PartitionRequest,
         data: PartitionData,
         fetched_at: Instant,
     ) -> Result<(), ConsumeError> {
         if data.error_code != ErrorCode::None.code() {
             let code = ErrorCode::from_code(data.error_code).unwrap_or(ErrorCode::UnknownServerError);
-            let trouble = self.positions.on_refused(asked, code);
-            return self.after(&asked.partition, Err(trouble));
+            let error = self.positions.on_refused(requested, code);
+            return self.handle_partition_outcome(&requested.partition, Err(error));
         }
         if let (epoch @ 0.., end_offset @ 0..) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) {
-            let outcome = self.positions.on_diverged(asked, LeaderEpoch(epoch), Offset(end_offset));
-            return self.after(&asked.partition, outcome);
+            let outcome = self.positions.on_diverged(requested, LeaderEpoch(epoch), Offset(end_offset));
+            return self.handle_partition_outcome(&requested.partition, outcome);
         }
         let aborted = data.aborted_transactions.unwrap_or_default().into_iter();
         let aborted = aborted.map(|a| Aborted { producer_id: a.producer_id, first_offset: a.first_offset }).collect();
@@ -223,36 +224,36 @@ impl Consumer {
         let is_committed_only = level == IsolationLevel::ReadCommitted && data.last_stable_offset >= 0;
         let readable = Offset(if is_committed_only { data.last_stable_offset } else { data.high_watermark });
         self.positions
-            .on_log_ends(asked, LogEnds { high_watermark: Offset(data.high_watermark), readable, fetched_at });
-        let mut rest = Decoder::new(topic, data.partition_index, bytes, asked.offset, level, aborted);
+            .on_log_ends(requested, LogEnds { high_watermark: Offset(data.high_watermark), readable, fetched_at });
+        let mut rest = Decoder::new(topic, data.partition_index, bytes, requested.offset, level, aborted);
         let decoded = rest
             .decode()
-            .map_err(|error| ConsumeError::BadData { partition: asked.partition.clone(), cause: error.into() })?;
-        let next_offset = decoded.next_offset.map_or(asked.offset, |next| next.max(asked.offset));
-        self.positions.on_epochs(asked, &decoded.epochs);
+            .map_err(|error| ConsumeError::BadData { partition: requested.partition.clone(), cause: error.into() })?;
+        let next_offset = decoded.next_offset.map_or(requested.offset, |next| next.max(requested.offset));
+        self.positions.on_epochs(requested, &decoded.epochs);
         let has_records = !decoded.records.is_empty();
-        if self.positions.on_fetched(asked, has_records, next_offset) && has_records {
+        if self.positions.on_fetched(requested, has_records, next_offset) && has_records {
             let records = decoded.records.into();
-            self.buffered.push_back(Buffered { asked: asked.clone(), records, next_offset, rest });
+            self.buffered.push_back(Buffered { requested: requested.clone(), records, next_offset, rest });
         }
         Ok(())
     }
 
     fn on_metadata(
         &mut self,
-        asked: Option<&[String]>,
-        answer: Result<MetadataResponse, ClientError>,
+        requested: Option<&[String]>,
+        response: Result<MetadataResponse, ClientError>,
     ) -> Result<(), ConsumeError> {
-        self.metadata.is_under_way = false;
-        let response = match answer {
+        self.metadata.is_in_flight = false;
+        let response = match response {
             Ok(response) => response,
             Err(error) => {
                 self.metadata.is_wanted = true;
                 return report_authentication_failure(error);
             }
         };
-        self.metadata.answered_at = Some(Instant::now());
-        if asked.is_none() {
+        self.metadata.received_at = Some(Instant::now());
+        if requested.is_none() {
             self.view.forget_missing(&response);
         }
         let mut outcome = Ok(());
@@ -285,22 +286,26 @@ impl Consumer {
         outcome
     }
 
-    fn after(&mut self, partition: &TopicPartition, outcome: Result<(), Trouble>) -> Result<(), ConsumeError> {
+    fn handle_partition_outcome(
+        &mut self,
+        partition: &TopicPartition,
+        outcome: Result<(), PartitionError>,
+    ) -> Result<(), ConsumeError> {
         match outcome {
-            Ok(()) | Err(Trouble::Reset) => Ok(()),
-            Err(Trouble::AskForLeader) => {
-                // Whoever was asked last may be cut off, and name itself the leader again and again.
+            Ok(()) | Err(PartitionError::Reset) => Ok(()),
+            Err(PartitionError::RefreshMetadata) => {
+                // The broker that sent the metadata may be isolated and keep naming itself as the leader.
                 self.network.ask_another();
-                self.ask_for_leaders();
+                self.refresh_leaders();
                 Ok(())
             }
-            Err(Trouble::NoOffset(partition)) => Err(ConsumeError::NoOffset(partition)),
-            Err(Trouble::Fatal(code)) => Err(ConsumeError::Partition { partition: partition.clone(), code }),
+            Err(PartitionError::NoOffset(partition)) => Err(ConsumeError::NoOffset(partition)),
+            Err(PartitionError::Fatal(code)) => Err(ConsumeError::Partition { partition: partition.clone(), code }),
         }
     }
 
-    /// The leaders may be others, and whoever was asked is left in peace for a moment.
-    fn ask_for_leaders(&mut self) {
+    /// Requests a metadata refresh, because leaders may have changed, and backs off before the next fetch or lookup.
+    fn refresh_leaders(&mut self) {
         self.metadata.is_wanted = true;
         self.not_before = Instant::now() + self.config.retry_backoff;
     }
@@ -310,12 +315,12 @@ impl Consumer {
     }
 
     fn metadata_not_before(&self) -> Option<Instant> {
-        self.metadata.asked_at.map(|at| at + self.config.retry_backoff)
+        self.metadata.requested_at.map(|at| at + self.config.retry_backoff)
     }
 
     fn start_metadata(&mut self) {
         let is_early = self.metadata_not_before().is_some_and(|at| Instant::now() < at);
-        if !self.metadata.is_wanted || self.metadata.is_under_way || is_early {
+        if !self.metadata.is_wanted || self.metadata.is_in_flight || is_early {
             return;
         }
         let topics: Option<Vec<String>> = match &self.subscription {
@@ -330,26 +335,26 @@ impl Consumer {
             }
         };
         self.metadata.is_wanted = false;
-        self.metadata.is_under_way = true;
-        self.metadata.asked_at = Some(Instant::now());
+        self.metadata.is_in_flight = true;
+        self.metadata.requested_at = Some(Instant::now());
         let network = self.network.clone();
         let create_missing = self.creates_topics();
-        self.under_way.push(Box::pin(async move {
-            let answer = network.metadata(topics.as_deref(), create_missing).await;
-            News::Metadata(topics, answer)
+        self.in_flight.push(Box::pin(async move {
+            let response = network.metadata(topics.as_deref(), create_missing).await;
+            Completion::Metadata(topics, response)
         }));
     }
 
-    /// When the oldest fetch is late enough to ask whether its broker still leads.
-    fn doubt_at(&self) -> Option<Instant> {
-        let late = self.config.fetch_max_wait + DOUBT_AFTER;
+    /// When the oldest fetch becomes so late that the consumer should check for a new leader.
+    fn leader_check_at(&self) -> Option<Instant> {
+        let late = self.config.fetch_max_wait + LEADER_CHECK_AFTER;
         let oldest = self.fetching.values().min().map(|since| *since + late)?;
-        Some(self.metadata.asked_at.map_or(oldest, |asked| oldest.max(asked + DOUBT_AFTER)))
+        Some(self.metadata.requested_at.map_or(oldest, |requested| oldest.max(requested + LEADER_CHECK_AFTER)))
     }
 
-    pub(super) fn fetch_request(&self, asked: &[Asked]) -> FetchRequest {
+    pub(super) fn fetch_request(&self, requested: &[PartitionRequest]) -> FetchRequest {
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for Asked { partition: name @ TopicPartition { topic, partition }, offset, .. } in asked {
+        for PartitionRequest { partition: name @ TopicPartition { topic, partition }, offset, .. } in requested {
             let epoch = self.view.partition(topic, *partition).map_or(-1, |view| view.leader_epoch.0);
             let wanted = make!(FetchPartition {
                 partition: *partition,
@@ -375,26 +380,26 @@ impl Consumer {
     }
 }
 
-/// Other failures of a request are retried without telling the application.
+/// Returns only authentication failures to the application. The consumer retries other failures silently.
 fn report_authentication_failure(error: ClientError) -> Result<(), ConsumeError> {
     if matches!(error, ClientError::Authentication(_)) { Err(error.into()) } else { Ok(()) }
 }
 
-/// Goes through all outcomes. What failed is asked for again, so that a later error shows itself later.
+/// Evaluates all outcomes and returns the first error. Failed lookups are retried, so the other errors surface later.
 fn first_error(outcomes: impl Iterator<Item = Result<(), ConsumeError>>) -> Result<(), ConsumeError> {
     outcomes.fold(Ok(()), Result::and)
 }
 
-/// Asks a leader; `None` where it knows no such offset.
+/// Sends ListOffsets to a leader. A partition's result is `None` if it has no such offset.
 pub(super) async fn list_offsets(
     network: &Network,
     leader: i32,
-    asked: &[(Asked, i64)],
+    requested: &[(PartitionRequest, i64)],
     isolation_level: IsolationLevel,
 ) -> Result<Listed, ClientError> {
     let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for (asked, timestamp) in asked {
-        let TopicPartition { topic, partition } = &asked.partition;
+    for (requested, timestamp) in requested {
+        let TopicPartition { topic, partition } = &requested.partition;
         let wanted = make!(ListOffsetsPartition { partition_index: *partition, timestamp: *timestamp });
         match topics.last_mut().filter(|of_topic| of_topic.name.as_str() == topic) {
             Some(of_topic) => of_topic.partitions.push(wanted),
@@ -405,16 +410,16 @@ pub(super) async fn list_offsets(
         make!(ListOffsetsRequest { replica_id: -1, isolation_level: isolation_code(isolation_level), topics });
     let response = network.call(leader, Purpose::Data, LIST_OFFSETS_VERSION, &request).await?;
     let mut listed = Vec::new();
-    for (asked, _) in asked {
-        let TopicPartition { topic, partition } = &asked.partition;
-        let of_topic = response.topics.iter().filter(|told| told.name.as_str() == topic);
-        let told = of_topic.flat_map(|told| &told.partitions).find(|told| told.partition_index == *partition);
-        let told = told.ok_or(ClientError::Incomplete)?;
-        let result = match ErrorCode::from_code(told.error_code) {
-            Some(ErrorCode::None) => Ok((told.offset >= 0).then_some(Offset(told.offset))),
+    for (requested, _) in requested {
+        let TopicPartition { topic, partition } = &requested.partition;
+        let of_topic = response.topics.iter().filter(|entry| entry.name.as_str() == topic);
+        let entry = of_topic.flat_map(|entry| &entry.partitions).find(|entry| entry.partition_index == *partition);
+        let entry = entry.ok_or(ClientError::Incomplete)?;
+        let result = match ErrorCode::from_code(entry.error_code) {
+            Some(ErrorCode::None) => Ok((entry.offset >= 0).then_some(Offset(entry.offset))),
             code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         };
-        listed.push((asked.clone(), result));
+        listed.push((requested.clone(), result));
     }
     Ok(listed)
 }
