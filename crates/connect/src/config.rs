@@ -216,7 +216,7 @@ impl Config {
         Some(self.list(name)).filter(|items| !items.is_empty()).ok_or_else(|| self.invalid(name, "the list is empty"))
     }
 
-    /// Notes that a setting has no effect. Whoever accepts the settings logs this, so that a restart does not.
+    /// Records that a setting has no effect. The warning is logged when the settings are accepted, not at each restart.
     pub(crate) fn warn(&self, name: &str, reason: impl Display) {
         let warning = format!("{}{name} has no effect: {reason}", self.prefix);
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(warning);

@@ -1,4 +1,4 @@
-//! An application's settings. What the library does not know goes to its consumers, its producer and its admin client.
+//! An application's settings. Unrecognized settings are passed to its consumers, its producer and its admin client.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub(crate) struct Config {
     has_partition_fetch_bytes: bool,
 }
 
-/// `memory.budget.bytes`. What the shares leave is for decoded records, records in flight and the allocator.
+/// `memory.budget.bytes`. The part outside the shares is for decoded records, records in flight and the allocator.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget(usize);
 
@@ -170,7 +170,7 @@ impl Config {
         Admin::with_security(bootstrap_servers, connection.clone(), self.security.clone(), connection.timeout)
     }
 
-    /// The group member, which may get all of so many input partitions.
+    /// Creates the group's consumer, which may be assigned all `partitions` input partitions.
     pub(crate) fn consumer(&self, partitions: usize) -> Consumer {
         self.consumer_from(self.consumer.clone(), partitions)
     }

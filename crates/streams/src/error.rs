@@ -96,7 +96,7 @@ impl Error {
         Self::Operator(cause.into())
     }
 
-    /// Whether one record is to blame, so that others can succeed.
+    /// Whether the error is specific to one record, so that other records can succeed.
     pub(crate) const fn is_caused_by_record(&self) -> bool {
         matches!(
             self,
@@ -144,7 +144,7 @@ fn is_retriable_write(error: &ProduceError) -> bool {
     }
 }
 
-/// Beyond what the client retries: a lost membership or a lost transaction.
+/// The errors that the client retries, plus those of a lost membership or a lost transaction.
 fn is_retriable(code: ErrorCode) -> bool {
     ClientError::Refused(code).is_retriable()
         || matches!(

@@ -134,7 +134,7 @@ impl Task {
             (ErrorAction::Stop | ErrorAction::DeadLetter, _) => {
                 return Err(match (error, origin.offset) {
                     (error @ Error::Decode { .. }, _) => error,
-                    // Applications match these, which have no place for a position.
+                    // Applications match on these variants, which have no field for a position.
                     (error @ (Error::Encode(_) | Error::Partitioner { .. } | Error::StoredState(_)), _) => {
                         let advice = match (&error, plan.dead_letter_topic) {
                             (Error::Encode(_), None) => {

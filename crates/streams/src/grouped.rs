@@ -55,7 +55,7 @@ impl<K: Codec, V: Codec> GroupedStream<K, V> {
     }
 }
 
-/// Adds a value to an aggregate, which the first value does not find.
+/// Adds a value to an aggregate, which is `None` for a key's first value.
 pub(crate) trait Step<V, A>: Fn(Option<A>, V) -> Result<A> + Send + Sync + 'static {}
 impl<V, A, F: Fn(Option<A>, V) -> Result<A> + Send + Sync + 'static> Step<V, A> for F {}
 

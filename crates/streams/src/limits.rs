@@ -8,7 +8,7 @@ use vltava_protocol::compression::Compression;
 /// The most that a header adds to a record besides its name and value.
 const HEADER_OVERHEAD: usize = 10;
 
-/// The limits of one topic. Those that are not known do not apply.
+/// The limits of one topic. An unknown limit is not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
     /// The producer's limit for a record before compression.
@@ -49,7 +49,7 @@ impl Limits {
         }
     }
 
-    /// Whether any key and value of so many bytes together fit.
+    /// Whether every record fits whose key and value have this total size.
     pub(crate) const fn always_fits(&self, bytes: usize) -> bool {
         let bound = bytes + self.record_overhead;
         bound <= self.max_request_bytes && HEADER_SIZE + bound <= self.max_message_bytes

@@ -137,7 +137,7 @@ impl Format {
             }
             (Self::String(schema, charset), Some(bytes)) => match charset.decode(bytes) {
                 Some(text) => Data::new(schema, Value::String(text)),
-                // Sinks that ignore keys often run with this converter. One that uses the key gets it intact.
+                // Sinks that ignore keys often run with this converter. A sink that uses the key gets it intact.
                 None if setting == KEY => Data::new(&optional(Type::Bytes), Value::Bytes(bytes.clone())),
                 None => bail!("not text; use ByteArrayConverter, or set {setting}.converter.encoding"),
             },

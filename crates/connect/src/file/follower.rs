@@ -23,7 +23,7 @@ use crate::{FileAccess, Offsets, Record, SourceBatch};
 const MAX_FILES: usize = 1000;
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A busy file gives way to the next after so many batches.
+/// The number of batches after which a busy file yields to the next one.
 const BATCHES_PER_TURN: u32 = 100;
 
 pub(super) struct Follower {

@@ -329,18 +329,18 @@ impl Model {
     /// The number of lines that are missing, each after a reported gap.
     fn account(&self) -> Result<u32, String> {
         let Style { method, names, old_dir, keep, starts_empty, .. } = self.style;
-        // Without a copy in sight, nothing shows that an empty file was filled and truncated.
+        // Without a visible copy, nothing shows that an empty file was filled and truncated.
         let truncates = matches!(method, Method::CopyTruncate | Method::CopyTruncateWithHole);
         let mut is_after_gap = starts_empty && truncates && (keep == 0 || old_dir == OldDir::Unknown);
         let (mut next, mut missing) = (0, 0);
         for event in &self.committed.0 {
             match *event {
                 Event::Gap => is_after_gap = true,
-                // Nothing tells a copy of an unread file from a rotated file.
+                // A copy of an unread file cannot be distinguished from a rotated file.
                 Event::Line(line) if line < next && method == Method::Copy && starts_empty => {}
                 Event::Line(line) if line < next => return Err(format!("line {line} is repeated")),
                 Event::Line(line) if line > next && !is_after_gap => {
-                    return Err(format!("line {next} is lost in silence"));
+                    return Err(format!("line {next} is lost without a reported gap"));
                 }
                 Event::Line(line) => (missing, next, is_after_gap) = (missing + line - next, line + 1, false),
             }

@@ -18,8 +18,9 @@ pub(super) struct Offset {
     /// In the file before the current one, to which a writer may still append.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) previous: Option<Position>,
-    /// The creation time of the last file that was opened under the log's own name, in microseconds, where the file system has
-    /// one. Files that were created earlier are finished. At position 0 only this tells the file from one that reuses its inode.
+    /// The creation time of the last file that was opened under the log's own name, in microseconds, if the file system
+    /// has one. Files that were created earlier are finished. At position 0, only this time distinguishes the file from
+    /// a new file that reuses its inode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) created: Option<u64>,
     /// The current file was read to its end or reported as lost, and had no successor.
@@ -34,7 +35,7 @@ pub(super) struct Position {
     pub(super) position: u64,
     /// Device numbers do not survive a reboot, so there is none.
     pub(super) inode: Option<u64>,
-    /// Of the bytes just before the position.
+    /// The checksum of the bytes just before the position.
     pub(super) checksum: Option<u32>,
     /// The checksum of the file's first bytes, once it has that many. Lines of a fixed width can all end alike.
     #[serde(default, skip_serializing_if = "Option::is_none")]

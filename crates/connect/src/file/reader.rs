@@ -167,7 +167,7 @@ impl Reader {
             if is_all {
                 break;
             }
-            // Room for the checked bytes, the longest line and a CRLF.
+            // Space for the checked bytes, the longest line and a CRLF.
             let most = from + MAX_LINE_BYTES + 2;
             if buffer.len() == most {
                 match self.pass_line(position, buffer, start + (most - 2) as u64, is_final)? {

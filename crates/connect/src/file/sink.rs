@@ -61,7 +61,7 @@ impl FileSink {
     }
 }
 
-/// Ends a line that a crash or a full disk cut off, so that the next record does not join it.
+/// Ends a line that a crash or a full disk left incomplete, so that the next record does not join it.
 fn open(path: &Path) -> io::Result<fs::File> {
     let is_new = !path.exists();
     let mut file = fs::OpenOptions::new().create(true).read(path.is_file()).append(true).open(path)?;

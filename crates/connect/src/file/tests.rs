@@ -95,9 +95,9 @@ impl Story {
 /// Each story has the same result whether or not the follower is down while the files change.
 fn check(pattern: &'static str, story: impl Fn(&mut Story, bool)) {
     for restarts in [false, true] {
-        let mut told = Story::new(pattern);
-        story(&mut told, restarts);
-        assert_eq!(told.gaps, [""; 0], "restarts: {restarts}");
+        let mut fixture = Story::new(pattern);
+        story(&mut fixture, restarts);
+        assert_eq!(fixture.gaps, [""; 0], "restarts: {restarts}");
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Mapping {
     is_utc: bool,
 }
 
-/// Each includes those before it.
+/// Each variant includes the mappings of the variants before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
 enum Numerics {
     Decimal,

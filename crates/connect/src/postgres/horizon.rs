@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_counts_from_the_first_sight_of_a_bound() {
+    fn the_delay_starts_when_a_bound_is_first_observed() {
         assert_eq!(check(3, &[(0, 1, ""), (2, 1, ""), (3, 2, ""), (5, 3, ""), (6, 3, "")]), "0 0 1 1 2");
     }
 

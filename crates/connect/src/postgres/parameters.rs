@@ -1,7 +1,7 @@
 //! Values as text parameters, which the server reads as the types of their columns.
 //!
-//! PostgreSQL refuses a value that is out of range, but it rounds digits, drops offsets and guesses at dates without a
-//! word. So a value passes only if its column will hold it unchanged. Errors do not quote values.
+//! PostgreSQL refuses a value that is out of range, but it silently rounds digits, drops offsets and guesses at dates.
+//! So a value passes only if its column will hold it unchanged. Errors do not quote values.
 
 use std::error::Error;
 
@@ -239,7 +239,7 @@ impl Rules {
         Ok(text.to_owned().into())
     }
 
-    /// JSON writes bytes as base64, so only a schema tells them from text.
+    /// JSON writes bytes as base64, so only a schema distinguishes them from text.
     fn string_as_bytes(&self, text: &str, has_schema: bool) -> anyhow::Result<Parameter> {
         let encoding = if has_schema { Some(Encoding::Utf8) } else { self.bytea_encoding };
         Ok(match encoding {

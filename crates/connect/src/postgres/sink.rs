@@ -345,7 +345,7 @@ impl Session {
 }
 
 impl Options {
-    /// Tells errors that the record caused from those of the database.
+    /// Distinguishes errors that the record caused from failures of the database.
     fn classify(&self, error: tokio_postgres::Error, index: usize) -> SinkError {
         // Data exceptions, integrity violations, a view's check option, limits such as the size of an index entry, and
         // exceptions that a trigger raises.

@@ -82,7 +82,7 @@ fn replaced(value: &Value, schema: Option<&Schema>, replacement: &str) -> anyhow
         Value::Int(_) if Temporal::of(schema).is_none() => as_type(&Type::Int64),
         Value::Float(_) => as_type(&Type::Float64),
         Value::Decimal(_) if is_decimal(replacement) => Ok(Value::Decimal(replacement.to_owned())),
-        _ => bail!("the replacement cannot stand for this type; without it, the field is emptied"),
+        _ => bail!("the replacement does not apply to this type; without it, the field is emptied"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tells which records a broker might refuse, from those that it has accepted.
+//! Predicts which records a broker might refuse, based on the records that it has accepted.
 //!
 //! A refusal arrives after later records were sent, and aborts a transaction. The task could then neither stop at the
 //! record nor skip it without repeating others. So a record unlike all accepted ones is sent alone. That needs no right

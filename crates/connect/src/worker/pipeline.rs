@@ -90,7 +90,7 @@ impl Definition {
         worker.plugins.find(Config::new(self.properties.clone()).text("connector.class")?)
     }
 
-    /// Resolves references anew, so a restart picks up changed secrets.
+    /// Resolves references on each call, so a restart picks up changed secrets.
     pub(super) fn build(&self, worker: &Shared) -> Result<Pipeline, ConfigError> {
         let plugin = self.plugin(worker)?;
         let (config, secrets) = worker.config.providers.resolve(&self.properties, self.origin)?;

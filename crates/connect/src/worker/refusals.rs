@@ -1,4 +1,4 @@
-//! What a source task remembers of the brokers' refusals when it restarts, so that it does not meet them again.
+//! The broker refusals that a source task remembers across restarts, so that it does not repeat them.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -9,9 +9,10 @@ use vltava_client::ProducerRecord;
 pub(super) struct Refusals {
     /// The causes by the hash of the record, for records that aborted a transaction with others in it.
     causes: HashMap<u64, String>,
-    /// Those that the open transaction has skipped.
+    /// The hashes of the records that the open transaction has skipped.
     skipped: Vec<u64>,
-    /// After a refusal that named no record: for how many of the next records those of `suspect_bytes` or more go alone.
+    /// After a refusal that named no record, the number of upcoming records to check. Each of them with at least
+    /// `suspect_bytes` is sent alone.
     suspects: usize,
     suspect_bytes: usize,
 }
@@ -22,7 +23,7 @@ pub(super) struct Refusals {
 pub(super) struct Replay;
 
 impl Refusals {
-    /// Each costs a replay of its transaction.
+    /// Each refused record costs a replay of its transaction.
     const MAX_RECORDS: usize = 1000;
 
     pub(super) fn suspect(&mut self, records: usize, min_bytes: usize) {

@@ -1,6 +1,6 @@
 //! The loop of an instance: poll, process, commit, checkpoint.
 //!
-//! Every failure that can pass is handled in one way. The instance drops its tasks with their uncommitted changes, and
+//! Every transient failure is handled the same way. The instance drops its tasks with their uncommitted changes, and
 //! opens them again from the committed offsets, the state file and the changelogs.
 
 use std::collections::BTreeMap;
@@ -30,9 +30,9 @@ const TICK: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Bounds the changelog that a restart after a crash must read.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
-/// The clock and the cache size are checked after so many records.
+/// The number of records between two checks of the clock and the cache size.
 const RECORDS_PER_CHECK: u64 = 32;
-/// For the requests that processing can do without.
+/// The time limit for requests that processing does not depend on.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How soon a change of a topic's limits is noticed.
 const LIMITS_INTERVAL: Duration = Duration::from_secs(30);
@@ -169,7 +169,7 @@ impl Engine {
 
     async fn advance(&mut self, records: Vec<ConsumerRecord>) -> Result<()> {
         match &mut self.phase {
-            // A member without partitions can only tell where keys are.
+            // A member without partitions can only report that a key belongs to another instance.
             Phase::Closed if self.assignment.is_empty() && self.consumer.generation_id().is_some() => {
                 self.failing_since = None;
                 self.answer_queries();
@@ -315,7 +315,7 @@ impl Engine {
     }
 
     async fn send_output(&mut self, index: usize) -> Result<()> {
-        let writer = self.writer.as_mut().expect("each turn connects it first");
+        let writer = self.writer.as_mut().expect("each iteration connects the writer first");
         for output in self.tasks[index].output.drain(..) {
             let receipt = self.inputs.on_write(&output).map(Receipt::Input);
             let Output { topic, partition, time, key, value, headers } = output;
@@ -361,7 +361,7 @@ impl Engine {
         let offsets = self.inputs.offsets(&self.consumer);
         let has_changes = self.tasks.iter().flat_map(Task::stores).any(Store::has_unlogged_changes);
         if has_changes || self.has_uncommitted_output || offsets != self.committed {
-            let writer = self.writer.as_mut().expect("each turn connects it first");
+            let writer = self.writer.as_mut().expect("each iteration connects the writer first");
             writer.secure_output().await?;
             let timestamp = Some(clock::now());
             for (partition, store) in stores(&mut self.tasks) {

@@ -25,7 +25,7 @@ use crate::topology::StoreId;
 #[derive(Default)]
 pub(super) struct Inputs {
     inputs: Vec<Input>,
-    /// A sub-topology and the inputs that are merged: those of a task, or all of them. In the order of the former.
+    /// Each group is a sub-topology and the inputs that it merges: one task's, or all. Sorted by sub-topology.
     groups: Vec<(usize, Vec<usize>)>,
     /// By sub-topology.
     stages: Vec<Stage>,
@@ -109,11 +109,11 @@ impl Inputs {
     ) {
         let mut last = 0;
         for record in records {
-            let is_its = |Input { partition, .. }: &Input| {
+            let is_same_partition = |Input { partition, .. }: &Input| {
                 partition.partition == record.partition && *partition.topic == *record.topic
             };
-            if !is_its(&self.inputs[last]) {
-                last = self.inputs.iter().position(is_its).expect("only assigned partitions are delivered");
+            if !is_same_partition(&self.inputs[last]) {
+                last = self.inputs.iter().position(is_same_partition).expect("only assigned partitions are delivered");
             }
             self.inputs[last].push(record);
         }

@@ -31,7 +31,7 @@ use crate::topology::StoreId;
 use crate::{Codec, Error, KeyValueStore, Result, Settings, Table, Topology, Window, WindowedTable};
 use engine::Engine;
 
-/// Further queries wait for a place.
+/// Further queries wait until the queue has capacity.
 const MAX_QUEUED_QUERIES: usize = 1024;
 /// How long a stop waits for the last commit.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);

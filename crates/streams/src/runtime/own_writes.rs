@@ -19,9 +19,9 @@ pub(super) struct OwnWrites {
     runs: VecDeque<Run>,
     /// Whether the last run began after the last poll.
     is_run_open: bool,
-    /// Of the runs that have not come back.
+    /// The lower bounds of the runs that have not been fetched yet.
     pub(super) pending: Option<Earliest>,
-    /// Of all runs.
+    /// The lower bounds of all runs.
     pub(super) unprocessed: Option<Earliest>,
 }
 

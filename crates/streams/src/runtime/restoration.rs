@@ -64,10 +64,10 @@ impl Restoration {
     pub(super) async fn step(&mut self, tasks: &mut [Task]) -> Result<usize> {
         let records = self.consumer.poll(POLL_TIMEOUT).await?;
         for run in records.chunk_by(|one, other| one.partition == other.partition && one.topic == other.topic) {
-            let is_its = |(partition, store): &(i32, &mut Store)| {
+            let is_same_partition = |(partition, store): &(i32, &mut Store)| {
                 *partition == run[0].partition && *store.changelog.topic == *run[0].topic
             };
-            let (_, store) = stores(tasks).find(is_its).expect("only their changelogs are assigned");
+            let (_, store) = stores(tasks).find(is_same_partition).expect("only their changelogs are assigned");
             for record in run {
                 store.restore(record.key.as_deref().unwrap_or_default(), record.value.as_deref());
             }

@@ -19,7 +19,7 @@ impl Warning {
         Self { subject, unreported: Tally::default(), reported_at: None }
     }
 
-    /// Takes a task's records over, and returns their number.
+    /// Moves a task's tally into this warning, and returns its count.
     pub(super) fn collect(&mut self, tally: &mut Tally) -> u64 {
         let Tally { count, first } = std::mem::take(tally);
         self.unreported.count += count;

@@ -18,7 +18,7 @@ pub(super) enum Writer {
     ExactlyOnce(Box<TransactionalProducer>),
 }
 
-/// Who needs the offset of a record.
+/// Where to report the offset of an acknowledged record.
 pub(super) enum Receipt {
     /// The end of a changelog, which is raised to the offset after the record.
     Changelog(Arc<AtomicI64>),
@@ -96,7 +96,7 @@ impl Writer {
         Ok(consumer.commit_offsets(offsets).await?)
     }
 
-    /// Gives up the records since the last commit.
+    /// Abandons the records since the last commit.
     pub(super) async fn abandon(self) {
         match self {
             // A changelog record must not arrive after the restoration that follows.

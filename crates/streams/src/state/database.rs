@@ -17,7 +17,7 @@ pub(super) type Snapshot = redb::ReadOnlyTable<Raw, Raw>;
 const CHECKPOINTS: TableDefinition<&str, ([u8; 16], i64, i64)> = TableDefinition::new("checkpoints");
 const INSTANCE: TableDefinition<(), [u8; 16]> = TableDefinition::new("instance");
 
-/// Compaction removes tombstones after a day. A table that is older could miss deletions, so it is restored anew.
+/// Compaction removes tombstones after a day. An older table could miss deletions, so it is restored from scratch.
 const MAX_CHECKPOINT_AGE_MS: i64 = 12 * 60 * 60 * 1000;
 const MAX_INSTANCES_PER_DIRECTORY: usize = 64;
 

@@ -59,7 +59,7 @@ impl Decimal {
 pub(super) fn plain(text: &str) -> Option<String> {
     let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return Some(text.to_owned()) };
     let places = i16::try_from(mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len())).ok()?;
-    // A few bytes must not become many.
+    // A short input must not expand to a huge output.
     let exponent = exponent.parse::<i16>().ok().filter(|exponent| exponent.unsigned_abs() <= MAX_PLAIN_EXPONENT)?;
     Some(Decimal::parse(text, &Schema::decimal(places.checked_sub(exponent)?)).ok()?.to_text())
 }

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cached_schema_does_not_excuse_invalid_json() {
+    fn invalid_json_is_rejected_even_with_a_cached_schema() {
         let mut converter = converter("");
         for (schema, invalid) in [(INT8, ["01", "+1", "1,\"x\":2"]), ("null", ["\"a\"b\"", "\"\n\"", "inf"])] {
             converter.decode(envelope(schema, "1").as_bytes(), "v").unwrap();
