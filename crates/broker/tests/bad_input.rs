@@ -124,7 +124,7 @@ async fn unknown_keys_and_versions_close_the_connection() {
         assert_eq!(reaction(&mut connection, &frame(key, version, false, &[])).await, Reaction::Closed, "{key}");
     }
     // Some Kafka APIs that are not implemented here still have an error response.
-    for key in [71, 68] {
+    for key in [71, 88] {
         let mut connection = broker.connect().await;
         let reaction = reaction(&mut connection, &frame(key, 0, true, &[0; 40])).await;
         assert!(!matches!(reaction, Reaction::Waiting), "{key}");

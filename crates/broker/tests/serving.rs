@@ -474,7 +474,7 @@ async fn offset_for_leader_epoch_returns_epoch_end_offsets() {
 }
 
 #[tokio::test]
-async fn producer_ids_are_given_once_and_transactions_are_refused() {
+async fn producer_ids_are_unique_and_a_transactional_id_needs_its_coordinator() {
     let broker = TestBroker::start(&[]).await;
     let mut connection = broker.connect().await;
     let mut given = std::collections::BTreeSet::new();
