@@ -8,7 +8,7 @@ use crate::cluster::build_release;
 use crate::suites::process_tests;
 use crate::{install, root, run, target};
 
-/// Runs the program with these arguments, after the tests of its checker.
+/// Runs the checker's own tests, then the chaos test with these arguments.
 pub fn chaos(arguments: &[String]) -> anyhow::Result<()> {
     let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
     run(&mut process_tests("chaos")?)?;
@@ -20,7 +20,7 @@ pub fn chaos(arguments: &[String]) -> anyhow::Result<()> {
     run(&mut command).with_context(|| format!("report, histories and the brokers' logs are in {}", output.display()))
 }
 
-/// An empty directory. What the last run left is replaced.
+/// An empty output directory, which replaces that of the last run.
 fn output() -> anyhow::Result<PathBuf> {
     let output = target().join("chaos");
     if output.exists() {

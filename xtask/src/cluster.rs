@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{cargo, run, target};
 
-/// Three brokers that were told to stop within this are killed.
+/// The cluster is killed if it takes longer than this to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct LocalCluster {
@@ -30,7 +30,7 @@ pub fn build_dist() -> anyhow::Result<PathBuf> {
     build("dist")
 }
 
-/// Where [`build_release`] leaves the program.
+/// The path of the binary that [`build_release`] builds.
 pub fn release_binary() -> anyhow::Result<PathBuf> {
     binary("release")
 }
@@ -52,7 +52,7 @@ impl LocalCluster {
         Self::start_command(Command::new(binary))
     }
 
-    /// By the README's main command.
+    /// Starts a cluster with the README's main command.
     pub fn start_with_cargo() -> anyhow::Result<Self> {
         let mut command = cargo();
         command.args(["run", "--release", "--"]);
@@ -60,7 +60,7 @@ impl LocalCluster {
     }
 
     fn start_command(mut command: Command) -> anyhow::Result<Self> {
-        let port = free_ports(9).context("no nine free ports in a row")?;
+        let port = free_ports(9).context("cannot find nine consecutive free ports")?;
         let data = target().join(format!("test-cluster-{port}"));
         if data.exists() {
             std::fs::remove_dir_all(&data).with_context(|| format!("cannot empty {}", data.display()))?;
@@ -93,17 +93,17 @@ impl LocalCluster {
         Ok(std::fs::remove_dir_all(data)?)
     }
 
-    /// As Ctrl-C does, and expects an orderly end.
+    /// Stops the cluster as Ctrl-C does, and expects a clean shutdown.
     fn stop(mut self) -> anyhow::Result<()> {
         if let Some(status) = self.process.try_wait()? {
-            bail!("the cluster ended by itself ({status})");
+            bail!("the cluster exited early ({status})");
         }
         let pid = Pid::from_raw(self.process.id().cast_signed()).expect("a process has an id");
         kill_process(pid, Signal::INT)?;
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
             if let Some(status) = self.process.try_wait()? {
-                ensure!(status.success(), "the cluster did not stop in order ({status})");
+                ensure!(status.success(), "the cluster did not shut down cleanly ({status})");
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -116,13 +116,13 @@ impl LocalCluster {
 
 impl Drop for LocalCluster {
     fn drop(&mut self) {
-        // Brokers end with their parent.
+        // The brokers exit when their parent does.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// The first of `count` free ports in a row, below those that the kernel gives to outgoing connections.
+/// The first of `count` consecutive free ports, below the kernel's ephemeral port range.
 fn free_ports(count: u16) -> Option<u16> {
     let of_lane = std::env::var("TEST_PORTS").ok().and_then(|ports| ports.split_once("..")?.0.parse().ok());
     let first = of_lane.unwrap_or(21_000) + u16::try_from(std::process::id() % 2_000).unwrap_or(0);

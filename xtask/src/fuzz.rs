@@ -1,4 +1,4 @@
-//! The fuzzers of `/fuzz`, by cargo-fuzz. What they keep is replayed by a plain `cargo test`.
+//! Runs the fuzz targets of `/fuzz` with cargo-fuzz. A plain `cargo test` replays their corpora.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::{root, run, target};
 
-/// Above what any input within the length limit has a right to, below what would starve a machine.
+/// More memory than any input within the length limit should need, but not enough to starve the machine.
 const LIMITS: &[&str] = &["-rss_limit_mb=2048", "-malloc_limit_mb=512", "-timeout=30", "-max_len=16384"];
 
 /// All targets, in their order in `fuzz/fuzz_targets`.
@@ -20,15 +20,15 @@ pub fn targets() -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Runs these targets one after another, for so many minutes each. What makes one stop lies in `fuzz/artifacts`.
+/// Runs each target in turn for the given number of minutes. Failing inputs are saved in `fuzz/artifacts`.
 pub fn fuzz(names: &[String], minutes: u64) -> anyhow::Result<()> {
     let known = targets()?;
     for name in names {
-        ensure!(known.contains(name), "there is no fuzzer {name}, but {}", known.join(", "));
+        ensure!(known.contains(name), "unknown target {name}; the targets are {}", known.join(", "));
     }
     let seconds = minutes * 60;
     for name in if names.is_empty() { &known } else { names } {
-        // What is found goes beside the corpus, which stays small.
+        // New inputs go to a separate directory, to keep the corpus small.
         let found = target().join("fuzz-found").join(name);
         std::fs::create_dir_all(&found)?;
         let mut command = Command::new("cargo");
@@ -38,10 +38,10 @@ pub fn fuzz(names: &[String], minutes: u64) -> anyhow::Result<()> {
         command.arg("--").args(LIMITS).arg(format!("-max_total_time={seconds}"));
         // Instrumented code takes long to optimise and to link.
         command.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1").env("CARGO_PROFILE_RELEASE_LTO", "off");
-        // The toolchain of this task must not choose that one's.
+        // Do not let this task's toolchain override the nightly one.
         command.current_dir(root()).env_remove("CARGO").env_remove("RUSTUP_TOOLCHAIN").env_remove("RUSTFLAGS");
         run(&mut command).context(
-            "fuzzing takes a nightly toolchain and cargo-fuzz (rustup toolchain install nightly; cargo install cargo-fuzz)",
+            "fuzzing needs nightly Rust and cargo-fuzz (rustup toolchain install nightly; cargo install cargo-fuzz)",
         )?;
     }
     Ok(())

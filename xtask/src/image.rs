@@ -1,4 +1,4 @@
-//! The container image, built from this machine's toolchain: no registry is asked for a base image.
+//! The container image, built from this machine's toolchain: it needs no base image from a registry.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,10 +8,10 @@ use anyhow::{Context as _, ensure};
 use crate::cluster::build_dist;
 use crate::{root, run, target};
 
-/// The bound that the image is held to.
+/// The maximum size of the image.
 const MAX_BYTES: u64 = 30_000_000;
 
-/// Builds `vltava:latest` and `vltava:shell` with the same contents and settings as `deploy/Dockerfile` gives them.
+/// Builds `vltava:latest` and `vltava:shell` with the same contents and settings as `deploy/Dockerfile`.
 pub fn build() -> anyhow::Result<()> {
     let directory = target().join("image");
     if directory.exists() {

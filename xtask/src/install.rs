@@ -1,4 +1,4 @@
-//! Clients under test, each with pinned versions in a directory of its own under `target/`. Repeating costs nothing.
+//! Installs the clients under test at pinned versions, each in its own directory under `target/`. Installs are cached.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
