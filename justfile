@@ -28,6 +28,10 @@ chaos *arguments:
 differential *arguments:
     cargo xtask differential --all-versions --three-brokers --sequences 20 {{arguments}}
 
+# Check the libraries' public API against the last release. Needs cargo-semver-checks.
+compatibility:
+    cargo xtask compatibility
+
 # Roll three brokers from the last release to this checkout and back, under load.
 rolling-upgrade *old_binary:
     cargo xtask rolling-upgrade {{old_binary}}

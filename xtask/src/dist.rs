@@ -10,7 +10,8 @@ use anyhow::Context as _;
 
 use crate::{root, run, target};
 
-const CONTENTS: [&str; 5] = ["deploy/dist/config", "docs", "CHANGELOG.md", "LICENSE", "README.md"];
+const CONTENTS: [&str; 7] =
+    ["deploy/dist/config", "docs", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "README.md", "SECURITY.md"];
 
 /// Packs `binary` and returns the path of the tarball.
 pub fn build(binary: &Path) -> anyhow::Result<PathBuf> {

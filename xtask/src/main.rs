@@ -3,6 +3,7 @@
 
 mod chaos;
 mod cluster;
+mod compatibility;
 mod dist;
 mod fuzz;
 mod image;
@@ -44,17 +45,17 @@ enum Task {
     Sim {
         #[command(flatten)]
         long_runs: LongRuns,
-        /// Only single faults and power losses at random moments, from so many seeds.
+        /// Run only the single-fault and power-loss scenarios, with this many seeds.
         #[arg(long, conflicts_with = "arguments")]
         scenario_seeds: Option<u64>,
-        /// Only logs on a disk that fails, from so many seeds.
+        /// Run only the storage crash tests, with this many seeds.
         #[arg(long, conflicts_with_all = ["arguments", "scenario_seeds"])]
         storage_seeds: Option<u64>,
         /// Passed on to `cargo test`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Run three real brokers and real clients under faults, and check what the clients saw. Takes root.
+    /// Run three real brokers and real clients under faults, and check the clients' histories. Needs root.
     Chaos {
         /// Passed on to `tests/chaos`, as in `--minutes 10 --seed 7`. `-- --help` lists them all.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -62,9 +63,9 @@ enum Task {
     },
     /// Fuzz with cargo-fuzz on a nightly toolchain.
     Fuzz {
-        /// All of them, if none is named.
+        /// The fuzz targets to run. Defaults to all.
         targets: Vec<String>,
-        /// For each of them.
+        /// The time to spend on each target.
         #[arg(long, default_value_t = 60)]
         minutes: u64,
     },
@@ -74,6 +75,8 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Check that programs written against the last release of the libraries still compile. Needs cargo-semver-checks.
+    Compatibility,
     /// Roll three brokers from the last release to this checkout and back, under load.
     RollingUpgrade {
         /// A binary of the last release. By default it is built from the git history.
@@ -85,7 +88,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Measure the latency in one log directory while the disk of another is stalled. Takes root.
+    /// Measure the latency in one log directory while the disk of another is stalled. Needs root.
     BenchStalledDirectory {
         /// Passed on to the script.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -109,7 +112,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Measure how closely a broker holds byte rate quotas.
+    /// Measure how accurately a broker enforces byte rate quotas.
     BenchQuotas {
         /// Passed on to the script.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -147,7 +150,7 @@ enum Task {
     Containers,
     /// Build kubectl, and run the Kubernetes manifests through its kustomize and its client dry runs.
     Kubectl,
-    /// Half an hour of steady load on three brokers, past retention and compaction: nothing may grow.
+    /// Run three brokers under steady load for half an hour, and check that their resource use stays flat.
     Soak {
         /// Passed on: `--minutes`, `--rate`, `--history`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -163,44 +166,44 @@ enum Task {
     Smoke,
 }
 
-/// Minutes of a cluster's life under faults, workloads and administration.
+/// The simulator's long runs: minutes of faults, workloads and admin operations.
 #[derive(Default, clap::Args)]
 pub struct LongRuns {
-    /// So many long runs, each from a seed of its own.
+    /// The number of seeds to run.
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first of these seeds.
+    /// The first seed to run.
     #[arg(long)]
     first: Option<u64>,
-    /// One long run.
+    /// Run only this seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Simulated minutes of each.
+    /// Simulated minutes per seed.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Show what happens in the run of `--seed`, and what RUST_LOG asks for.
+    /// Print the plan and history of `--seed`, and the log events that RUST_LOG selects.
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Where a run fails, spend so many more on finding the shortest plan that does.
+    /// The maximum number of runs for shrinking a failing plan.
     #[arg(long)]
     shorten: Option<u64>,
-    /// Switch the rules of replication off, one at a time, and tell after how many seeds it was noticed.
+    /// Disable each rule in turn, and report how many seeds it takes to detect that.
     #[arg(long)]
     mutations: bool,
-    /// Draw changes of the quorum instead: voters, lost disks, new addresses and stale settings.
+    /// Simulate quorum changes instead: voter changes, lost disks, new addresses and stale settings.
     #[arg(long, conflicts_with = "mutations")]
     quorum_changes: bool,
-    /// Switch this one rule off: runs have to fail.
+    /// Disable this rule. Runs are then expected to fail.
     #[arg(long, conflicts_with = "mutations")]
     without: Option<String>,
-    /// Build for speed, which is worth it from a thousand seeds on: it takes longer, a run half as long, and assertions
-    /// within libraries are off.
+    /// Use an optimized build, which pays off above a thousand seeds. It compiles more slowly, runs twice as fast, and
+    /// disables debug assertions in libraries.
     #[arg(long)]
     optimized: bool,
 }
 
 impl LongRuns {
-    /// So many seeds of a minute and a half, from `first` on.
+    /// Runs of a minute and a half, starting at seed `first`.
     pub fn short(first: u64, seeds: u64) -> Self {
         Self { first: Some(first), seeds: Some(seeds), minutes: Some(1.5), ..Self::default() }
     }
@@ -238,6 +241,7 @@ fn main() -> ExitCode {
         Task::Chaos { arguments } => chaos::chaos(&arguments),
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
         Task::Differential { arguments } => suites::differential(&arguments),
+        Task::Compatibility => compatibility::check(),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchCluster { arguments } => bench_cluster(&arguments),
         Task::BenchStalledDirectory { arguments } => bench("performance.stalled_directory", &arguments),
@@ -272,7 +276,7 @@ fn sim(arguments: &[String]) -> anyhow::Result<()> {
 
 fn scenario_seeds(count: u64) -> anyhow::Result<()> {
     let test =
-        ["--test", "three_brokers", "--", "--nocapture", "any_fault_at_any_moment", "several_brokers_lose_power"];
+        ["--test", "three_brokers", "--", "--nocapture", "any_fault_at_any_moment", "a_simultaneous_power_loss"];
     run(sim_cargo().env("VLTAVA_SEEDS", format!("0..{count}")).arg("test").args(test))
 }
 
@@ -373,16 +377,16 @@ fn smoke() -> anyhow::Result<()> {
         .arg(root().join("tests/clients/python/quickstart.py"))
         .env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
     cluster.finish(outcome)?;
-    // Fails by itself if a record is lost.
+    // The demo fails if a record is lost.
     run(cargo().args(["run", "--release", "--", "demo", "failover", "--plain", "--kills", "2"]))
 }
 
-/// The repository.
+/// The root of the repository.
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the repository").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the repository").to_owned()
 }
 
-/// Where everything that is generated goes.
+/// The directory for all generated files.
 fn target() -> PathBuf {
     match std::env::var_os("CARGO_TARGET_DIR") {
         Some(directory) => root().join(directory),

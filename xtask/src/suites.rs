@@ -11,7 +11,7 @@ const SEEDS_OF_EACH_CHANGE: u64 = 20;
 const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..400";
 
 /// Searches thousands of storage seeds, so it belongs to the long suites.
-const OMITTED_SYNCS_TEST: &str = "every_sync_is_missed_when_it_is_left_out";
+const OMITTED_SYNCS_TEST: &str = "disabling_any_sync_is_detected";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
@@ -21,7 +21,7 @@ pub enum Suite {
     Style,
     /// Compiles the workspace's tests, examples and benchmarks without running them.
     WorkspaceBuild,
-    /// Unit, property and story tests of all crates, and every input that the fuzzers keep.
+    /// Unit, property and integration tests of all crates, and the fuzzers' corpora.
     Workspace,
     /// Whole clusters on a simulated clock, network and disk.
     Sim,
@@ -61,7 +61,7 @@ pub enum Suite {
     FranzGo,
     /// A cluster started by `cargo run`, the quick start's client, and the failover demo.
     Smoke,
-    /// The simulator's seeds beyond those of each change.
+    /// More simulator seeds than CI runs.
     LongSim,
     /// Fifteen minutes of chaos from a random seed.
     LongChaos,
