@@ -103,6 +103,7 @@ impl ImageApplier {
             }
             let is_done = applier.opener.deferred_logs().is_empty() && applier.remover.is_idle();
             let pause = if is_done { Duration::MAX } else { RETRY_PAUSE };
+            let pause = applier.remover.remaining_pause().map_or(pause, |remaining| remaining.min(pause));
             drop(permit);
             drop(applier);
             if let Ok(Err(_)) = tokio::time::timeout(pause, images.changed()).await {

@@ -9,20 +9,23 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
-use vltava_storage::{Log, PartitionName, StorageError};
+use vltava_storage::{Log, PartitionName, Removal};
 
 use super::log_dirs::LogDirs;
 use crate::disk::Disk;
 
-/// How many logs are removed before the image task looks for a newer image. On a slow disk they take a second.
-const REMOVE_BATCH: usize = 8;
-
-/// A batch ends early after this time. Each removal takes several flushes.
+/// A batch takes no more logs after this time, so that the image task can look for a newer image.
 const REMOVE_BATCH_TIME: Duration = Duration::from_millis(200);
+
+/// Each batch rewrites the checkpoint files, which have a line for every partition. The next batch waits this many times
+/// as long as that took, so that topics which are deleted one after another share the cost.
+const PAUSE_FACTOR: u32 = 20;
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) struct LogRemover {
     log_dirs: Arc<LogDirs>,
     queue: Mutex<Vec<UnwantedLog>>,
+    next_batch_at: Mutex<Instant>,
 }
 
 /// The log of a replica that is no longer assigned to this broker.
@@ -36,7 +39,11 @@ pub(super) struct UnwantedLog {
 
 impl LogRemover {
     pub fn new(log_dirs: &Arc<LogDirs>) -> Arc<Self> {
-        Arc::new(Self { log_dirs: Arc::clone(log_dirs), queue: Mutex::default() })
+        Arc::new(Self {
+            log_dirs: Arc::clone(log_dirs),
+            queue: Mutex::default(),
+            next_batch_at: Mutex::new(Instant::now()),
+        })
     }
 
     pub fn enqueue(&self, unwanted: UnwantedLog) {
@@ -51,23 +58,24 @@ impl LogRemover {
         self.queue.lock().iter().any(|unwanted| unwanted.partition == *name)
     }
 
-    /// Removes a batch of queued logs. Returns whether any of them left the queue.
+    /// How long the queued logs wait for the next batch. `None` if there are none, or the batch is due.
+    pub fn remaining_pause(&self) -> Option<Duration> {
+        let pause = self.next_batch_at.lock().saturating_duration_since(Instant::now());
+        (!pause.is_zero() && !self.is_idle()).then_some(pause)
+    }
+
+    /// Removes a batch of queued logs, if one is due. Returns whether any of them left the queue.
     pub async fn remove_batch(&self) -> bool {
-        let batch: Vec<UnwantedLog> = {
-            let mut queue = self.queue.lock();
-            let count = queue.len().min(REMOVE_BATCH);
-            queue.drain(..count).collect()
-        };
-        let count = batch.len();
-        if count == 0 {
+        if self.is_idle() || self.remaining_pause().is_some() {
             return false;
         }
-        let remove_until_deadline = move || {
-            let deadline = Instant::now() + REMOVE_BATCH_TIME;
-            let remove = |unwanted| if Instant::now() < deadline { remove(unwanted) } else { Some(unwanted) };
-            batch.into_iter().filter_map(remove).collect()
-        };
-        let remaining: Vec<UnwantedLog> = task::blocking(remove_until_deadline).await;
+        let batch = self.take_all();
+        let count = batch.len();
+        let Batch { remaining, finish_time } =
+            task::blocking(move || remove(batch, Some(Instant::now() + REMOVE_BATCH_TIME))).await;
+        if remaining.is_empty() {
+            *self.next_batch_at.lock() = Instant::now() + (finish_time * PAUSE_FACTOR).min(MAX_PAUSE);
+        }
         let made_progress = remaining.len() < count;
         self.queue.lock().extend(remaining);
         made_progress
@@ -81,11 +89,11 @@ impl LogRemover {
 
     /// Removes the logs on the calling thread, and queues those whose removal must be retried.
     pub fn remove_or_enqueue(&self, logs: impl IntoIterator<Item = UnwantedLog>) {
-        let remaining: Vec<UnwantedLog> = logs.into_iter().filter_map(remove).collect();
+        let remaining = remove(logs.into_iter().collect(), None).remaining;
         self.queue.lock().extend(remaining);
     }
 
-    /// Empties the queue, for a shutdown.
+    /// Empties the queue.
     pub fn take_all(&self) -> Vec<UnwantedLog> {
         std::mem::take(&mut *self.queue.lock())
     }
@@ -102,13 +110,45 @@ impl LogRemover {
     }
 }
 
+#[derive(Default)]
+struct Batch {
+    /// The logs to retry: the deadline had passed, the disk was full, or too many files were open.
+    remaining: Vec<UnwantedLog>,
+    /// The time spent on syncing the log directories and rewriting their checkpoint files.
+    finish_time: Duration,
+}
+
+/// Removes the logs with one [`Removal`] for each log directory.
+fn remove(mut logs: Vec<UnwantedLog>, deadline: Option<Instant>) -> Batch {
+    let mut batch = Batch::default();
+    while let Some(disk) = logs.first().map(|unwanted| Arc::clone(&unwanted.disk)) {
+        let mut removal = disk.log_dir.begin_removal();
+        for unwanted in logs.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, &disk)) {
+            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            batch.remaining.extend(if is_late { Some(unwanted) } else { add_to(&mut removal, unwanted) });
+        }
+        let started = Instant::now();
+        if let Err(error) = removal.finish() {
+            tracing::error!(log_dir = %disk.log_dir.path().display(), %error, "cannot complete the removal of logs");
+            disk.on_error(&error);
+        }
+        batch.finish_time += started.elapsed();
+    }
+    batch
+}
+
 /// Returns the log for a retry if the disk was full or too many files were open.
-fn remove(unwanted: UnwantedLog) -> Option<UnwantedLog> {
+fn add_to(removal: &mut Removal<'_>, unwanted: UnwantedLog) -> Option<UnwantedLog> {
     let UnwantedLog { partition, log, disk, is_stray } = &unwanted;
     let removed = if *is_stray {
-        set_aside(partition, log, disk)
+        removal.set_aside(log).map(|path| {
+            tracing::warn!(
+                %partition, path = %path.display(),
+                "set aside the log of an unknown topic, which may have been deleted while this broker was down"
+            );
+        })
     } else {
-        disk.log_dir.delete(log, clock::now()).map(|()| tracing::info!(%partition, "deleted the replica"))
+        removal.delete(log, clock::now()).map(|()| tracing::info!(%partition, "deleted the replica"))
     };
     if let Err(error) = &removed {
         if error.is_full() {
@@ -119,19 +159,4 @@ fn remove(unwanted: UnwantedLog) -> Option<UnwantedLog> {
         tracing::error!(%partition, %error, "cannot delete the log");
     }
     None
-}
-
-fn set_aside(partition: &PartitionName, log: &Log, disk: &Disk) -> Result<(), StorageError> {
-    let path = disk.log_dir.set_aside(log.directory())?;
-    let path = path.display();
-    tracing::warn!(
-        %partition, %path,
-        "set aside the log of an unknown topic, which may have been deleted while this broker was down"
-    );
-    // Without its checkpoint entries, the next start does not report the log as lost.
-    match disk.log_dir.forget(partition) {
-        // The entries are removed at the latest before a log of this name is created.
-        Err(error) if error.is_full() => Ok(()),
-        outcome => outcome,
-    }
 }
