@@ -20,7 +20,16 @@ pub struct LocalCluster {
     pub bootstrap: String,
 }
 
-/// The program under test: `VLTAVA_BINARY`, or else a release build.
+/// The program under test: `VLTAVA_BINARY`, or else the one of the workspace's test build.
+pub fn build_for_tests() -> anyhow::Result<PathBuf> {
+    if std::env::var_os("VLTAVA_BINARY").is_none() {
+        // Selecting a test gives the dependencies the features of `cargo test --workspace`, so the two share every crate.
+        run(cargo().args(["build", "--locked", "--workspace", "--bin", "vltava", "--test", "layers"]))?;
+    }
+    binary("debug")
+}
+
+/// The program to measure: `VLTAVA_BINARY`, or else a release build.
 pub fn build_release() -> anyhow::Result<PathBuf> {
     build("release")
 }
@@ -30,9 +39,11 @@ pub fn build_dist() -> anyhow::Result<PathBuf> {
     build("dist")
 }
 
-/// The path of the binary that [`build_release`] builds.
-pub fn release_binary() -> anyhow::Result<PathBuf> {
-    binary("release")
+/// The README's command for running the program from a clone.
+pub fn cargo_run() -> Command {
+    let mut command = cargo();
+    command.args(["run", "--release", "--"]);
+    command
 }
 
 fn build(profile: &str) -> anyhow::Result<PathBuf> {
@@ -52,14 +63,7 @@ impl LocalCluster {
         Self::start_command(Command::new(binary))
     }
 
-    /// Starts a cluster with the README's main command.
-    pub fn start_with_cargo() -> anyhow::Result<Self> {
-        let mut command = cargo();
-        command.args(["run", "--release", "--"]);
-        Self::start_command(command)
-    }
-
-    fn start_command(mut command: Command) -> anyhow::Result<Self> {
+    pub fn start_command(mut command: Command) -> anyhow::Result<Self> {
         let port = free_ports(9).context("cannot find nine consecutive free ports")?;
         let data = target().join(format!("test-cluster-{port}"));
         if data.exists() {

@@ -1,7 +1,7 @@
 //! Runs suites side by side. Most suites wait for brokers and timeouts, and leave the processors to the compiler.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use crate::cluster::{build_release, release_binary};
 use crate::lints::LINT_WHILE_BUILDING;
 use crate::suites::Suite;
 use crate::{headline, run, target};
@@ -42,7 +41,7 @@ pub fn in_series(suites: &[Suite]) -> anyhow::Result<()> {
 pub fn side_by_side(suites: &[Suite]) -> anyhow::Result<()> {
     let started = Instant::now();
     let xtask = std::env::current_exe()?;
-    let binary = release_binary()?;
+    let binary = binary_under_test()?;
     let (background, with_brokers): (Vec<_>, Vec<_>) = suites.iter().partition(|suite| suite.is_processor_bound());
     let (background, with_brokers) = (Mutex::new(background.into_iter()), Mutex::new(with_brokers.into_iter()));
     let run_lane = |lane: u16| {
@@ -52,15 +51,31 @@ pub fn side_by_side(suites: &[Suite]) -> anyhow::Result<()> {
     };
     let stages = thread::scope(|scope| {
         let spawn = |lane| scope.spawn(move || run_lane(lane));
-        let mut lanes: Vec<_> = (BROKER_LANES..BROKER_LANES + BACKGROUND_LANES).map(spawn).collect();
-        let mut stages = vec![timed("Release build".to_owned(), || build_release().map(drop))];
+        // The second background lane takes the build of the tests, which must not hold cargo's lock before the broker is built.
+        let mut lanes = vec![spawn(BROKER_LANES)];
+        let mut stages = vec![timed(Suite::BrokerBuild.title(), || build_broker(&xtask, &binary))];
         if stages[0].passed {
-            lanes.extend((0..BROKER_LANES).map(spawn));
+            lanes.extend((0..BROKER_LANES).chain(BROKER_LANES + 1..BROKER_LANES + BACKGROUND_LANES).map(spawn));
         }
         stages.extend(lanes.into_iter().flat_map(|lane| lane.join().expect("a lane does not panic")));
         stages
     });
     summarize(&stages, started)
+}
+
+/// `VLTAVA_BINARY`, or else a copy of the built broker, because later cargo commands replace the original while suites run.
+fn binary_under_test() -> anyhow::Result<PathBuf> {
+    let copy = || target().join("tested/vltava");
+    Ok(std::path::absolute(std::env::var_os("VLTAVA_BINARY").map_or_else(copy, PathBuf::from))?)
+}
+
+fn build_broker(xtask: &Path, binary: &Path) -> anyhow::Result<()> {
+    if std::env::var_os("VLTAVA_BINARY").is_none() {
+        run(Command::new(xtask).args(["test", &Suite::BrokerBuild.name()]).envs(LINT_WHILE_BUILDING))?;
+        std::fs::create_dir_all(binary.parent().expect("the copy is in a directory"))?;
+        std::fs::copy(target().join("debug/vltava"), binary)?;
+    }
+    Ok(())
 }
 
 fn on_terminal(title: String, work: impl FnOnce() -> anyhow::Result<()>) -> Stage {

@@ -15,7 +15,7 @@ pub const LINT_WHILE_BUILDING: [(&str, &str); 2] =
 pub fn check() -> anyhow::Result<()> {
     all_but_clippy()?;
     run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-    run(sim_cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))
+    run(sim_cargo("clippy", "sim").args(["--all-targets", "--", "-D", "warnings"]))
 }
 
 pub fn all_but_clippy() -> anyhow::Result<()> {
@@ -25,8 +25,7 @@ pub fn all_but_clippy() -> anyhow::Result<()> {
         .args(["--max-warnings=0", "tests", "crates/console/assets", "--config"])
         .arg(eslint.join("eslint.config.mjs"))
         .current_dir(root()))?;
-    run(cargo().args(["fmt", "--all", "--check"]))?;
-    run(sim_cargo().args(["fmt", "--check"]))
+    run(cargo().args(["fmt", "--all", "--check"]))
 }
 
 /// Runs ruff on every Python file that `ruff.toml` does not exempt, and mypy on those of them that are not tests.

@@ -213,9 +213,8 @@ impl LongRuns {
     }
 
     pub fn run(&self) -> anyhow::Result<()> {
-        let mut command = sim_cargo();
-        command.args(["run", "--quiet", "--bin", "vltava-sim"]).args(self.optimized.then_some("--profile=many-seeds"));
-        command.arg("--");
+        let mut command = sim_cargo("run", if self.optimized { "many-seeds" } else { "sim" });
+        command.args(["--quiet", "--bin", "vltava-sim", "--"]);
         let numbers =
             [("--seeds", self.seeds), ("--first", self.first), ("--seed", self.seed), ("--shorten", self.shorten)];
         for (name, number) in numbers {
@@ -238,7 +237,7 @@ fn main() -> ExitCode {
         Task::Sim { scenario_seeds: Some(seeds), .. } => scenario_seeds(seeds),
         Task::Sim { storage_seeds: Some(seeds), .. } => storage_seeds(seeds),
         Task::Sim { arguments, .. } => sim(&arguments),
-        Task::Chaos { arguments } => chaos::chaos(&arguments),
+        Task::Chaos { arguments } => cluster::build_release().and_then(|binary| chaos::chaos(&binary, &arguments)),
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
         Task::Differential { arguments } => suites::differential(&arguments),
         Task::Compatibility => compatibility::check(),
@@ -259,7 +258,7 @@ fn main() -> ExitCode {
         Task::Kubectl => suites::kubectl(),
         Task::Soak { arguments } => soak(&arguments),
         Task::BesideKafka { arguments } => beside_kafka(&arguments),
-        Task::Smoke => smoke(),
+        Task::Smoke => smoke(cluster::cargo_run),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -271,31 +270,29 @@ fn main() -> ExitCode {
 }
 
 fn sim(arguments: &[String]) -> anyhow::Result<()> {
-    run(sim_cargo().arg("test").args(arguments))
+    run(sim_cargo("test", "sim").args(arguments))
 }
 
 fn scenario_seeds(count: u64) -> anyhow::Result<()> {
-    let test =
-        ["--test", "three_brokers", "--", "--nocapture", "any_fault_at_any_moment", "a_simultaneous_power_loss"];
-    run(sim_cargo().env("VLTAVA_SEEDS", format!("0..{count}")).arg("test").args(test))
+    let test = ["--test", "three_brokers", "--", "--nocapture", "any_fault_at_any_moment", "a_simultaneous_power_loss"];
+    run(sim_cargo("test", "sim").env("VLTAVA_SEEDS", format!("0..{count}")).args(test))
 }
 
 fn storage_seeds(count: u64) -> anyhow::Result<()> {
     let test = ["--test", "storage", "--", "--nocapture"];
-    run(sim_cargo().env("VLTAVA_STORAGE_SEEDS", format!("0..{count}")).arg("test").args(test))
+    run(sim_cargo("test", "sim").env("VLTAVA_STORAGE_SEEDS", format!("0..{count}")).args(test))
 }
 
-/// The simulator is a workspace of its own, because it is built with `--cfg vltava_sim`; see its `.cargo/config.toml`.
-fn sim_cargo() -> Command {
+/// Cargo on the simulator. Its compiler flags apply to every dependency, so it has a target directory of its own.
+fn sim_cargo(subcommand: &str, profile: &str) -> Command {
     let mut command = cargo();
-    // The simulator's own configuration counts only if these do not override it.
-    command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
+    command.args([subcommand, "--package", "vltava-sim", "--features", "simulator", "--profile", profile]);
+    command.env("RUSTFLAGS", "--cfg vltava_sim --cfg tokio_unstable").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command.env("CARGO_TARGET_DIR", target().join("sim"));
     // A build directory has one lock, so sharing it would make this build wait for the workspace's.
     if let Some(directory) = std::env::var_os("CARGO_BUILD_BUILD_DIR") {
         command.env("CARGO_BUILD_BUILD_DIR", Path::new(&directory).join("sim"));
     }
-    command.current_dir(root().join("crates/sim"));
     command
 }
 
@@ -370,15 +367,16 @@ fn bench_streams(arguments: &[String]) -> anyhow::Result<()> {
         .env("TOOLS_CLASS_PATH", install::kafka_tools()?))
 }
 
-fn smoke() -> anyhow::Result<()> {
+/// `vltava` returns the command that runs the program.
+fn smoke(vltava: impl Fn() -> Command) -> anyhow::Result<()> {
     let python = install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?;
-    let cluster = cluster::LocalCluster::start_with_cargo()?;
+    let cluster = cluster::LocalCluster::start_command(vltava())?;
     let outcome = run(Command::new(python)
         .arg(root().join("tests/clients/python/quickstart.py"))
         .env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
     cluster.finish(outcome)?;
     // The demo fails if a record is lost.
-    run(cargo().args(["run", "--release", "--", "demo", "failover", "--plain", "--kills", "2"]))
+    run(vltava().args(["demo", "failover", "--plain", "--kills", "2"]))
 }
 
 /// The root of the repository.

@@ -1,10 +1,11 @@
 //! The suites of `cargo xtask test`. Each ends with its runner's own summary line.
 
+use std::path::Path;
 use std::process::Command;
 
 use clap::ValueEnum;
 
-use crate::cluster::{LocalCluster, build_release};
+use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
 use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, sim_cargo, smoke, target};
 
 const SEEDS_OF_EACH_CHANGE: u64 = 20;
@@ -19,6 +20,8 @@ pub enum Suite {
     Lints,
     /// The lints except for clippy, which the run of all suites applies as it compiles the tests.
     Style,
+    /// Compiles the broker that the suites test.
+    BrokerBuild,
     /// Compiles the workspace's tests, examples and benchmarks without running them.
     WorkspaceBuild,
     /// Unit, property and integration tests of all crates, and the fuzzers' corpora.
@@ -59,8 +62,10 @@ pub enum Suite {
     /// The Go clients: franz-go, kafka-go and sarama.
     #[value(alias = "go")]
     FranzGo,
-    /// A cluster started by `cargo run`, the quick start's client, and the failover demo.
+    /// A local cluster, the quick start's client, and the failover demo.
     Smoke,
+    /// The README's `cargo run --release` and `cargo install`, and the suite `cluster` on a release build.
+    Release,
     /// More simulator seeds than CI runs.
     LongSim,
     /// Fifteen minutes of chaos from a random seed.
@@ -76,8 +81,8 @@ pub enum Suite {
 impl Suite {
     /// What CI runs, in the order in which lanes take the suites: the longest first.
     pub const EACH_CHANGE: &[Self] = &[
-        Self::WorkspaceBuild,
         Self::Sim,
+        Self::WorkspaceBuild,
         Self::Style,
         Self::Cluster,
         Self::Security,
@@ -102,6 +107,7 @@ impl Suite {
 
     /// What `just test-long` runs.
     pub const LONG: &[Self] = &[
+        Self::Release,
         Self::KafkaPython2,
         Self::Confluent2_6,
         Self::OldSecureClients,
@@ -133,6 +139,8 @@ impl Suite {
             Self::Readme => "README, quick start and tarball",
             Self::Lints => "Lints",
             Self::Style => "rustfmt, ruff, mypy and ESLint",
+            Self::BrokerBuild => "Build of the broker",
+            Self::Release => "Release build: README, quick start and faults",
             Self::WorkspaceBuild => "Build of the workspace's tests",
             Self::Smoke => "Quick start and failover demo",
             Self::LongSim => "Simulator, more seeds",
@@ -168,13 +176,15 @@ impl Suite {
             Self::Lints => lints::check(),
             Self::Style => lints::all_but_clippy(),
             Self::WorkspaceBuild => run(cargo().args(["build", "--workspace", "--all-targets"])),
-            Self::Smoke => smoke(),
+            Self::BrokerBuild => build_for_tests().map(drop),
+            Self::Smoke => build_for_tests().and_then(|binary| smoke(|| Command::new(&binary))),
+            Self::Release => release(),
             Self::LongSim => sim(&["--test", "storage"].map(str::to_owned))
                 .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
-            Self::LongChaos => chaos::chaos(&["--minutes", "15"].map(str::to_owned)),
+            Self::LongChaos => chaos::chaos(&build_release()?, &["--minutes", "15"].map(str::to_owned)),
             Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
-            Self::Sim => run(sim_cargo()
-                .args(["test", "--", "--skip", OMITTED_SYNCS_TEST])
+            Self::Sim => run(sim_cargo("test", "sim")
+                .args(["--", "--skip", OMITTED_SYNCS_TEST])
                 .env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))
             .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
@@ -195,7 +205,7 @@ impl Suite {
             Self::Console => {
                 let mut tests = pytest(install::python("browser", install::BROWSER)?, "tests/console", &[]);
                 tests.arg("--basetemp").arg(target().join("console-tests"));
-                run(tests.env("VLTAVA_BINARY", build_release()?))
+                run(tests.env("VLTAVA_BINARY", build_for_tests()?))
             }
             Self::Streams => streams(&[]),
             Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
@@ -206,15 +216,15 @@ impl Suite {
                 run(cargo().args(["test", "-p", "vltava-connect", "--lib", "file::", "--", "--ignored"]))
             }
             Self::Differential => differential(&[]),
-            Self::Readme => run(process_tests("readme")?.env("VLTAVA_TARBALL", dist::build(&build_release()?)?)),
-            Self::Chaos => chaos::chaos(&["--minutes", "1", "--seed", "1"].map(str::to_owned)),
+            Self::Readme => run(readme(&build_for_tests()?)?.arg("--built")),
+            Self::Chaos => chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"].map(str::to_owned)),
             Self::Cli => with_cluster(&mut process_tests("cli")?),
             Self::Connect => run(&mut process_tests("connect")?),
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);
                 tests.arg("--basetemp").arg(target().join("deploy-tests"));
-                run(tests.env("KUSTOMIZE", install::kustomize()?).env("VLTAVA_BINARY", build_release()?))
+                run(tests.env("KUSTOMIZE", install::kustomize()?).env("VLTAVA_BINARY", build_for_tests()?))
             }
             Self::KafkaPython => python("kafka-python", install::NEWEST_KAFKA_PYTHON, &["test_kafka_python.py"]),
             Self::KafkaPython2 => python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON, &["test_kafka_python.py"]),
@@ -248,6 +258,19 @@ impl Suite {
     }
 }
 
+fn release() -> anyhow::Result<()> {
+    let binary = build_release()?;
+    smoke(cargo_run)?;
+    run(&mut readme(&binary)?)?;
+    run(&mut process_tests_of("cluster", &binary)?)
+}
+
+fn readme(binary: &Path) -> anyhow::Result<Command> {
+    let mut tests = process_tests_of("readme", binary)?;
+    tests.env("VLTAVA_TARBALL", dist::build(binary)?);
+    Ok(tests)
+}
+
 pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
     run(process_tests("differential")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?).args(arguments))
 }
@@ -260,10 +283,14 @@ fn streams(arguments: &[&str]) -> anyhow::Result<()> {
 
 /// The pytest suite in `tests/<name>`, given the broker's binary and Apache Kafka's jars.
 pub fn process_tests(name: &str) -> anyhow::Result<Command> {
+    process_tests_of(name, &build_for_tests()?)
+}
+
+pub fn process_tests_of(name: &str, binary: &Path) -> anyhow::Result<Command> {
     let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
     let mut tests = pytest(python, &format!("tests/{name}"), &[]);
     tests.arg("--basetemp").arg(target().join(format!("{name}-tests")));
-    tests.env("VLTAVA_BINARY", build_release()?).env("TOOLS_CLASS_PATH", install::kafka_tools()?);
+    tests.env("VLTAVA_BINARY", binary).env("TOOLS_CLASS_PATH", install::kafka_tools()?);
     Ok(tests)
 }
 
@@ -282,7 +309,7 @@ fn python(name: &str, packages: &[&str], files: &[&str]) -> anyhow::Result<()> {
 
 /// Runs a client's tests against three fresh brokers.
 fn with_cluster(tests: &mut Command) -> anyhow::Result<()> {
-    let cluster = LocalCluster::start(&build_release()?)?;
+    let cluster = LocalCluster::start(&build_for_tests()?)?;
     let outcome = run(tests.env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
     cluster.finish(outcome)
 }

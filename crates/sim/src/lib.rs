@@ -7,10 +7,10 @@
 //! There are three kinds of run: a [`Scenario`] has a single fault, a [`long_run`] has minutes of overlapping faults
 //! under many workloads, and [`quorum_changes`] changes the membership of the metadata quorum.
 
+#![cfg(feature = "simulator")]
+
 #[cfg(not(all(vltava_sim, tokio_unstable)))]
-compile_error!(
-    "build in crates/sim, where .cargo/config.toml sets the simulator's flags, and without a RUSTFLAGS variable"
-);
+compile_error!("build the simulator with `cargo xtask sim`, which sets its compiler flags");
 
 mod clock;
 mod cluster;

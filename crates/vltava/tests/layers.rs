@@ -59,10 +59,10 @@ fn declared(root: &Path) -> Layers {
 fn crates_depend_only_on_what_the_layer_table_allows() {
     let root =
         Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels below the root");
-    let mut documented = documented(root);
-    // The simulator is a workspace of its own and may use everything.
+    let (mut documented, mut declared) = (documented(root), declared(root));
+    // The simulator may use every crate.
     documented.remove("sim");
-    let declared = declared(root);
+    declared.remove("sim");
     assert_eq!(
         documented.keys().collect::<Vec<_>>(),
         declared.keys().collect::<Vec<_>>(),
