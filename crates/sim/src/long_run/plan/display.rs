@@ -41,7 +41,10 @@ impl fmt::Display for Plan {
         for (index, GroupPlan { topics, members, assignor, lifetime }) in self.groups.iter().enumerate() {
             let topics: Vec<_> = topics.iter().map(|topic| name(*topic).as_str()).collect();
             let topics = topics.join(",");
-            writeln!(formatter, "  group {index}: {topics} by {members} members, {assignor}, member lifetime {lifetime:?}")?;
+            writeln!(
+                formatter,
+                "  group {index}: {topics} by {members} members, {assignor}, member lifetime {lifetime:?}"
+            )?;
         }
         if self.recreates {
             writeln!(formatter, "  one topic is repeatedly deleted and recreated")?;

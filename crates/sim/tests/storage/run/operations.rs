@@ -130,7 +130,7 @@ impl Run {
     pub(super) fn reset(&mut self, index: usize) -> Outcome {
         let (test_log, random) = (&mut self.logs[index], &mut self.random);
         let offset = test_log.model.draw_offset(random) + random.below(30) as i64;
-        self.transcript.lines.push(format!("{}: start over at {offset}", test_log.name));
+        self.transcript.lines.push(format!("{}: reset to {offset}", test_log.name));
         let before = test_log.model.clone();
         test_log.model.reset(offset);
         test_log.in_progress = Some(Allowed {
