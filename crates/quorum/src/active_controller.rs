@@ -28,7 +28,8 @@ use crate::membership;
 use crate::metrics;
 use crate::probe::is_dead;
 use crate::role_state::RoleState;
-use crate::types::{Applied, Raft, RecordSet, term_of};
+use crate::state_machine::Raft;
+use crate::types::{Applied, RecordSet, term_of};
 
 /// The maximum number of requests that wait to be decided.
 pub(crate) const MAX_QUEUED_REQUESTS: usize = 1024;
@@ -502,7 +503,7 @@ mod tests {
     use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset};
 
     use super::{ActiveController, Event, LeaderContact, REFUSED_BACKOFF, Request, Work, next_work, ticks};
-    use crate::role_state::publish;
+    use crate::metrics::publish_role_state;
     use crate::testing::start_raft;
 
     const fn ms(millis: u64) -> Duration {
@@ -563,7 +564,7 @@ mod tests {
             identity.log_store.bind("cluster", None).await.expect("stored");
             raft.initialize(BTreeMap::from([(1, identity.member())])).await.expect("a quorum of one");
             let (role_state_sender, role_state) = watch::channel(crate::metrics::role_state(&raft));
-            task::spawn(publish(raft.clone(), role_state_sender, watch::channel(None).0));
+            task::spawn(publish_role_state(raft.clone(), role_state_sender, watch::channel(None).0));
             let (requests, request_queue) = mpsc::channel(10);
             let (event_sender, events) = mpsc::channel(10);
             let active_controller = ActiveController {

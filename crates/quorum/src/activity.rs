@@ -6,8 +6,7 @@ use openraft::ServerState;
 use tokio::time::Instant;
 use vltava_types::{BrokerId, MetadataOffset};
 
-use crate::handle::broker_id;
-use crate::types::RaftMetrics;
+use crate::types::{RaftMetrics, broker_id};
 
 /// As in Kafka, rates and averages cover the current window and the one before it.
 const WINDOW: Duration = Duration::from_secs(30);

@@ -16,7 +16,8 @@ use crate::history::{self, REMEDY, RefusedLeader};
 use crate::identity::Identity;
 use crate::membership::leads_with_current_image;
 use crate::metrics;
-use crate::types::{Raft, TypeConfig};
+use crate::state_machine::Raft;
+use crate::types::TypeConfig;
 
 /// Limits the error log, because a refused leader retries many times a second.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

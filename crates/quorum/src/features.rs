@@ -15,8 +15,8 @@ use vltava_peer::CallError;
 use vltava_peer::features::{self, FeaturesHandler};
 
 use crate::active_controller::Event;
-use crate::handle::broker_id;
 use crate::identity::Identity;
+use crate::types::broker_id;
 
 /// How long a node may take to report its ranges.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

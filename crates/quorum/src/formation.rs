@@ -35,7 +35,8 @@ use crate::membership::JoinRefusal;
 use crate::metrics;
 use crate::peers::{describe, dial};
 use crate::standalone::is_only_voter;
-use crate::types::{Member, Raft, RaftMetrics};
+use crate::state_machine::Raft;
+use crate::types::{Member, RaftMetrics};
 use crate::wire;
 
 /// The interval between attempts to form or join.

@@ -28,19 +28,19 @@ use crate::features::FeatureService;
 use crate::formation;
 use crate::identity::Identity;
 use crate::log_store::LogStore;
-use crate::membership::{self, MAX_QUEUED_JOINS};
+use crate::membership::{self, HANDOVER_DEADLINE, MAX_QUEUED_JOINS, successor};
 use crate::metrics;
 use crate::network::Network;
 use crate::peers;
 use crate::pre_vote::PreVoteLock;
 use crate::retained::{self, MAX_RETAINED_BYTES};
-use crate::role_state::{self, RoleState};
+use crate::role_state::RoleState;
 use crate::service::Service;
 use crate::session::{self, MAX_QUEUED_HEARTBEATS, SessionCall};
 use crate::standalone::{self, SeparateCluster};
-use crate::state_machine::StateMachine;
+use crate::state_machine::{Raft, StateMachine};
 use crate::status::{self, QuorumStatus};
-use crate::types::{Raft, RaftMetrics};
+use crate::types::broker_id;
 use crate::voters::{self, Voters};
 
 /// Threads of the quorum's own runtime.
@@ -60,9 +60,6 @@ const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 
 /// How long an orderly shutdown waits for Raft, which may wait for its disk.
 const RAFT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long an orderly shutdown waits for another leader.
-const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The default of [`QuorumConfig::election_timeout`]. Kafka's is 1000 ms.
 pub const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -564,7 +561,7 @@ async fn start(
     tasks.spawn(critical("connections", peers::keep_connected(identity.clone())));
     tasks.spawn(critical("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
     tasks.spawn(critical("session", session::run(identity.clone(), raft.clone(), role_state.clone(), session_queue)));
-    tasks.spawn(critical("role state", role_state::publish(raft.clone(), role_state_sender, leader_sender)));
+    tasks.spawn(critical("role state", metrics::publish_role_state(raft.clone(), role_state_sender, leader_sender)));
     tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));
     tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
     tasks.spawn(critical("formation", forming));
@@ -645,22 +642,6 @@ async fn enable_elections(identity: Arc<Identity>, raft: Raft, mut role_state: w
     }
 }
 
-/// The most up-to-date voter among those that have responded recently.
-pub(crate) fn successor(metrics: &RaftMetrics) -> Option<u64> {
-    let replication = metrics.replication.as_ref()?;
-    metrics
-        .membership_config
-        .voter_ids()
-        .filter(|voter| *voter != metrics.id && membership::has_responded(metrics, *voter, HANDOVER_DEADLINE))
-        .filter_map(|voter| replication.get(&voter)?.as_ref().map(|matched| (matched.index, voter)))
-        .max()
-        .map(|(_, voter)| voter)
-}
-
 fn node_id(broker_id: BrokerId) -> Result<u64, StartError> {
     u64::try_from(broker_id.value()).map_err(|_| StartError::InvalidNodeId(broker_id))
-}
-
-pub(crate) fn broker_id(node_id: u64) -> BrokerId {
-    BrokerId(i32::try_from(node_id).expect("node ids come from broker ids"))
 }

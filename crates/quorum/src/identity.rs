@@ -30,7 +30,8 @@ use crate::history::{self, FormationId, RefusedLeader};
 use crate::log_store::LogStore;
 use crate::metrics;
 use crate::peers::Peers;
-use crate::types::{Raft, StoredMembership};
+use crate::state_machine::Raft;
+use crate::types::StoredMembership;
 
 /// This node's identity and settings, shared by all tasks that talk to other nodes.
 pub(crate) struct Identity {

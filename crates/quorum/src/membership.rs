@@ -24,11 +24,14 @@ use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_peer::raft::{JoinResponse, RaftClient};
 use vltava_types::BrokerId;
 
-use crate::handle::{broker_id, successor};
 use crate::history::{LogSummary, REMEDY};
 use crate::identity::{Identity, directory_from_wire};
 use crate::metrics::current;
-use crate::types::{Member, Raft, RaftMetrics};
+use crate::state_machine::Raft;
+use crate::types::{Member, RaftMetrics, broker_id};
+
+/// How long an orderly shutdown waits for another leader.
+pub(crate) const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The maximum number of queued join requests.
 pub(crate) const MAX_QUEUED_JOINS: usize = 64;
@@ -390,6 +393,18 @@ fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) 
     // Demote the leader last, so that two removed voters do not pass the leadership back and forth.
     let removed = membership.voter_ids().filter(|id| !voters.contains(id)).filter(leaves_a_majority);
     removed.min_by_key(|id| *id == metrics.id).map(VoterChange::Demote)
+}
+
+/// The most up-to-date voter among those that have responded recently.
+pub(crate) fn successor(metrics: &RaftMetrics) -> Option<u64> {
+    let replication = metrics.replication.as_ref()?;
+    metrics
+        .membership_config
+        .voter_ids()
+        .filter(|voter| *voter != metrics.id && has_responded(metrics, *voter, HANDOVER_DEADLINE))
+        .filter_map(|voter| replication.get(&voter)?.as_ref().map(|matched| (matched.index, voter)))
+        .max()
+        .map(|(_, voter)| voter)
 }
 
 #[cfg(test)]

@@ -6,9 +6,12 @@
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::sync::watch;
+use vltava_types::BrokerId;
 
 use crate::role_state::RoleState;
-use crate::types::{Raft, RaftMetrics, StoredMembership};
+use crate::state_machine::Raft;
+use crate::types::{RaftMetrics, StoredMembership, broker_id};
 
 /// All metrics, including each member's progress.
 pub(crate) fn current(raft: &Raft) -> RaftMetrics {
@@ -23,6 +26,28 @@ pub(crate) fn role_state(raft: &Raft) -> RoleState {
 /// The latest membership in the log, committed or not.
 pub(crate) fn membership(raft: &Raft) -> Arc<StoredMembership> {
     Arc::clone(&raft.metrics().borrow_watched().membership_config)
+}
+
+/// Publishes the role state and the leader until Raft stops.
+pub(crate) async fn publish_role_state(
+    raft: Raft,
+    roles: watch::Sender<RoleState>,
+    leader: watch::Sender<Option<BrokerId>>,
+) {
+    let mut changes = raft.metrics();
+    loop {
+        let current = role_state(&raft);
+        let current_leader = current.leader.map(broker_id);
+        leader.send_if_modified(|known| std::mem::replace(known, current_leader) != current_leader);
+        roles.send_if_modified(|known| {
+            let is_new = *known != current;
+            *known = current;
+            is_new
+        });
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 #[cfg(test)]

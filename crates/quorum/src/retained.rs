@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::log_store::LogStore;
 use crate::metrics;
-use crate::types::Raft;
+use crate::state_machine::Raft;
 
 /// Above this total size, applied entries are purged.
 pub(crate) const MAX_RETAINED_BYTES: usize = 64 * 1024 * 1024;

@@ -1,16 +1,11 @@
-//! Publishes changes of this node's Raft role, term, leader and membership.
+//! This node's Raft role, term, leader and membership.
 //!
 //! Raft publishes its metrics at every tick and acknowledgement, dozens of times a second even when idle. One task
 //! filters them, so that the other tasks wake only for an election or a membership change.
 
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::watch;
-use vltava_types::BrokerId;
 
-use crate::handle::broker_id;
-use crate::metrics;
-use crate::types::{LogId, Raft, RaftMetrics, Vote};
+use crate::types::{LogId, RaftMetrics, Vote};
 
 /// The part of Raft's metrics that changes only with an election, a membership change or Raft's shutdown. Raft
 /// publishes its own metrics first, so a task that wakes on a change finds it there too.
@@ -32,24 +27,6 @@ impl RoleState {
             vote: metrics.vote,
             leader: metrics.current_leader,
             membership: *metrics.membership_config.log_id(),
-        }
-    }
-}
-
-/// Publishes the role state and the leader until Raft stops.
-pub(crate) async fn publish(raft: Raft, role_state: watch::Sender<RoleState>, leader: watch::Sender<Option<BrokerId>>) {
-    let mut changes = raft.metrics();
-    loop {
-        let current = metrics::role_state(&raft);
-        let current_leader = current.leader.map(broker_id);
-        leader.send_if_modified(|known| std::mem::replace(known, current_leader) != current_leader);
-        role_state.send_if_modified(|known| {
-            let is_new = *known != current;
-            *known = current;
-            is_new
-        });
-        if changes.changed().await.is_err() {
-            return;
         }
     }
 }

@@ -27,7 +27,8 @@ use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnat
 use crate::membership::Join;
 use crate::metrics;
 use crate::pre_vote::{Candidacy, PreVoteLock};
-use crate::types::{Member, Raft, Snapshot, SnapshotMeta, TypeConfig};
+use crate::state_machine::Raft;
+use crate::types::{Member, Snapshot, SnapshotMeta, TypeConfig};
 use crate::{status, wire};
 
 /// The handlers of the control plane.

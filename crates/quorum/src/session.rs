@@ -21,7 +21,8 @@ use crate::identity::Identity;
 use crate::metrics;
 use crate::probe::{incarnation_of, is_dead};
 use crate::role_state::RoleState;
-use crate::types::{Raft, Vote};
+use crate::state_machine::Raft;
+use crate::types::Vote;
 
 /// The maximum number of heartbeats that wait to be sent.
 pub(crate) const MAX_QUEUED_HEARTBEATS: usize = 16;

@@ -11,13 +11,13 @@ use tokio::time::sleep;
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 
-use crate::handle::broker_id;
 use crate::history;
 use crate::identity::{Identity, is_recorded_voter};
 use crate::membership::leads_with_current_image;
 use crate::metrics;
 use crate::peers::{describe, dial};
-use crate::types::Raft;
+use crate::state_machine::Raft;
+use crate::types::broker_id;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

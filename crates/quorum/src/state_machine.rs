@@ -22,6 +22,9 @@ use crate::reserve::Reserve;
 use crate::snapshot::Snapshots;
 use crate::types::{Applied, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, term_of};
 
+/// A Raft node with this state machine.
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
 /// Applies committed entries and publishes the resulting images.
 pub(crate) struct StateMachine {
     snapshots: Arc<Snapshots>,

@@ -6,9 +6,8 @@ use vltava_peer::CallError;
 use vltava_peer::raft::{MemberStatus, StatusResponse};
 use vltava_types::{BrokerId, DirectoryId, MetadataOffset, TimestampMs};
 
-use crate::handle::broker_id;
 use crate::identity::{directory_from_wire, directory_to_wire};
-use crate::types::{Member, RaftMetrics};
+use crate::types::{Member, RaftMetrics, broker_id};
 use crate::wire;
 
 /// The quorum's leader and each member's progress.

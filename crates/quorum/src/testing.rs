@@ -14,8 +14,8 @@ use crate::identity::Identity;
 use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::pre_vote::PreVoteLock;
-use crate::state_machine::StateMachine;
-use crate::types::{Member, Raft};
+use crate::state_machine::{Raft, StateMachine};
+use crate::types::Member;
 
 pub(crate) type Images = watch::Receiver<Arc<ClusterImage>>;
 

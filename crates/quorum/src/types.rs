@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::leader_id_std;
 use vltava_metadata::Endpoint;
-use vltava_types::DirectoryId;
+use vltava_types::{BrokerId, DirectoryId};
 
 use crate::runtime::Runtime;
 
@@ -25,7 +25,6 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type Payload = openraft::EntryPayload<RecordSet, u64, Member>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachine>;
 pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
 pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, Member, Bytes>;
@@ -97,4 +96,8 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
 /// The term of a log id.
 pub(crate) fn term_of(log_id: &LogId) -> u64 {
     *log_id.leader_id
+}
+
+pub(crate) fn broker_id(node_id: u64) -> BrokerId {
+    BrokerId(i32::try_from(node_id).expect("node ids come from broker ids"))
 }

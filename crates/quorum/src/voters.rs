@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_metadata::Endpoint;
 use vltava_types::BrokerId;
 
-use crate::handle::broker_id;
 use crate::identity::Identity;
-use crate::types::RaftMetrics;
+use crate::types::{RaftMetrics, broker_id};
 
 /// The voters and their endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
