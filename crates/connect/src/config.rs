@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use crate::{FileAccess, secrets};
+use crate::FileAccess;
+use crate::mask::mask;
+
+/// Advice for whatever the standalone worker does not do.
+pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/migration.md).";
 
 /// Names and values, as a properties file holds them.
 pub type Properties = BTreeMap<String, String>;
@@ -194,7 +198,7 @@ impl Config {
 
     /// An error that names the setting and its value, with secrets masked.
     pub fn invalid(&self, name: &str, problem: impl Display) -> ConfigError {
-        let value = secrets::mask(name, self.get(name).unwrap_or_default());
+        let value = mask(name, self.get(name).unwrap_or_default());
         self.error(name, format!("Invalid value {value} for configuration {}{name}: {problem}", self.prefix))
     }
 

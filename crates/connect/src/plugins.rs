@@ -2,10 +2,9 @@
 
 use futures::future::BoxFuture;
 
-use crate::{Config, ConfigError, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, file, postgres};
-
-/// Advice for whatever the standalone worker does not do.
-pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/migration.md).";
+use crate::{
+    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, file, postgres,
+};
 
 /// Connector classes by name. As in Kafka, `a.b.XConnector` is also found as `XConnector` and as `X`.
 #[derive(Default)]

@@ -2,26 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::LazyLock;
 
 use anyhow::{Context as _, ensure};
-use regex::Regex;
 
-use crate::{Config, ConfigError, FileAccess, Origin, Properties};
+use crate::mask::{HIDDEN, REFERENCE};
+use crate::{Config, ConfigError, FileAccess, Properties};
 
 /// Reads a properties file for `${file:…}`.
 pub type ReadProperties = fn(&Path) -> anyhow::Result<Properties>;
 
-/// Kafka's replacement for a secret.
-pub(crate) const HIDDEN: &str = "[hidden]";
-
 /// Shorter values occur in messages by chance.
 const MIN_SCRUBBED_BYTES: usize = 4;
-
-static REFERENCE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\$\{([^}:]*):([^}]*)\}").expect("a valid pattern"));
-
-static PASSWORD_IN_URL: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"(password=)[^&]*|(://[^:/@?]*:)[^?]*(@)").expect("a valid pattern"));
 
 /// The config providers by name. `file` and `env` need no declaration.
 pub(crate) struct Providers {
@@ -132,20 +123,13 @@ impl Secrets {
     }
 }
 
-/// The value as it may be shown, judging by the setting's name.
-pub(crate) fn mask(name: &str, value: &str) -> String {
-    const MARKS: [&str; 7] = ["password", "secret", "token", "credential", "jaas", "keystore.key", "api.key"];
-    let name = name.to_ascii_lowercase();
-    if MARKS.iter().any(|mark| name.contains(mark)) {
-        return mask_password(value);
-    }
-    PASSWORD_IN_URL.replace_all(value, format!("${{1}}${{2}}{HIDDEN}${{3}}")).into_owned()
-}
-
-/// A reference reveals nothing, so it is shown.
-pub(crate) fn mask_password(value: &str) -> String {
-    let is_reference = REFERENCE.find(value).is_some_and(|found| found.as_str() == value.trim());
-    if is_reference || value.is_empty() { value } else { HIDDEN }.to_owned()
+/// Who supplied a connector's settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The operator, who may name any file and secret.
+    File,
+    /// A request, which may name only those that the worker's settings allow.
+    Rest,
 }
 
 #[cfg(test)]
@@ -182,17 +166,5 @@ mod tests {
             assert!(resolve(worker, "${file:/t/db:key}", origin).unwrap_err().contains("outside"));
             assert!(resolve(worker, "${env:PATH}", origin).unwrap_err().contains("allowlist"));
         }
-    }
-
-    #[test]
-    fn passwords_are_masked_in_settings_and_urls() {
-        assert_eq!(mask("connection.password", "p"), HIDDEN);
-        assert_eq!(mask("connection.password", "p${env:P}"), HIDDEN);
-        assert_eq!(mask("connection.password", "${env:P}"), "${env:P}");
-        assert_eq!(
-            mask("url", "jdbc:postgresql://h:1/d?password=p@q&user=u"),
-            "jdbc:postgresql://h:1/d?password=[hidden]&user=u"
-        );
-        assert_eq!(mask("url", "postgresql://u:p@h:1/d"), "postgresql://u:[hidden]@h:1/d");
     }
 }

@@ -6,10 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Error, Result};
-
-/// Why a key or value cannot be encoded or decoded.
-pub type CodecError = Box<dyn std::error::Error + Send + Sync>;
+use crate::{CodecError, Error, Result};
 
 /// A type that can be a key or value in a topic or in state.
 ///

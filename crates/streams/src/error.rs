@@ -7,7 +7,8 @@ use vltava_client::{
 };
 use vltava_types::ErrorCode;
 
-use crate::CodecError;
+/// Why a key or value cannot be encoded or decoded.
+pub type CodecError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A result with this crate's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;

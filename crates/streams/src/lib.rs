@@ -38,9 +38,9 @@ mod topology;
 mod windows;
 
 pub use bytes::Bytes;
-pub use codec::{Codec, CodecError, Json};
+pub use codec::{Codec, Json};
 pub use config::settings_from_args;
-pub use error::{Error, Result};
+pub use error::{CodecError, Error, Result};
 pub use failure::{ErrorAction, Failure};
 pub use grouped::GroupedStream;
 pub use headers::Headers;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_postgres::config::TargetSessionAttrs;
 
 use super::calendar;
-use super::connection::{ATTEMPTS, BACKOFF, PASSWORD, TIME_ZONE, URL, USER};
+use super::settings::{ATTEMPTS, BACKOFF, PASSWORD, TIME_ZONE, URL, USER};
 use crate::{Config, ConfigError, Kind, Setting};
 
 pub(super) const PROPERTIES: Setting =

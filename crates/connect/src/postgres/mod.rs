@@ -16,6 +16,7 @@ mod names;
 mod number;
 mod parameters;
 mod select;
+mod settings;
 mod sink;
 mod source;
 mod statement;

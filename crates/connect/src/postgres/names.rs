@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::connection::QUOTING;
+use super::settings::QUOTING;
 use crate::{Config, ConfigError};
 
 /// PostgreSQL would cut a longer name short, which could make it name something else.

@@ -13,11 +13,11 @@ use futures::future::{MaybeDone, maybe_done};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
 
-use super::connection::{self, Database};
+use super::connection::Database;
 use super::destination::{Catalog, Destination};
-use super::driver;
 use super::parameters::{self, Parameter, Rules};
 use super::statement::{DOTTED_TOPIC_ADVICE, Plan, Planner};
+use super::{driver, settings};
 use crate::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
 
 const MAX_PREPARED_STATEMENTS: usize = 256;
@@ -89,9 +89,9 @@ struct Done {
 
 impl Sink for PostgresSink {
     const SETTINGS: &[Setting] = &[
-        connection::URL,
-        connection::USER,
-        connection::PASSWORD,
+        settings::URL,
+        settings::USER,
+        settings::PASSWORD,
         Setting::with_default(
             "table.name.format",
             Kind::String,
@@ -117,16 +117,16 @@ impl Sink for PostgresSink {
             "false",
             "Whether errors leave out the database's message, which can quote a value.",
         ),
-        connection::DIALECT,
-        connection::TIME_ZONE,
-        connection::QUOTING,
-        connection::ATTEMPTS,
-        connection::BACKOFF,
+        settings::DIALECT,
+        settings::TIME_ZONE,
+        settings::QUOTING,
+        settings::ATTEMPTS,
+        settings::BACKOFF,
         driver::PROPERTIES,
         driver::CREDENTIALS_PROVIDER,
         driver::CALENDAR,
-        Setting::superseded("max.retries", connection::BACKOFF.documentation),
-        Setting::superseded("retry.backoff.ms", connection::BACKOFF.documentation),
+        Setting::superseded("max.retries", settings::BACKOFF.documentation),
+        Setting::superseded("retry.backoff.ms", settings::BACKOFF.documentation),
         Setting::superseded("table.types", "any table or updatable view can be written"),
         Setting::superseded("date.timezone", "a date is the same in every zone"),
         Setting::superseded("replace.null.with.default", "the converter's setting of this name decides"),

@@ -9,14 +9,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type as Sql;
 
-use super::blind_spots;
 use super::columns::{self, Mapping};
-use super::connection::{self, Database};
+use super::connection::Database;
 use super::cursor::{Cursor, Limits};
 use super::driver;
 use super::horizon::{self, Horizon, Stall, Waits};
 use super::select::{Attribute, Mode, Order, Place};
 use super::tables::{Selection, Table};
+use super::{blind_spots, settings};
 use crate::{Config, ConfigError, Kind, Offsets, Setting, Source, SourceBatch};
 
 const MAX_IDLE_WAIT: Duration = Duration::from_millis(500);
@@ -85,9 +85,9 @@ struct TableState {
 
 impl Source for PostgresSource {
     const SETTINGS: &[Setting] = &[
-        connection::URL,
-        connection::USER,
-        connection::PASSWORD,
+        settings::URL,
+        settings::USER,
+        settings::PASSWORD,
         Setting::required("mode", Kind::String, "incrementing, timestamp, timestamp+incrementing or bulk."),
         Setting::optional(
             "incrementing.column.name",
@@ -133,16 +133,16 @@ impl Source for PostgresSource {
         columns::NUMERIC_MAPPING,
         columns::PRECISION_MAPPING,
         columns::GRANULARITY,
-        connection::DIALECT,
-        connection::TIME_ZONE,
-        connection::QUOTING,
-        connection::ATTEMPTS,
-        connection::BACKOFF,
+        settings::DIALECT,
+        settings::TIME_ZONE,
+        settings::QUOTING,
+        settings::ATTEMPTS,
+        settings::BACKOFF,
         driver::PROPERTIES,
         driver::CREDENTIALS_PROVIDER,
         driver::CALENDAR,
         Setting::superseded("table.poll.interval.ms", "each poll looks for new tables"),
-        Setting::superseded("query.retry.attempts", connection::BACKOFF.documentation),
+        Setting::superseded("query.retry.attempts", settings::BACKOFF.documentation),
         Setting::superseded("transaction.isolation.mode", "each query reads one snapshot of committed rows"),
     ];
 

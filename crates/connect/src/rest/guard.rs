@@ -16,9 +16,9 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use subtle::ConstantTimeEq as _;
 use vltava_host::task;
 
-use super::config::ALLOWED_HOSTS;
-use super::{ApiError, App, READ_TIMEOUT, Reply, RestConfig};
+use super::{ApiError, App, READ_TIMEOUT, Reply};
 use crate::Properties;
+use crate::worker::rest_config::{ALLOWED_HOSTS, RestConfig};
 
 const MAX_BODY_BYTES: usize = 1024 * 1024;
 

@@ -1,6 +1,5 @@
 //! Connect's REST API, and Prometheus metrics at `/metrics`.
 
-mod config;
 mod connectors;
 mod guard;
 mod loggers;
@@ -24,10 +23,10 @@ use serde_json::{Value, json};
 use vltava_host::net::slots::Slots;
 use vltava_host::{net, task};
 
+use crate::worker::rest_config::{CREDENTIALS, RestConfig};
 use crate::{TargetState, Worker, WorkerError};
 use loggers::Loggers;
 
-pub(crate) use config::{RestConfig, SETTINGS};
 pub use loggers::SetLogFilter;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -68,7 +67,7 @@ impl Server {
         let listener =
             bound.with_context(|| format!("cannot listen on {host}:{port}; set listeners to another address"))?;
         if users.is_none() && !listener.local_addr()?.ip().is_loopback() {
-            tracing::warn!("other machines can control this worker without a login; set {}", config::CREDENTIALS);
+            tracing::warn!("other machines can control this worker without a login; set {CREDENTIALS}");
         }
         Ok(Self { worker, listener, set_log_filter: None })
     }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::clients::{self, Clients};
+use super::rest_config::{self, RestConfig};
 use crate::converter::Converter;
 use crate::secrets::Providers;
-use crate::{Config, ConfigError, FileAccess, Kind, Origin, Properties, ReadProperties, Setting, converter, rest};
+use crate::{Config, ConfigError, FileAccess, Kind, Origin, Properties, ReadProperties, Setting, converter};
 
 const FILE_DIRECTORY: &str = "vltava.rest.file.directory";
 
@@ -46,7 +47,7 @@ const PREFIXES: [&str; 7] =
 /// The validated settings of a worker, under Kafka's names.
 pub struct WorkerConfig {
     pub(crate) values: Config,
-    pub(crate) rest: rest::RestConfig,
+    pub(crate) rest: RestConfig,
     pub(super) providers: Providers,
     pub(super) creates_topics: bool,
     pub(super) flush_interval: Duration,
@@ -67,7 +68,7 @@ impl WorkerConfig {
     /// Unknown settings are logged.
     pub fn new(properties: &Properties, read_properties: ReadProperties) -> Result<Self, ConfigError> {
         let providers = Providers::new(&Config::new(properties.clone()), read_properties)?;
-        let settings = [SETTINGS, rest::SETTINGS].concat();
+        let settings = [SETTINGS, rest_config::SETTINGS].concat();
         let values = providers.resolve(properties, Origin::File)?.0.with_defaults(&settings)?;
         for name in values.undeclared(&settings, &PREFIXES.map(str::to_owned)).filter(|name| !clients::is_shared(name))
         {
@@ -86,7 +87,7 @@ impl WorkerConfig {
         let is_exactly_once =
             values.choice("exactly.once.source.support", &[("disabled", false), ("enabled", true)])?;
         Ok(Self {
-            rest: rest::RestConfig::new(&values, read_properties)?,
+            rest: RestConfig::new(&values, read_properties)?,
             providers,
             creates_topics: values.flag("topic.creation.enable")?,
             flush_interval: values.millis("offset.flush.interval.ms", 0)?,

@@ -9,7 +9,7 @@ use vltava_protocol::batch::RecordHeader;
 
 use super::accepted::Accepted;
 use super::clients::{CheckedProducer, Clients};
-use super::supervisor::Context;
+use super::context::Context;
 use crate::{Config, ConfigError, Properties};
 
 pub(super) struct DeadLetters {

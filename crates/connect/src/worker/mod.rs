@@ -4,10 +4,13 @@ mod accepted;
 mod alter_offsets;
 mod clients;
 mod config;
+mod context;
 mod dead_letters;
 mod offset_file;
 pub(crate) mod pipeline;
 mod refusals;
+pub(crate) mod rest_config;
+mod sink_options;
 mod sink_task;
 mod source_options;
 mod source_output;
@@ -25,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::plugins::Plugin;
-use crate::{Config, ConfigError, Plugins, Properties};
+use crate::{Config, ConfigError, Origin, Plugins, Properties};
 use clients::Clients;
 use offset_file::OffsetFile;
 use pipeline::{Definition, Pipeline};
@@ -51,15 +54,6 @@ pub struct NewConnector {
     /// Includes `name` and `connector.class`.
     pub properties: Properties,
     pub initial_state: TargetState,
-}
-
-/// Who supplied a connector's settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// The operator, who may name any file and secret.
-    File,
-    /// A request, which may name only those that the worker's settings allow.
-    Rest,
 }
 
 /// What a connector should be doing. A paused or stopped one holds no files or connections.

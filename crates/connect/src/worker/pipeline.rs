@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::Shared;
 use super::clients::{Clients, OVERRIDE_PREFIXES};
-use super::sink_task::SinkOptions;
+use super::sink_options::SinkOptions;
 use super::source_options::SourceOptions;
 use super::topic_creation::TopicCreation;
 use crate::converter::{self, Converter};
 use crate::plugins::{AnySink, AnySource, Factory, Plugin};
-use crate::secrets::{self, Secrets};
+use crate::secrets::Secrets;
 use crate::transform::Transforms;
-use crate::{Config, ConfigError, Kind, Origin, Properties, Setting};
+use crate::{Config, ConfigError, Kind, Origin, Properties, Setting, mask};
 
 const MAX_NAME_BYTES: usize = 200;
 
@@ -149,7 +149,7 @@ impl Definition {
         let mask = |name: &str, value: &str| {
             let is_password =
                 plugin.settings.iter().any(|setting| setting.name == name && setting.kind == Kind::Password);
-            if is_password { secrets::mask_password(value) } else { secrets::mask(name, value) }
+            if is_password { mask::mask_password(value) } else { mask::mask(name, value) }
         };
         self.properties.iter().map(|(name, value)| (name.clone(), mask(name, value))).collect()
     }

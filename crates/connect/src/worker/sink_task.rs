@@ -8,22 +8,13 @@ use vltava_client::consumer::{PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
 use vltava_types::{Offset, TopicId};
 
-use super::dead_letters::{self, DeadLetterOptions, DeadLetters, Stage};
+use super::context::Context;
+use super::dead_letters::{self, DeadLetters, Stage};
 use super::pipeline::Stages;
+use super::sink_options::{SinkOptions, Subscription};
 use super::source_task::IDLE_COMMIT_INTERVAL;
-use super::supervisor::Context;
 use crate::plugins::AnySink;
-use crate::{Config, ConfigError, Kind, Record, Setting, SinkError, SourceBatch};
-
-pub(super) struct SinkOptions {
-    subscription: Subscription,
-    dead_letters: Option<DeadLetterOptions>,
-}
-
-enum Subscription {
-    Topics(Vec<String>),
-    Pattern(vltava_pattern::Pattern),
-}
+use crate::{Record, SinkError, SourceBatch};
 
 struct SinkTask<'a> {
     context: &'a Context<'a>,
@@ -40,33 +31,6 @@ struct SinkTask<'a> {
 struct Stopped {
     index: usize,
     error: anyhow::Error,
-}
-
-impl SinkOptions {
-    pub(super) const SETTINGS: &[Setting] = &[
-        Setting::optional("topics", Kind::List, "The topics to consume."),
-        Setting::optional("topics.regex", Kind::String, "Matches the topics to consume."),
-        Setting::optional(DeadLetterOptions::TOPIC, Kind::String, "Receives invalid records unchanged."),
-        Setting::with_default(DeadLetterOptions::REPLICATION_FACTOR, Kind::Long, "-1", "By default, the broker's."),
-        Setting::with_default(DeadLetterOptions::HEADERS, Kind::Boolean, "false", "Adds __connect.errors.* headers."),
-    ];
-
-    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
-        let topics = config.list("topics");
-        let subscription = match (topics.is_empty(), config.get("topics.regex")) {
-            (false, None) => Subscription::Topics(topics),
-            (true, Some(_)) => Subscription::Pattern(config.java_pattern("topics.regex")?),
-            _ => return Err(config.error("topics", "Must configure exactly one of topics and topics.regex".to_owned())),
-        };
-        let is_consumed = |topic: &str| match &subscription {
-            Subscription::Topics(topics) => topics.iter().any(|listed| listed == topic),
-            Subscription::Pattern(pattern) => pattern.is_match(topic),
-        };
-        if config.get(DeadLetterOptions::TOPIC).is_some_and(is_consumed) {
-            return Err(config.invalid(DeadLetterOptions::TOPIC, "the connector also consumes this topic"));
-        }
-        Ok(Self { subscription, dead_letters: DeadLetterOptions::new(config)? })
-    }
 }
 
 pub(super) async fn run(

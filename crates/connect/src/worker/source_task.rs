@@ -14,11 +14,11 @@ use vltava_host::clock;
 
 use super::accepted::{self, Accepted};
 use super::clients::LateRefusal;
+use super::context::Context;
 use super::pipeline::Stages;
 use super::refusals::{Refusals, Replay};
 use super::source_options::SourceOptions;
 use super::source_output::Output;
-use super::supervisor::Context;
 use crate::connector::{Positions, Rejection};
 use crate::plugins::AnySource;
 use crate::{InvalidRecord, Offsets, Position, Record, SourceBatch};

@@ -10,28 +10,17 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
 use vltava_host::task::{self, JoinHandle};
 
-use super::clients::Clients;
+use super::context::{Context, stopped};
 use super::pipeline::{Definition, End, Pipeline};
 use super::refusals::{Refusals, Replay};
 use super::status::Status;
 use super::{Shared, sink_task, source_task};
 use crate::InvalidRecord;
-use crate::secrets::Secrets;
 
 /// Dropping it also asks the task to stop.
 pub(super) struct Supervisor {
     stop: watch::Sender<()>,
     handle: JoinHandle<()>,
-}
-
-/// What one run of a task works with.
-pub(super) struct Context<'a> {
-    pub(super) worker: &'a Shared,
-    pub(super) name: &'a str,
-    pub(super) status: &'a Arc<Status>,
-    pub(super) clients: Clients,
-    secrets: Arc<Secrets>,
-    stop: &'a watch::Receiver<()>,
 }
 
 impl Supervisor {
@@ -52,43 +41,6 @@ impl Supervisor {
             let _cancelled = handle.await;
         }
     }
-}
-
-impl Context<'_> {
-    /// Completes when the task is to commit and end.
-    pub(super) async fn stopped(&self) {
-        stopped(self.stop).await;
-    }
-
-    pub(super) fn is_stopping(&self) -> bool {
-        self.stop.has_changed().is_err()
-    }
-
-    pub(super) fn on_error(&self, message: String) {
-        self.status.on_error(self.secrets.scrub(message));
-    }
-
-    pub(super) fn on_gap(&self, message: String) {
-        self.status.on_gap(self.secrets.scrub(message));
-    }
-
-    pub(super) fn scrub(&self, message: String) -> String {
-        self.secrets.scrub(message)
-    }
-
-    /// Applies `errors.tolerance` to an invalid record.
-    pub(super) fn skip(&self, is_tolerated: bool, message: String) -> Result<(), InvalidRecord> {
-        if !is_tolerated {
-            return Err(InvalidRecord(message));
-        }
-        self.on_error(format!("skipped {message}"));
-        self.status.update(|report| report.skipped_records += 1);
-        Ok(())
-    }
-}
-
-async fn stopped(stop: &watch::Receiver<()>) {
-    let _closed = stop.clone().changed().await;
 }
 
 async fn supervise(worker: &Shared, definition: &Definition, status: &Arc<Status>, stop: &watch::Receiver<()>) {

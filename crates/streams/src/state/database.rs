@@ -8,10 +8,8 @@ use redb::{DatabaseError, ReadableDatabase as _, ReadableTable as _, TableDefini
 use vltava_types::{TopicId, Uuid};
 
 use super::Store;
+use super::store::Raw;
 use crate::{Error, Result};
-
-type Raw = &'static [u8];
-pub(super) type Snapshot = redb::ReadOnlyTable<Raw, Raw>;
 
 /// The changelog's topic id, its offset and the wall-clock time, by table.
 const CHECKPOINTS: TableDefinition<&str, ([u8; 16], i64, i64)> = TableDefinition::new("checkpoints");

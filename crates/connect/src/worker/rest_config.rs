@@ -2,8 +2,8 @@
 
 use crate::{Config, ConfigError, Kind, Properties, ReadProperties, Setting};
 
-pub(super) const CREDENTIALS: &str = "vltava.rest.credentials.file";
-pub(super) const ALLOWED_HOSTS: &str = "vltava.rest.allowed.hosts";
+pub(crate) const CREDENTIALS: &str = "vltava.rest.credentials.file";
+pub(crate) const ALLOWED_HOSTS: &str = "vltava.rest.allowed.hosts";
 
 pub(crate) const SETTINGS: &[Setting] = &[
     Setting::optional("listeners", Kind::String, "One address, written http://host:port."),
@@ -14,12 +14,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
 ];
 
 pub(crate) struct RestConfig {
-    pub(super) host: String,
-    pub(super) port: u16,
-    pub(super) advertised_host: String,
-    pub(super) allowed_hosts: Vec<String>,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) advertised_host: String,
+    pub(crate) allowed_hosts: Vec<String>,
     /// Passwords by user, if a login is required.
-    pub(super) users: Option<Properties>,
+    pub(crate) users: Option<Properties>,
 }
 
 impl RestConfig {
