@@ -5,6 +5,7 @@
 //! [`controller::Controller`].
 
 pub mod api;
+mod authorizer;
 mod compat;
 mod fetch;
 pub mod groups;
@@ -91,7 +92,7 @@ impl Broker {
     /// a Tokio runtime.
     #[must_use]
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Arc<Self> {
-        let authorizer = api::access::configured_authorizer(&config);
+        let authorizer = authorizer::configured_authorizer(&config);
         let broker = Arc::new_cyclic(|broker| Self {
             is_audited: authorizer.is_some() || config.values().text("vltava.audit.log.file").is_some(),
             authorizer,

@@ -5,8 +5,9 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::reader::Reader;
-use crate::security::NODE_LISTENER_NAMES;
 use crate::{BrokerConfig, Roles};
+
+pub(super) const NODE_LISTENER_NAMES: &str = "vltava.node.listener.names";
 
 /// One listener of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

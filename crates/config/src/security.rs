@@ -2,11 +2,11 @@
 
 use vltava_metadata::configs::ConfigDef;
 
-use crate::listeners::{controller_listener_names, parse_listeners, protocol_of, security_protocols, upper_case_list};
+use crate::listeners::{
+    NODE_LISTENER_NAMES, controller_listener_names, parse_listeners, protocol_of, security_protocols, upper_case_list,
+};
 use crate::reader::Reader;
 use crate::{BrokerConfig, HostPort, SecurityProtocol};
-
-pub(super) const NODE_LISTENER_NAMES: &str = "vltava.node.listener.names";
 
 const LISTENER_PREFIX: &str = "listener.name.";
 

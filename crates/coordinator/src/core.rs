@@ -1,6 +1,6 @@
 //! The interface of every log-backed coordinator: decide, append, replay, respond.
 
-use bytes::Bytes;
+pub use crate::records::LogRecord;
 use vltava_types::{ErrorCode, ProducerId, TimestampMs};
 
 /// A state machine whose replicated state lives in one partition of an internal topic.
@@ -81,13 +81,6 @@ pub type Outcome<R> = Result<R, ErrorCode>;
 pub struct Reply<R> {
     pub token: Token,
     pub outcome: Outcome<R>,
-}
-
-/// An encoded record of an internal topic. A record without a value is a tombstone.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogRecord {
-    pub key: Bytes,
-    pub value: Option<Bytes>,
 }
 
 /// The effects that a coordinator asks its shell to perform.

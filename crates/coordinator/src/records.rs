@@ -11,8 +11,14 @@ mod flexible;
 use bytes::{BufMut, Bytes};
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, Uuid};
 
-use crate::core::LogRecord;
 use codec::{Reader, put_blob, put_nullable_string, put_string, put_varint};
+
+/// An encoded record of an internal topic. A record without a value is a tombstone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogRecord {
+    pub key: Bytes,
+    pub value: Option<Bytes>,
+}
 
 /// The longest string that a record holds. Flexible requests may carry longer ones, which must be refused.
 pub(crate) const MAX_STRING_LENGTH: usize = i16::MAX as usize;

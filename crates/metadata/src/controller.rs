@@ -37,14 +37,16 @@ use crate::record::MetadataRecord;
 use metric_names::MetricNames;
 use sessions::Sessions;
 
+pub use crate::configs::operation::ConfigOperation;
+pub use crate::error::ControllerError;
 pub use configs::check_topic_operations;
 pub use election::unclean_elections;
 pub use full_disks::{FullReplica, FullReplicas};
 pub use requests::{
-    AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ConfigOperation,
-    ControllerError, ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics,
-    CreatedTopic, CreatedTopicDetail, Decided, DeletedTopics, ElectionType, Heartbeat, HeartbeatReply, LogEnd,
-    ProducerIdBlock, Reassignment, RegisterBroker, TopicSelector, UserResults,
+    AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ControllerRequest,
+    ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail, Decided,
+    DeletedTopics, ElectionType, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock, Reassignment, RegisterBroker,
+    TopicSelector, UserResults,
 };
 pub use topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 pub use voters::{QuorumMember, VoterChange};

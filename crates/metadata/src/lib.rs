@@ -8,6 +8,7 @@ pub mod codec;
 mod compat;
 pub mod configs;
 pub mod controller;
+mod error;
 pub mod features;
 mod image;
 mod map;

@@ -17,11 +17,10 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_host::task;
 use vltava_metadata::Endpoint;
 
-use crate::client::CONNECT_TIMEOUT;
 use crate::handshake::Message;
 use crate::security;
 use crate::server::Acceptor;
-use crate::transport::{DetachedTransport, Transport};
+use crate::transport::{CONNECT_TIMEOUT, DetachedTransport, Transport};
 
 /// The first bytes of a spare connection. The broker's address follows.
 pub(crate) const PREAMBLE: &[u8; 8] = b"VLTAVA-R";

@@ -16,12 +16,9 @@ use tower::Service;
 use vltava_host::net;
 use vltava_metadata::Endpoint;
 
-use crate::server::DATA_PREAMBLE;
-use crate::transport::Transport;
+pub use crate::transport::CONNECT_TIMEOUT;
+use crate::transport::{DATA_PREAMBLE, Transport};
 use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
-
-/// How long connecting to one address may take.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
 const MIN_BACKOFF: Duration = Duration::from_millis(10);

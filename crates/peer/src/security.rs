@@ -16,9 +16,8 @@ use vltava_metadata::Endpoint;
 use vltava_security::tls::{Connector, HandshakeError};
 use vltava_security::{SecurityProtocol, sasl};
 
-use crate::client::CONNECT_TIMEOUT;
 use crate::handshake::{self, Message};
-use crate::transport::{Socket, Transport};
+use crate::transport::{CONNECT_TIMEOUT, Socket, Transport};
 use crate::{Plane, callback};
 
 /// Bounds TLS and the login together. Calls wait behind an attempt, so a silent peer must not hold it for long.

@@ -24,11 +24,9 @@ use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::task;
 
 use crate::gate::Gate;
+pub use crate::transport::DATA_PREAMBLE;
 use crate::transport::{DetachedTransport, Transport};
 use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES};
-
-/// What a data connection sends before its HTTP/2 preface.
-pub const DATA_PREAMBLE: &[u8; 8] = b"VLTAVA-D";
 
 /// How every HTTP/2 connection begins (RFC 9113, section 3.4). As the length of a Kafka frame it would be 1.3 GB.
 const HTTP2_PREFACE: &[u8; 8] = b"PRI * HT";

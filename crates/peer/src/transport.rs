@@ -4,11 +4,18 @@ use std::future::Future as _;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 use vltava_host::net::{Detached, TcpStream};
+
+/// How long connecting to one address may take.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a data connection sends before its HTTP/2 preface.
+pub const DATA_PREAMBLE: &[u8; 8] = b"VLTAVA-D";
 
 /// How much TLS encrypts before it writes to the socket, and how much is read from the socket at once.
 pub const TLS_BUFFER_BYTES: usize = 128 * 1024;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_types::BrokerId;
 
-use crate::leader::NotEnoughReplicas;
+use crate::min_isr::NotEnoughReplicas;
 
 /// How long a probe result is valid. A dead process may have been restarted since.
 pub const MAX_PROBE_AGE_MS: i64 = 2000;

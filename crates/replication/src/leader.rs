@@ -27,6 +27,7 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Partit
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::fencing::{FencingError, check_leader_epoch};
 use crate::isolated::IsolatedBroker;
+use crate::min_isr::NotEnoughReplicas;
 
 /// The settings that determine when a record is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,14 +169,6 @@ impl FollowerError {
             Self::AheadOfLeader { .. } => ErrorCode::OffsetOutOfRange,
         }
     }
-}
-
-/// The committed ISR is smaller than `min.insync.replicas`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the ISR size {in_sync} is below the required minimum of {required}")]
-pub struct NotEnoughReplicas {
-    pub in_sync: usize,
-    pub required: usize,
 }
 
 /// A new leader's high watermark may still be lower than the previous leader's (KIP-207).

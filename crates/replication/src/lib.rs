@@ -18,6 +18,7 @@ mod fencing;
 mod follower;
 mod isolated;
 mod leader;
+mod min_isr;
 mod producer_states;
 mod sequence_gaps;
 mod transaction_gate;
@@ -31,9 +32,9 @@ pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
 pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
     AckState, BrokerStatus, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrProposal, IsrRejection,
-    LeaderAction, LeaderState, LogOffsets, NotEnoughReplicas, OffsetNotAvailable, PartitionAssignment,
-    ReplicationConfig, fetch_position,
+    LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable, PartitionAssignment, ReplicationConfig, fetch_position,
 };
+pub use min_isr::NotEnoughReplicas;
 pub use producer_states::{
     ActiveProducer, CompletedTransaction, Duplicate, LastRecord, ProducerBatch, ProducerSnapshotEntry, ProducerStates,
     RETAINED_BATCHES, SequenceCheck, SequenceError, TransactionMarker,

@@ -11,7 +11,7 @@ use vltava_metadata::configs::Configs;
 use vltava_metadata::features::GROUP_VERSION;
 use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
 
-use crate::api::access::configured_authorizer;
+use crate::authorizer::configured_authorizer;
 use crate::config::{BrokerConfig, GroupSettings};
 
 /// Fails with a message for the client unless the consumer protocol (KIP-848) may be used.

@@ -16,6 +16,7 @@ mod describe;
 mod draft;
 mod embedded;
 mod heartbeat;
+mod member;
 mod members;
 mod migration;
 mod patterns;

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use vltava_types::{PartitionIndex, TimestampMs, TopicId, TopicPartition, Uuid};
 
-use super::RecordError;
 use super::codec::{Reader, put_string};
 use super::flexible::{
     put_array, put_compact_bytes, put_no_tags, put_tag_zero, put_tagged_i64, put_text, read_array, read_tag_zero,
     skip_tags,
 };
-use crate::core::LogRecord;
+use super::{LogRecord, RecordError};
 
 const GROUP_METADATA: i16 = 3;
 const MEMBER_METADATA: i16 = 5;

@@ -4,20 +4,10 @@ use vltava_types::TopicId;
 
 use super::define::{BrokerSynonym, ConfigDef, ConfigType, DynamicScope};
 use super::resolve::Configs;
+use super::source::ConfigSource;
 use super::{broker_config, broker_configs, group_configs, topic_configs};
 use crate::image::ConfigImage;
 use crate::record::ConfigResource;
-
-/// Where a value comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigSource {
-    DynamicTopic,
-    DynamicBroker,
-    DynamicDefaultBroker,
-    StaticBroker,
-    Default,
-    Group,
-}
 
 /// A config as DescribeConfigs shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,21 +29,6 @@ pub struct ConfigSynonym {
     pub name: String,
     pub value: Option<String>,
     pub source: ConfigSource,
-}
-
-impl ConfigSource {
-    /// The number in DescribeConfigs responses.
-    #[must_use]
-    pub const fn code(self) -> i8 {
-        match self {
-            Self::DynamicTopic => 1,
-            Self::DynamicBroker => 2,
-            Self::DynamicDefaultBroker => 3,
-            Self::StaticBroker => 4,
-            Self::Default => 5,
-            Self::Group => 8,
-        }
-    }
 }
 
 /// Broker configs of one meaning in several units, in order of precedence.

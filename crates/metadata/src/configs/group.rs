@@ -3,7 +3,7 @@
 use super::Configs;
 use super::define::Importance::{Low, Medium};
 use super::define::{ConfigDef, boolean, int, list, long, string, unset_string};
-use crate::controller::ConfigOperation;
+use super::operation::ConfigOperation;
 use crate::{ConfigImage, ConfigResource};
 
 /// In order of protocol.

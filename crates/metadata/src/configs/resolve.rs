@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use vltava_types::{BrokerId, TopicId};
 
 use super::define::{BrokerSynonym, ConfigDef};
-use super::describe::ConfigSource;
+use super::source::ConfigSource;
 use super::topic_config::TopicConfig;
 use super::value::ConfigValue;
 use super::{broker_config, topic_configs, tuning_warning};

@@ -10,15 +10,10 @@ use vltava_types::{
 
 use super::security::{QuotaAlteration, ScramAlteration};
 use super::{FullReplicas, VoterChange};
+use crate::configs::operation::ConfigOperation;
+use crate::error::ControllerError;
 use crate::record::{ConfigResource, Endpoint};
 use crate::scram::{ScramCredential, ScramMechanism};
-
-/// An error with the text that a client sees.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ControllerError {
-    pub code: ErrorCode,
-    pub message: String,
-}
 
 /// A request to the controller. Its response is the [`ControllerResponse`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,27 +230,6 @@ pub struct AlterConfigs {
     /// AlterConfigs (key 33): replaces all configs of the resource. IncrementalAlterConfigs (key 44) if false.
     pub replace_all: bool,
     pub validate_only: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConfigOperation {
-    Set {
-        name: String,
-        value: String,
-    },
-    Delete {
-        name: String,
-    },
-    /// Adds to a list-typed config.
-    Append {
-        name: String,
-        value: String,
-    },
-    /// Removes from a list-typed config.
-    Subtract {
-        name: String,
-        value: String,
-    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use vltava_types::{BrokerId, ErrorCode};
 
 use super::SupportedFeatures;
-use crate::controller::ControllerError;
+use crate::error::ControllerError;
 use crate::{ClusterImage, MetadataRecord};
 
 /// What each node of the cluster supports, controller-only nodes included. `None` if the node did not answer.

@@ -14,6 +14,7 @@ use vltava_storage::{
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TimestampMs, mutation};
 
 use super::recent::Run;
+use super::role::current_epoch;
 use super::{CorruptionResponse, Partition, Role, State};
 
 /// Shorter runs of records are copied into the response: a system call of their own would cost more.
@@ -473,13 +474,6 @@ fn end_of_empty_batch(records: &Bytes) -> Option<Offset> {
 
 fn is_follower(state: &State) -> bool {
     matches!(state.role, Role::Follower(_))
-}
-
-pub(super) fn current_epoch(state: &State) -> LeaderEpoch {
-    match &state.role {
-        Role::Leader(leader) => leader.leader_epoch(),
-        Role::Follower(follower) => follower.leader_epoch(),
-    }
 }
 
 pub(super) fn last_stable_offset(log: &Log, high_watermark: Offset) -> Offset {

@@ -7,7 +7,6 @@ use parking_lot::MutexGuard;
 use vltava_replication::{BrokerStatus, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment};
 use vltava_types::{BrokerId, LeaderEpoch, mutation};
 
-use super::read::current_epoch;
 use super::recent::RecentBatches;
 use super::status::Event;
 use super::{Partition, State, StreamWaker};
@@ -223,5 +222,12 @@ impl Partition {
             }
         }
         self.schedule_tick_unless_idle(state);
+    }
+}
+
+pub(super) fn current_epoch(state: &State) -> LeaderEpoch {
+    match &state.role {
+        Role::Leader(leader) => leader.leader_epoch(),
+        Role::Follower(follower) => follower.leader_epoch(),
     }
 }

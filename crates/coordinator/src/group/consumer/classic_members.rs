@@ -15,7 +15,7 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, Uuid};
 
 use super::draft::Draft;
-use super::state::Member;
+use super::member::Member;
 use super::{MAX_RECORD_BYTES, embedded, reconcile};
 use crate::core::{LogRecord, Now, Token};
 use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, owned_protocols};

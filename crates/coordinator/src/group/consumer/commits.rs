@@ -4,7 +4,8 @@ use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::{OffsetCommitRequest, WireId};
 use vltava_types::{ErrorCode, TimestampMs, TopicId};
 
-use super::state::{ConsumerGroup, Member};
+use super::member::Member;
+use super::state::ConsumerGroup;
 use crate::group::offsets::CommitKind;
 use crate::records::consumer_group::of_topic;
 

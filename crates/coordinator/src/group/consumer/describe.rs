@@ -8,7 +8,7 @@ use vltava_protocol::messages::consumer_group_describe_response::{
 use vltava_types::TopicPartition;
 
 use super::Topics;
-use super::state::Member;
+use super::member::Member;
 use crate::group::GroupCoordinator;
 use crate::records::consumer_group::by_topic;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use vltava_types::{ErrorCode, TimestampMs};
 
 use super::assignors::Subscriber;
+use super::member::Member;
 use super::members::Members;
-use super::state::{ConsumerGroup, INITIAL_EPOCH, Member};
+use super::state::{ConsumerGroup, INITIAL_EPOCH};
 use super::{ConsumerGroupConfig, GroupError, GroupTimings, TopicFilter, Topics, patterns, reconcile};
 use crate::core::Now;
 use crate::counts::Counts;

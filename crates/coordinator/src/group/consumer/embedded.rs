@@ -11,7 +11,7 @@ use vltava_protocol::messages::{
 use vltava_types::TopicPartition;
 
 use super::Topics;
-use super::state::Member;
+use super::member::Member;
 use crate::records::consumer_group::{Partitions, by_topic, of_topic};
 
 /// Later versions only append fields, so they are read as this one.

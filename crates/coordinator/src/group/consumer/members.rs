@@ -8,7 +8,7 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use vltava_types::TopicPartition;
 
-use super::state::Member;
+use super::member::Member;
 use crate::counts::Counts;
 use crate::group::classic::count_protocols;
 use crate::records::consumer_group::{CurrentAssignment, MemberMetadata, Partitions};

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use vltava_types::ErrorCode;
 
-use super::state::{ConsumerGroup, INITIAL_EPOCH, Member};
+use super::member::Member;
+use super::state::{ConsumerGroup, INITIAL_EPOCH};
 use super::{GroupError, MAX_RECORD_BYTES, Topics, embedded};
 use crate::core::{LogRecord, Now, Reply};
 use crate::group::classic::{self, CONSUMER_PROTOCOL_TYPE, ClassicGroup};

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use vltava_types::{ErrorCode, TimestampMs, TopicPartition};
+use vltava_types::{ErrorCode, TimestampMs};
 
+use super::member::Member;
 use super::members::Members;
-use super::{Assignor, ConsumerGroupConfig, GroupError, GroupTimings};
-use crate::records::consumer_group::{
-    CurrentAssignment, GroupMetadata, MemberMetadata, MemberState, Partitions, ResolvedPattern, TargetMetadata,
-};
+use super::{Assignor, ConsumerGroupConfig, GroupError};
+use crate::records::consumer_group::{GroupMetadata, MemberState, ResolvedPattern, TargetMetadata};
 
 /// Member epoch 0 means "joining", so a group begins above it.
 pub(super) const INITIAL_EPOCH: i32 = 1;
@@ -24,13 +22,6 @@ pub(in crate::group) struct ConsumerGroup {
     pub(super) target: TargetMetadata,
     pub(super) members: Members,
     pub(super) patterns: BTreeMap<String, Arc<ResolvedPattern>>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Member {
-    pub metadata: MemberMetadata,
-    pub target: Partitions,
-    pub current: CurrentAssignment,
 }
 
 impl ConsumerGroup {
@@ -118,33 +109,5 @@ impl ConsumerGroup {
                 ),
             }
         })
-    }
-}
-
-impl Member {
-    pub fn is_classic(&self) -> bool {
-        self.metadata.classic.is_some()
-    }
-
-    pub fn is_revoking(&self) -> bool {
-        !self.current.revoking.is_empty()
-    }
-
-    /// The partitions that the member may be consuming.
-    pub fn held(&self) -> impl Iterator<Item = &TopicPartition> {
-        self.current.assigned.keys().chain(self.current.revoking.keys())
-    }
-
-    /// A classic member chooses its own session timeout.
-    pub fn session_timeout_ms(&self, timings: GroupTimings) -> i32 {
-        self.metadata.classic.as_ref().map_or(timings.session_timeout_ms, |classic| classic.session_timeout_ms)
-    }
-
-    pub fn classic_protocols(&self) -> &[(String, Bytes)] {
-        self.metadata.classic.as_ref().map_or(&[], |classic| &classic.protocols)
-    }
-
-    pub fn classic_subscription(&self, protocol: &str) -> Option<&Bytes> {
-        self.classic_protocols().iter().find(|(name, _)| name == protocol).map(|(_, subscription)| subscription)
     }
 }

@@ -17,7 +17,7 @@ use vltava_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use vltava_protocol::messages::*;
 use vltava_types::{ErrorCode, ProducerId, TimestampMs, TopicId, Uuid};
 
-use super::state::Member;
+use super::member::Member;
 use super::{ClusterSnapshot, ConsumerGroupConfig, Topics, embedded};
 use crate::group::{Caller, GroupConfig, GroupEvent, GroupService, ServiceEvent, ServiceResponse};
 use crate::records::consumer_group::{Partitions, by_topic, of_topic};

@@ -3,47 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use vltava_host::random::Generator;
-
+use super::random::Draw;
 use super::{
     DELETE_RETENTION, GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan, TransactionPlan,
     steps,
 };
-
-/// Random choices from a seed.
-pub(super) struct Draw(Generator);
-
-impl Draw {
-    pub const fn new(seed: u64) -> Self {
-        Self(Generator::new(seed))
-    }
-
-    pub fn below(&mut self, end: u64) -> u64 {
-        self.0.below(end)
-    }
-
-    pub fn one_in(&mut self, count: u64) -> bool {
-        self.below(count) == 0
-    }
-
-    pub fn choose<T: Clone>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len() as u64) as usize].clone()
-    }
-
-    pub fn broker(&mut self, brokers: u16) -> i32 {
-        1 + self.below(u64::from(brokers)) as i32
-    }
-
-    /// Chooses `count` distinct brokers, in random order.
-    pub fn brokers(&mut self, brokers: u16, count: usize) -> Vec<i32> {
-        let mut left: Vec<i32> = (1..=i32::from(brokers)).collect();
-        (0..count.min(left.len())).map(|_| left.remove(self.below(left.len() as u64) as usize)).collect()
-    }
-
-    pub fn millis(&mut self, from: u64, to: u64) -> Duration {
-        Duration::from_millis(from + self.below(to - from))
-    }
-}
 
 impl Plan {
     /// Generates the plan for a seed.

@@ -3,6 +3,7 @@
 
 mod display;
 mod draw;
+mod random;
 mod steps;
 mod transactions;
 

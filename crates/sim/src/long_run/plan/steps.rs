@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::draw::Draw;
+use super::random::Draw;
 use super::{
     Action, AdminOp, CLIENT_HOSTS, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target, TopicKind,
     TopicPlan,

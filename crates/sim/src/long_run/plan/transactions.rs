@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::draw::Draw;
+use super::random::Draw;
 use super::{DELETE_RETENTION, TopicKind, TopicPlan};
 
 /// Writers fill the input topic in transactions, and a KIP-848 group copies it to the output topic exactly once.
