@@ -1,13 +1,15 @@
 //! Deprecated aliases of renamed public items, so that released programs keep compiling.
+//!
+//! An enum is re-exported, although that gives no warning, because variants cannot be imported through a type alias.
 
 #[deprecated(since = "0.1.2", note = "renamed to `PartitionContext`")]
 pub type Surroundings = crate::partition::PartitionContext;
 
 #[deprecated(since = "0.1.2", note = "renamed to `LeaderUpdateError`")]
-pub type LeaderNewsError = crate::partition::LeaderUpdateError;
+pub use crate::partition::LeaderUpdateError as LeaderNewsError;
 
 #[deprecated(since = "0.1.2", note = "renamed to `CorruptionResponse`")]
-pub type Damage = crate::partition::CorruptionResponse;
+pub use crate::partition::CorruptionResponse as Damage;
 
 #[deprecated(since = "0.1.2", note = "renamed to `FreeSpace`")]
 pub type Room = crate::disk::FreeSpace;

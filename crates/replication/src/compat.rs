@@ -1,9 +1,11 @@
 //! Deprecated aliases of renamed public items, so that released programs keep compiling.
+//!
+//! An enum is re-exported, although that gives no warning, because variants cannot be imported through a type alias.
 
 use vltava_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
-    EpochCache, FollowerAction, FollowerState, IsolatedBroker, LeaderState, Liveness, LivenessProbe, MAX_PROBE_AGE_MS,
+    EpochCache, FollowerAction, FollowerState, IsolatedBroker, LeaderState, LivenessProbe, MAX_PROBE_AGE_MS,
     SequenceGapTracker,
 };
 
@@ -11,7 +13,7 @@ use crate::{
 pub type CutOff = IsolatedBroker;
 
 #[deprecated(since = "0.1.2", note = "renamed to `Liveness`")]
-pub type Sign = Liveness;
+pub use crate::Liveness as Sign;
 
 #[deprecated(since = "0.1.2", note = "renamed to `LivenessProbe`")]
 pub type Sighting = LivenessProbe;
