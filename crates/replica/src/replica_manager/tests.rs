@@ -1075,14 +1075,15 @@ async fn leadership_moves_back_and_forth_without_loss() {
             produce(&leader, &[&value]).await.expect("two are in sync");
             values.push(value);
         }
-        // Fencing a live broker moves its leadership; it comes back as a follower.
+        // Fencing a live broker moves its leadership, and it returns as a follower.
         if round % 2 == 0 {
-            let link = &cluster.broker(1).link;
             cluster.quorum.fence(BrokerId(1));
-            let _ = link;
         } else {
+            cluster.unfence(1);
+            cluster.until_isr(id, &[1, 2, 3]).await;
             cluster.elect_preferred(id);
         }
+        assert_eq!(cluster.image_of(id).leader == Some(BrokerId(1)), round % 2 == 1, "round {round}");
     }
     let values: Vec<&str> = values.iter().map(String::as_str).collect();
     cluster.until_equal(id, &values).await;
