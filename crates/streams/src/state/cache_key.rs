@@ -6,7 +6,9 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use super::store::Key;
+use smallvec::SmallVec;
+
+pub(crate) type Key = SmallVec<[u8; 30]>;
 
 /// Has the order of its bytes, so a map can also be searched by a slice.
 #[derive(PartialEq, Eq)]

@@ -9,7 +9,7 @@ use redb::ReadableTable as _;
 use smallvec::SmallVec;
 use vltava_types::TopicId;
 
-use super::cache_key::CacheKey;
+use super::cache_key::{CacheKey, Key};
 use super::undo::UndoLog;
 use crate::codec::{encode_stored, split_time};
 use crate::{Codec, Error, Result};
@@ -17,7 +17,6 @@ use crate::{Codec, Error, Result};
 pub(super) type Raw = &'static [u8];
 pub(super) type Snapshot = redb::ReadOnlyTable<Raw, Raw>;
 
-pub(crate) type Key = SmallVec<[u8; 30]>;
 pub(crate) type Value = SmallVec<[u8; 22]>;
 
 /// The key of the stream time and the sequence number.
