@@ -25,7 +25,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * An idempotent producer and a member of a group. Tells of each event with a line of JSON; `clients.py` reads them. The
+ * An idempotent producer and a member of a group. Reports each event as a line of JSON; `clients.py` reads them. The
  * line `flush` on standard input ends the producer, `stop` or the end of input ends everything.
  */
 public class ChaosClient {

@@ -122,7 +122,7 @@ def test_disks_that_are_full_again_before_the_metadata_has_its_reserve_back_cost
     for disk in disks.values():
         disk.empty()
     started = time.monotonic()
-    wait_for_log(without_room(), "waits=false")
+    wait_for_log(without_room(), "the metadata log can be written again")
     for created in waiting:
         try:
             created.result(60)

@@ -100,7 +100,7 @@ def reported(text):
 
 
 def log_until_dropped(broker):
-    """The last page of a file still has room for some lines."""
+    """The last page of a file still has space for some lines."""
     for number in range(200):
         write_to_new_topic(broker, f"{number}-{'x' * 200}")
         if dropped(broker):
@@ -207,7 +207,7 @@ def test_a_local_cluster_survives_a_full_file_system(spawn, tmp_path):
         numbers = itertools.count()
 
         def is_full_everywhere():
-            # The brokers release their reserves, and the last page of each log has room for some lines.
+            # The brokers release their reserves, and the last page of each log has space for some lines.
             disk.fill()
             with brokers[0].connect(30) as connection:
                 wire.metadata(connection, [f"{next(numbers)}-{'x' * 200}"], create=True)

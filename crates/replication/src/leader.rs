@@ -249,7 +249,7 @@ struct FollowerProgress {
     last_stream: (BrokerEpoch, u64),
     /// Whether its subscription is open. Without one, the follower may have lost records that it acknowledged.
     is_subscribed: bool,
-    /// The latest time at which the leader's log end offset was one that the follower has acknowledged by now.
+    /// When the follower was last caught up: it has acknowledged every record that the leader had at that time.
     last_caught_up_ms: i64,
     /// A log end offset of the leader, and the time of that sample. Once the follower acknowledges the offset, it
     /// counts as caught up as of that time. This keeps it in sync under continuous appends.

@@ -1,16 +1,16 @@
-//! The journal of a log directory: small appends of all its logs become durable with one write and one `fdatasync` (ADR
-//! 8).
+//! The journal of a log directory: small appends of all its logs become durable with one write and one `fdatasync`
+//! (ADR 8).
 //!
 //! Every append is written to its segment, and all reads use the segments. The journal only holds a second copy, so
 //! that a replica can acknowledge before the segment is synced. An entry is a copy of bytes of a segment file, with
-//! their position.
+//! their position. The journal has two files, and one of them takes commits at a time.
 //!
 //! # Operations
 //!
 //! - **Commit** writes the pending appends of many logs to one journal file, and syncs that file. The appends are then
 //!   durable.
 //! - **Checkpoint** seals a file, syncs the segments that its entries refer to, and recycles it. A new salt in the
-//!   header invalidates all its entries. The other of the two files takes commits meanwhile.
+//!   header invalidates all its entries. The other file takes commits meanwhile.
 //! - **Release** syncs one log's journaled segments, then writes and syncs a cancel entry for that log.
 //! - **Replay**, at start-up, writes the live entries back to their segments, syncs those, and removes the journal. An
 //!   entry is live if it has its file's salt and no later cancel entry in that file names its log.

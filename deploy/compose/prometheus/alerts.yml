@@ -24,7 +24,7 @@ groups:
         expr: max(vltava_offline_partitions) > 0
         for: 30s
         annotations:
-          summary: "{{ $value }} partitions have no leader: nobody can write or read them"
+          summary: "{{ $value }} partitions have no leader: clients cannot write or read them"
 
       - alert: PartitionsUnderMinIsr
         expr: sum(vltava_under_min_isr_partitions) > 0

@@ -11,6 +11,7 @@
 //!   to the ELR.
 //! - **Last known ELR.** A member of the ISR or ELR moves here if it restarts after an unclean shutdown while the ISR
 //!   is below `min.insync.replicas`. It holds every committed record, unless the shutdown cost it the tail of its log.
+//!   A replica whose log has failed is kept here only if all three sets would otherwise be empty.
 //!
 //! The sets are disjoint subsets of the replicas. Once the ISR has `min.insync.replicas` members, the high watermark
 //! can advance without the other replicas, so the ELR and the last known ELR are cleared. All three are empty only if
@@ -20,9 +21,10 @@
 //!
 //! 1. An available member of the ISR.
 //! 2. If the ISR is empty, an available member of the ELR.
+//! 3. If the ISR is empty, the winner of the election by log end (below), once it can be decided. Brokers report the
+//!    log ends of leaderless partitions in their heartbeats.
 //! 4. Otherwise, if an unclean election is requested, or enabled and all available replicas have reported, the most
 //!    up-to-date available replica. It is marked as recovering, because it may lack committed records.
-//!    recovering, because it may lack committed records.
 //!
 //! # Election by log end
 //!
@@ -40,7 +42,8 @@
 //!
 //! The controller also waits for unavailable ELR members, because a disk that did not honour its flushes can make a log
 //! look complete. That is unlikely, and the member may never return. A complete log is therefore elected once all ELR
-//! members have been absent for a minute ([`Draft::is_long_absent`]). An incomplete log is not.
+//! members have been absent for a minute ([`Draft::is_long_absent`]). Without a complete log, the partition stays
+//! leaderless until an ELR member returns or an unclean election runs.
 
 use std::sync::Arc;
 

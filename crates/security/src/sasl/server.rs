@@ -179,7 +179,7 @@ impl Enabled {
                 if users.is_empty() {
                     warn!(
                         "{}",
-                        jaas.error("nobody can log in with PLAIN: no PlainLoginModule has an option user_<name>")
+                        jaas.error("no user can log in with PLAIN: no PlainLoginModule has an option user_<name>")
                     );
                 }
                 Verifier::Plain(Arc::new(users))

@@ -67,7 +67,7 @@ struct Window {
     scanned: u64,
     cost: usize,
     first_timestamp: Option<i64>,
-    /// The last matches, and one more than the page has room for.
+    /// The last matches: as many as still fit in the page, plus one.
     matches: VecDeque<Match>,
 }
 

@@ -200,7 +200,7 @@ impl Issuer {
 }
 
 /// Whether the configuration names Kafka's unsecured validator or its options. `unsecuredLogin` options do not count:
-/// Kafka needs one beside a real validator too, so a misspelled key set URL would open the listener to anybody.
+/// Kafka needs one beside a real validator too, so a misspelled key set URL would open the listener to anyone.
 fn asks_for_unsigned_tokens(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> bool {
     let mut modules = jaas.into_iter().flat_map(|jaas| jaas.modules(OAUTHBEARER_MODULE));
     modules.any(|module| module.options_with_prefix("unsecuredValidator").next().is_some())

@@ -91,7 +91,7 @@ async fn a_long_poll_shrinks_and_ends_only_for_a_waiting_request() {
     let poll = reserved(&memory, LIMIT).await.expect("the pool is free");
     poll.shrink_to(101 * MIB);
     assert_eq!(used(&memory), [0, 0, 100, 0]);
-    timeout(10 * WAIT, poll.contended()).await.expect_err("nobody waits");
+    timeout(10 * WAIT, poll.contended()).await.expect_err("no request waits");
     let began = Instant::now();
     let (other, ()) = tokio::join!(reserved(&memory, LIMIT), async move { poll.contended().await });
     assert!(other.is_some());
