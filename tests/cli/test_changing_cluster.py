@@ -107,7 +107,7 @@ def test_a_rebalance_names_the_throttles_that_it_removes_and_leaves(shell):
     assert_clean(shell, REBALANCE)
 
 
-def test_somebody_cancels_the_move(shell, cluster):
+def test_another_client_cancels_the_move(shell, cluster):
     with slow_move(shell, DRAIN) as (process, partition):
         shell.run(f"reassign cancel t {partition}")
         shell.run(f"configs unset broker 1 {RATE}")

@@ -76,7 +76,7 @@ def test_a_broker_whose_session_has_expired_is_not_ready(make_cluster):
     assert readiness(broker, "session has expired")[0] == 503
 
 
-def test_a_broker_without_room_is_not_ready(tmp_path):
+def test_a_broker_without_free_space_is_not_ready(tmp_path):
     cluster = Cluster(tmp_path, 1, vltava_disk_reserve_bytes="4194304", vltava_metadata_reserve_bytes="2097152")
     (broker,) = cluster.brokers
     disk = SmallDisk(broker.data, 24)

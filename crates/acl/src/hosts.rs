@@ -14,12 +14,12 @@ pub(crate) enum Hosts {
         host_bits: u32,
     },
     /// Text that is not an address, such as a host name. Kafka stores it, and it matches no client.
-    Nobody,
+    Invalid,
 }
 
 impl Hosts {
     pub(crate) fn parse(host: &str) -> Self {
-        if host == WILDCARD { Self::All } else { Self::parse_block(host).unwrap_or(Self::Nobody) }
+        if host == WILDCARD { Self::All } else { Self::parse_block(host).unwrap_or(Self::Invalid) }
     }
 
     pub(crate) fn contains(self, address: IpAddr) -> bool {
@@ -31,7 +31,7 @@ impl Hosts {
             (Self::Block { network: IpAddr::V6(network), host_bits }, IpAddr::V6(address)) => {
                 (network.to_bits() ^ address.to_bits(), host_bits)
             }
-            (Self::Block { .. } | Self::Nobody, _) => return false,
+            (Self::Block { .. } | Self::Invalid, _) => return false,
         };
         difference.unbounded_shr(host_bits) == 0
     }

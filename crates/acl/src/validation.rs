@@ -64,7 +64,7 @@ impl AclBinding {
         if !self.principal.contains(':') {
             return Err(InvalidAcl::Principal(self.principal.clone()));
         }
-        if self.host.contains('/') && Hosts::parse(&self.host) == Hosts::Nobody {
+        if self.host.contains('/') && Hosts::parse(&self.host) == Hosts::Invalid {
             return Err(InvalidAcl::Cidr(self.host.clone()));
         }
         Ok(())

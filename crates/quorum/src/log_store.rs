@@ -594,7 +594,7 @@ impl Disk {
         if self.unflushed.is_empty() {
             return Ok(());
         }
-        let result = self.attempt(|disk| match mutation::is_off("trap-13") {
+        let result = self.attempt(|disk| match mutation::is_off("raft-flush") {
             true => Ok(()),
             false => disk.log.flush().map_err(io_error),
         });

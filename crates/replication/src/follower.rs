@@ -204,7 +204,7 @@ impl FollowerState {
         }
         // Local retention may be ahead of the leader's, and the log start offset must not decrease.
         let log_start_offset = leader_log_start_offset.min(self.offsets.high_watermark);
-        if self.offsets.log_start_offset < log_start_offset && !mutation::is_off("trap-19") {
+        if self.offsets.log_start_offset < log_start_offset && !mutation::is_off("follower-log-start") {
             self.offsets.log_start_offset = log_start_offset;
             actions.push(FollowerAction::AdvanceLogStart(log_start_offset));
         }
@@ -252,7 +252,7 @@ impl FollowerState {
     }
 
     fn check_epoch(&self, found: LeaderEpoch) -> Result<(), LeaderMessageError> {
-        if found == self.leader_epoch || mutation::is_off("trap-3") {
+        if found == self.leader_epoch || mutation::is_off("follower-epoch-check") {
             return Ok(());
         }
         Err(LeaderMessageError::OtherEpoch { current: self.leader_epoch, found })

@@ -354,7 +354,7 @@ impl LeaderState {
     /// The high watermark, for ListOffsets. Fails until it has reached the start of this leader epoch. Before that it
     /// may be lower than the previous leader's, and a client must never see it decrease.
     pub fn latest_offset(&self) -> Result<Offset, OffsetNotAvailable> {
-        if self.offsets.high_watermark < self.leader_epoch_start_offset && !mutation::is_off("trap-5") {
+        if self.offsets.high_watermark < self.leader_epoch_start_offset && !mutation::is_off("monotonic-offsets") {
             return Err(OffsetNotAvailable);
         }
         Ok(self.offsets.high_watermark)
@@ -724,7 +724,7 @@ impl LeaderState {
     /// Raises the high watermark to the lowest acknowledged offset of the replicas that it waits for. It never
     /// decreases, because a consumer may have read up to it.
     fn advance_high_watermark(&mut self, now_ms: i64) -> Vec<LeaderAction> {
-        if self.check_min_in_sync_replicas().is_err() && !mutation::is_off("trap-6-strict") {
+        if self.check_min_in_sync_replicas().is_err() && !mutation::is_off("strict-min-isr") {
             // Nothing is committed below `min.insync.replicas`, so ELR members keep having every committed record
             // (KIP-966).
             return vec![];
@@ -734,14 +734,15 @@ impl LeaderState {
         for (&id, follower) in &self.followers {
             let is_proposed = || self.proposed.iter().flat_map(IsrProposal::members).any(|member| member == id);
             let in_maximal_isr = match &self.proposed {
-                Some(_) if mutation::is_off("trap-6") => self.isr.contains(&id),
-                Some(_) if mutation::is_off("trap-7") => is_proposed(),
+                Some(_) if mutation::is_off("maximal-isr") => self.isr.contains(&id),
+                Some(_) if mutation::is_off("pending-shrink") => is_proposed(),
                 _ => self.isr.contains(&id) || is_proposed(),
             };
             // Also wait for a caught-up follower outside the ISR: it must reach the high watermark before it can join.
             // And wait for a stopping broker that may still act as the leader.
             let is_awaited = || {
-                (self.is_isr_eligible(id) && !mutation::is_off("trap-6") || self.is_stopping_and_unaware(id, follower))
+                (self.is_isr_eligible(id) && !mutation::is_off("maximal-isr")
+                    || self.is_stopping_and_unaware(id, follower))
                     && follower.is_caught_up(&self.config, self.offsets.log_end_offset, now_ms)
             };
             if in_maximal_isr || is_awaited() {
@@ -786,7 +787,7 @@ impl LeaderState {
         let may_join = |(id, follower): (&BrokerId, &FollowerProgress)| {
             let acknowledged = follower.acknowledged(self.config.durability)?;
             let has_committed_records = self.offsets.high_watermark.max(self.leader_epoch_start_offset) <= acknowledged
-                || mutation::is_off("trap-8");
+                || mutation::is_off("isr-join");
             // The follower may have been down during a DeleteRecords. As leader it would serve the deleted records.
             let has_reached_log_start = self.offsets.log_start_offset <= follower.stored?.log_start_offset;
             let is_alive =
@@ -880,7 +881,7 @@ pub fn fetch_position(
 ) -> FetchPosition {
     let LogOffsets { log_start_offset, log_end_offset, .. } = offsets;
     let out_of_range = FetchPosition::OutOfRange { log_start_offset, log_end_offset };
-    if last_fetched_epoch != LeaderEpoch::NONE && !mutation::is_off("trap-4") {
+    if last_fetched_epoch != LeaderEpoch::NONE && !mutation::is_off("divergence-check") {
         match epochs.end_offset_for(last_fetched_epoch, log_end_offset) {
             None => return out_of_range,
             Some(end) if end.epoch < last_fetched_epoch || end.end_offset < fetch_offset => {

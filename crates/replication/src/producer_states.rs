@@ -185,7 +185,7 @@ impl ProducerStates {
     pub fn check(&self, batch: &ProducerBatch) -> Result<SequenceCheck, SequenceError> {
         // Expiry or retention may have removed an unknown producer's state, so any sequence is accepted.
         let Some(entry) = self.producers.get(&batch.producer_id) else { return Ok(SequenceCheck::New) };
-        if batch.producer_epoch < entry.epoch && !mutation::is_off("trap-21") {
+        if batch.producer_epoch < entry.epoch && !mutation::is_off("producer-epoch") {
             return Err(SequenceError::InvalidProducerEpoch { current: entry.epoch, found: batch.producer_epoch });
         }
         if batch.producer_epoch > entry.epoch {

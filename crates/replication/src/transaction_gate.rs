@@ -172,7 +172,7 @@ impl TransactionGate {
         let verified = self.entries.get(&producer.id).and_then(|entry| entry.verified);
         let is_admitted = open.is_some_and(|open| open.producer_epoch == producer.epoch)
             || verified == Some((leader_epoch, producer.epoch))
-            || mutation::is_off("trap-23");
+            || mutation::is_off("txn-verification");
         if is_admitted { Ok(()) } else { Err(TransactionError::Unverified) }
     }
 

@@ -1,6 +1,8 @@
 //! The simulator's command line. Runs many seeds, each in its own process, or replays one seed.
 #![allow(clippy::disallowed_methods, reason = "the driver runs on the real machine")]
 
+mod compat;
+
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Command, ExitCode};
@@ -63,34 +65,37 @@ impl Arguments {
 /// docs/replication-rules.md explains the replication rules.
 const RULES: &[(&str, &str)] = &[
     ("flush", "a replica acknowledges only flushed records"),
-    ("trap-1", "a follower never truncates its log to its own high watermark"),
+    ("no-truncation-to-high-watermark", "a follower never truncates its log to its own high watermark"),
     // Disabled together, because on one thread the second rule covers for the first: a subscription ends before a
     // message from another epoch can be processed.
-    ("trap-3+subscription", "a follower rejects other leader epochs, and resubscribes in each new one"),
-    ("trap-4", "a leader compares the follower's last epoch with its own log before it sends"),
-    ("trap-5", "a new leader returns no latest offset until its high watermark reaches the start of its epoch"),
-    ("trap-6", "the high watermark waits for replicas that are proposed for the ISR or about to join"),
-    ("trap-6-strict", "the high watermark does not advance below min.insync.replicas"),
-    ("trap-7", "a replica proposed for removal stays in the maximal ISR until the controller agrees"),
-    ("trap-8", "a follower joins the ISR only with all committed records"),
-    ("trap-13", "Raft's log is on disk before it is acknowledged"),
-    ("trap-15", "a leader whose controller session has expired serves no requests"),
-    ("trap-16", "acks=all waits for all in-sync replicas"),
-    ("trap-19", "a follower's log starts where its leader's does"),
-    ("trap-20", "a new leader knows each producer's last batches"),
-    ("trap-21", "a batch from an earlier producer epoch is rejected"),
-    ("trap-24", "a coordinator acknowledges an offset commit only after it is replicated"),
-    ("trap-26", "a batch with a wrong CRC is rejected"),
-    ("trap-27", "a failed flush does not count as a flush"),
-    ("trap-28", "recovery truncates a log at the first batch with a wrong CRC"),
-    ("trap-31", "a log belongs to a topic id, not to a topic name"),
-    ("trap-32", "a replica that may lack committed records is not elected"),
+    ("follower-epoch-check+subscription", "a follower rejects other leader epochs, and resubscribes in each new one"),
+    ("divergence-check", "a leader compares the follower's last epoch with its own log before it sends"),
+    (
+        "monotonic-offsets",
+        "a new leader returns no latest offset until its high watermark reaches the start of its epoch",
+    ),
+    ("maximal-isr", "the high watermark waits for replicas that are proposed for the ISR or about to join"),
+    ("strict-min-isr", "the high watermark does not advance below min.insync.replicas"),
+    ("pending-shrink", "a replica proposed for removal stays in the maximal ISR until the controller agrees"),
+    ("isr-join", "a follower joins the ISR only with all committed records"),
+    ("raft-flush", "Raft's log is on disk before it is acknowledged"),
+    ("leader-lease", "a leader whose controller session has expired serves no requests"),
+    ("acks-all", "acks=all waits for all in-sync replicas"),
+    ("follower-log-start", "a follower's log starts where its leader's does"),
+    ("producer-state", "a new leader knows each producer's last batches"),
+    ("producer-epoch", "a batch from an earlier producer epoch is rejected"),
+    ("replicated-offset-commit", "a coordinator acknowledges an offset commit only after it is replicated"),
+    ("batch-crc", "a batch with a wrong CRC is rejected"),
+    ("failed-flush", "a failed flush does not count as a flush"),
+    ("recovery-crc", "recovery truncates a log at the first batch with a wrong CRC"),
+    ("topic-id", "a log belongs to a topic id, not to a topic name"),
+    ("clean-election", "a replica that may lack committed records is not elected"),
     ("high-watermark", "clients read only committed records"),
     ("completeness", "a follower that has lost its first records or missed tombstones resets its log"),
     ("retention", "a record is kept for retention.ms"),
     ("tombstone-time", "a tombstone is kept for delete.retention.ms"),
     ("tombstone-replicas", "a tombstone is kept until every replica has it"),
-    ("trap-23", "a partition is in the transaction before its first append"),
+    ("txn-verification", "a partition is in the transaction before its first append"),
     ("txn-stable-offset", "read_committed stops at the last stable offset"),
     ("txn-aborted-list", "a fetch lists the aborted transactions in its range"),
     ("txn-init-aborts", "InitProducerId aborts the open transaction"),
@@ -111,6 +116,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let duration = Duration::from_secs_f64(arguments.minutes * 60.0);
     if let Some(rule) = &arguments.without {
+        let rule = &rule.split('+').map(compat::current_rule_name).collect::<Vec<_>>().join("+");
         let known = RULES.iter().flat_map(|(names, _)| names.split('+')).chain(QUORUM_RULES.iter().copied());
         let is_known = |rule: &str| known.clone().any(|name| name == rule);
         assert!(rule.split('+').all(is_known), "no such rule: {rule}");

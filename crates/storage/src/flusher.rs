@@ -413,7 +413,7 @@ async fn maintain_journal(shared: Arc<Shared>) {
 /// Returns the error. The simulator can switch this rule off, to check that it detects a failed flush that counts as a
 /// success.
 fn unless_ignored(error: StorageError) -> Result<(), StorageError> {
-    if mutation::is_off("trap-27") { Ok(()) } else { Err(error) }
+    if mutation::is_off("failed-flush") { Ok(()) } else { Err(error) }
 }
 
 fn address_of(log: &Arc<dyn Flushable>) -> usize {

@@ -116,7 +116,7 @@ impl<'a> Scan<'a> {
             crc = crc32c::crc32c_append(crc, self.bytes(position, count, self.read_ahead)?);
             position += count as u64;
         }
-        Ok(crc == batch.header.crc || vltava_types::mutation::is_off("trap-28"))
+        Ok(crc == batch.header.crc || vltava_types::mutation::is_off("recovery-crc"))
     }
 
     /// Reads `count` bytes at `position`. They must lie before the end.

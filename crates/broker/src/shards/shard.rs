@@ -508,7 +508,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         let mut slice = Slice::begin();
         while let Some(entry) = self.uncommitted.first_entry() {
             let (last_offset, _) = *entry.key();
-            if last_offset >= high_watermark && !mutation::is_off("trap-24") {
+            if last_offset >= high_watermark && !mutation::is_off("replicated-offset-commit") {
                 break;
             }
             if !slice.admit() {

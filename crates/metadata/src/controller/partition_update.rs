@@ -292,7 +292,7 @@ impl PartitionUpdate {
             return;
         }
         // An unclean election. The new leader may lack committed records, so the other replicas' eligibility ends.
-        if !may_be_unclean && !mutation::is_off("trap-32") {
+        if !may_be_unclean && !mutation::is_off("clean-election") {
             return;
         }
         target.leader = fallbacks.unclean_leader;

@@ -279,7 +279,7 @@ impl BatchView<'_> {
     /// Checks the stored CRC against the batch's contents.
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let computed = compute_crc(self.bytes);
-        if computed == self.header.crc || vltava_types::mutation::is_off("trap-26") {
+        if computed == self.header.crc || vltava_types::mutation::is_off("batch-crc") {
             Ok(())
         } else {
             Err(BatchError::CorruptCrc { stored: self.header.crc, computed })

@@ -82,7 +82,7 @@ impl PartitionContext {
     /// place.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        mutation::is_off("trap-15")
+        mutation::is_off("leader-lease")
             || !self.is_fenced.load(Ordering::Acquire) && self.lease_remaining() > Duration::ZERO
     }
 

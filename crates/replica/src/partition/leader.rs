@@ -481,7 +481,7 @@ impl Partition {
             Role::Leader(leader) if state.leader_since_epoch <= appended.leader_epoch => leader,
             Role::Leader(_) | Role::Follower(_) => return ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
         };
-        if acks == Acks::Leader || mutation::is_off("trap-16") {
+        if acks == Acks::Leader || mutation::is_off("acks-all") {
             let offsets = leader.offsets();
             let durability = state.config.replication.durability;
             let acknowledged = durability.acknowledged(offsets.log_end_offset, offsets.durable_offset);

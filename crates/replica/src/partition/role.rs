@@ -64,7 +64,7 @@ impl Partition {
                 // The new epoch starts at the log end offset (KIP-101). The high watermark stays as it is, although
                 // earlier leaders may have committed more.
                 log.begin_leader_epoch(leader_epoch);
-                if mutation::is_off("trap-20") {
+                if mutation::is_off("producer-state") {
                     *log.producers_mut() = vltava_replication::ProducerStates::default();
                 }
                 let node_id = self.context.node_id;
@@ -100,7 +100,7 @@ impl Partition {
         let offsets = state.role.offsets();
         let follower = FollowerState::new(self.context.node_id, leader, leader_epoch, offsets);
         self.change_role(&mut state, Role::Follower(follower));
-        if mutation::is_off("trap-1") {
+        if mutation::is_off("no-truncation-to-high-watermark") {
             let truncation = vltava_replication::FollowerAction::TruncateTo(offsets.high_watermark);
             // Only the simulator gets here.
             let _ = self.execute(&mut state, truncation);

@@ -107,7 +107,7 @@ impl Backward {
         }
     }
 
-    fn room(&self) -> usize {
+    fn remaining_records(&self) -> usize {
         self.selection.limit - self.matched
     }
 
@@ -134,7 +134,7 @@ impl Backward {
             let above = Boundary { offset: found.offset + 1, scanned: scanned - found.scanned };
             self.held.insert((partition.merge_time, index, found.offset), Held { above, record: found.record });
         }
-        while self.held.len() > self.room()
+        while self.held.len() > self.remaining_records()
             && let Some(((_, index, _), dropped)) = self.held.pop_first()
         {
             let partition = self.partitions.get_mut(&index).expect("a match belongs to a partition");
@@ -164,7 +164,8 @@ impl Scan for Backward {
             return None;
         }
         // Once there is a page of matches, only partitions that may have newer ones are read.
-        let oldest = self.held.keys().next().filter(|_| self.held.len() == self.room()).map(|(time, ..)| *time);
+        let oldest =
+            self.held.keys().next().filter(|_| self.held.len() == self.remaining_records()).map(|(time, ..)| *time);
         let mut wanted: Vec<_> = self.unfinished().filter(|(_, time)| oldest < Some(*time)).collect();
         if wanted.len() > MAX_WINDOWS {
             wanted.select_nth_unstable_by_key(MAX_WINDOWS, |(_, time)| Reverse(*time));
@@ -178,7 +179,7 @@ impl Scan for Backward {
     }
 
     fn take(&mut self, records: &[ConsumerRecord]) {
-        let room = self.room();
+        let remaining_records = self.remaining_records();
         for record in records {
             let (offset, timestamp) = (record.offset.value(), record.timestamp.value());
             let Some(window) = self.windows.get_mut(&record.partition) else { continue };
@@ -189,7 +190,7 @@ impl Scan for Backward {
                 if self.selection.matches(record) {
                     let record = self.selection.encode(record);
                     window.matches.push_back(Match { offset, timestamp, scanned: window.scanned, record });
-                    window.matches.drain(..window.matches.len().saturating_sub(room + 1));
+                    window.matches.drain(..window.matches.len().saturating_sub(remaining_records + 1));
                 }
             }
             self.advance(record.partition, offset.saturating_add(1));
@@ -221,7 +222,7 @@ impl Scan for Backward {
     }
 
     fn is_done(&self) -> bool {
-        self.room() == 0 || (self.held.is_empty() && self.unfinished().next().is_none())
+        self.remaining_records() == 0 || (self.held.is_empty() && self.unfinished().next().is_none())
     }
 
     /// If the time did not suffice to read every partition, it would not in the next response either. The records are
@@ -240,7 +241,7 @@ impl Scan for Backward {
         let progress = Progress {
             scanned: boundaries.values().map(|boundary| boundary.scanned).sum(),
             matched: self.matched,
-            is_full: self.room() == 0,
+            is_full: self.remaining_records() == 0,
             unread: boundaries.iter().map(below).collect(),
         };
         (std::mem::take(&mut self.released), progress)
