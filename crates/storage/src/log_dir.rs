@@ -227,7 +227,8 @@ impl LogDir {
     /// Renames a directory whose log cannot be opened to `<topic>-<partition>.<uuid>-stray`. The broker then ignores
     /// it, and an operator may recover its contents. Durable on return.
     pub fn set_aside(&self, directory: &Path) -> Result<PathBuf, StorageError> {
-        let mut removal = self.begin_removal();
+        // The recovery point stays, so the log counts as lost until another one takes its name.
+        let mut removal = self.begin_removal([])?;
         let renamed = removal.rename(directory, STRAY_SUFFIX)?;
         removal.finish().map(|()| renamed)
     }
@@ -261,7 +262,7 @@ impl LogDir {
     /// If there is no space for the new name, or no file descriptors for the readers, the directory is unchanged and
     /// the caller can retry.
     pub fn delete(&self, log: impl Borrow<Log>, now: TimestampMs) -> Result<(), StorageError> {
-        let mut removal = self.begin_removal();
+        let mut removal = self.begin_removal([log.borrow().directory()])?;
         removal.delete(log.borrow(), now)?;
         removal.finish()
     }
@@ -269,7 +270,8 @@ impl LogDir {
     /// [`LogDir::delete`] for many logs, with one sync of the directory and one write of each checkpoint file. A log
     /// that cannot be renamed stays and does not hold up the others; the first such error is returned.
     pub fn delete_all(&self, logs: impl IntoIterator<Item = Log>, now: TimestampMs) -> Result<(), StorageError> {
-        let (mut removal, mut outcome) = (self.begin_removal(), Ok(()));
+        let logs: Vec<Log> = logs.into_iter().collect();
+        let (mut removal, mut outcome) = (self.begin_removal(logs.iter().map(Log::directory))?, Ok(()));
         for log in logs {
             outcome = outcome.and(removal.delete(&log, now));
         }
@@ -278,7 +280,7 @@ impl LogDir {
 
     /// [`LogDir::delete`] for a directory that is not open: a stray one, whose topic is gone or has another id.
     pub fn delete_directory(&self, directory: &Path, now: TimestampMs) -> Result<(), StorageError> {
-        let mut removal = self.begin_removal();
+        let mut removal = self.begin_removal([directory])?;
         removal.delete_directory(directory, now)?;
         removal.finish()
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
-use vltava_storage::{Log, PartitionName, Removal};
+use vltava_storage::{Log, PartitionName, Removal, StorageError};
 
 use super::log_dirs::LogDirs;
 use crate::disk::Disk;
@@ -17,15 +17,19 @@ use crate::disk::Disk;
 /// A batch takes no more logs after this time, so that the image task can look for a newer image.
 const REMOVE_BATCH_TIME: Duration = Duration::from_millis(200);
 
-/// Each batch rewrites the checkpoint files, which have a line for every partition. The next batch waits this many times
-/// as long as that took, so that topics which are deleted one after another share the cost.
-const PAUSE_FACTOR: u32 = 20;
+/// Each batch rewrites the checkpoint files, which have a line for every partition. In the long run that may take one
+/// part in this many of the time, so that thousands of topics which are deleted one after another share the cost.
+const CHECKPOINT_TIME_DIVISOR: u32 = 20;
+/// Batches do not wait until they have used the allowance of this period, which is one second of writing. A queued log
+/// becomes a stray one if the broker crashes, so occasional deletions must not wait.
+const BURST_PERIOD: Duration = Duration::from_secs(20);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) struct LogRemover {
     log_dirs: Arc<LogDirs>,
     queue: Mutex<Vec<UnwantedLog>>,
-    next_batch_at: Mutex<Instant>,
+    /// When the allowance for checkpoint writes will be full again.
+    refilled_at: Mutex<Instant>,
 }
 
 /// The log of a replica that is no longer assigned to this broker.
@@ -42,7 +46,7 @@ impl LogRemover {
         Arc::new(Self {
             log_dirs: Arc::clone(log_dirs),
             queue: Mutex::default(),
-            next_batch_at: Mutex::new(Instant::now()),
+            refilled_at: Mutex::new(Instant::now()),
         })
     }
 
@@ -60,7 +64,7 @@ impl LogRemover {
 
     /// How long the queued logs wait for the next batch. `None` if there are none, or the batch is due.
     pub fn remaining_pause(&self) -> Option<Duration> {
-        let pause = self.next_batch_at.lock().saturating_duration_since(Instant::now());
+        let pause = self.refilled_at.lock().saturating_duration_since(Instant::now() + BURST_PERIOD);
         (!pause.is_zero() && !self.is_idle()).then_some(pause)
     }
 
@@ -71,10 +75,12 @@ impl LogRemover {
         }
         let batch = self.take_all();
         let count = batch.len();
-        let Batch { remaining, finish_time } =
+        let Batch { remaining, checkpoint_time } =
             task::blocking(move || remove(batch, Some(Instant::now() + REMOVE_BATCH_TIME))).await;
         if remaining.is_empty() {
-            *self.next_batch_at.lock() = Instant::now() + (finish_time * PAUSE_FACTOR).min(MAX_PAUSE);
+            let (mut refilled_at, now) = (self.refilled_at.lock(), Instant::now());
+            let charged = now.max(*refilled_at) + checkpoint_time * CHECKPOINT_TIME_DIVISOR;
+            *refilled_at = charged.min(now + BURST_PERIOD + MAX_PAUSE);
         }
         let made_progress = remaining.len() < count;
         self.queue.lock().extend(remaining);
@@ -115,26 +121,40 @@ struct Batch {
     /// The logs to retry: the deadline had passed, the disk was full, or too many files were open.
     remaining: Vec<UnwantedLog>,
     /// The time spent on syncing the log directories and rewriting their checkpoint files.
-    finish_time: Duration,
+    checkpoint_time: Duration,
 }
 
 /// Removes the logs with one [`Removal`] for each log directory.
 fn remove(mut logs: Vec<UnwantedLog>, deadline: Option<Instant>) -> Batch {
     let mut batch = Batch::default();
     while let Some(disk) = logs.first().map(|unwanted| Arc::clone(&unwanted.disk)) {
-        let mut removal = disk.log_dir.begin_removal();
-        for unwanted in logs.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, &disk)) {
-            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
-            batch.remaining.extend(if is_late { Some(unwanted) } else { add_to(&mut removal, unwanted) });
-        }
-        let started = Instant::now();
-        if let Err(error) = removal.finish() {
-            tracing::error!(log_dir = %disk.log_dir.path().display(), %error, "cannot complete the removal of logs");
+        let on_disk = logs.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, &disk)).collect();
+        if let Err(error) = remove_from(&disk, on_disk, deadline, &mut batch) {
+            tracing::error!(log_dir = %disk.log_dir.path().display(), %error, "cannot remove logs");
             disk.on_error(&error);
         }
-        batch.finish_time += started.elapsed();
     }
     batch
+}
+
+fn remove_from(
+    disk: &Disk,
+    logs: Vec<UnwantedLog>,
+    deadline: Option<Instant>,
+    batch: &mut Batch,
+) -> Result<(), StorageError> {
+    let started = Instant::now();
+    let mut removal = disk.log_dir.begin_removal(logs.iter().map(|unwanted| unwanted.log.directory()))?;
+    batch.checkpoint_time += started.elapsed();
+    for (index, unwanted) in logs.into_iter().enumerate() {
+        // The first log is exempt, so that a slow disk makes progress too.
+        let is_late = index > 0 && deadline.is_some_and(|deadline| deadline <= Instant::now());
+        batch.remaining.extend(if is_late { Some(unwanted) } else { add_to(&mut removal, unwanted) });
+    }
+    let started = Instant::now();
+    removal.finish()?;
+    batch.checkpoint_time += started.elapsed();
+    Ok(())
 }
 
 /// Returns the log for a retry if the disk was full or too many files were open.

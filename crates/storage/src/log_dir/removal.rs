@@ -1,9 +1,12 @@
 //! Takes logs out of a log directory, by renaming their directories and removing their checkpoint entries.
 //!
 //! A checkpoint file has a line for every partition, so a batch of logs shares one sync of the log directory and one
-//! write of each file. The renames are made durable first. A crash between the two steps leaves entries without a log,
-//! which [`LogDir::create`] removes before it reuses the name. The opposite order could leave a log without its log
-//! start offset.
+//! write of each file. Each step is durable before the next:
+//! 1. The recovery points are removed, because start-up reports a recovery point without a log as a lost log. After a
+//!    crash here, recovery scans the whole of these logs.
+//! 2. The directories are renamed.
+//! 3. The other entries are removed. They come last, or a log could survive without its log start offset. After a crash
+//!    before this step, [`LogDir::create`] removes them before it reuses the name.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -29,9 +32,18 @@ pub struct Removal<'a> {
 }
 
 impl LogDir {
-    /// Begins to remove a batch of logs.
-    pub const fn begin_removal(&self) -> Removal<'_> {
-        Removal { log_dir: self, has_renamed: false, deleted: Vec::new(), partitions: BTreeSet::new() }
+    /// Begins to remove the logs in these directories. Each is then passed to the [`Removal`], or left for a later one.
+    pub fn begin_removal<'a>(
+        &self,
+        directories: impl IntoIterator<Item = &'a Path>,
+    ) -> Result<Removal<'_>, StorageError> {
+        let partitions = directories.into_iter().filter_map(|directory| name_of(directory).parse().ok()).collect();
+        match self.recovery_points.remove_all(&partitions) {
+            // The deletion must go on, since it may be what frees the disk.
+            Err(error) if error.is_full() => {}
+            outcome => outcome?,
+        }
+        Ok(Removal { log_dir: self, has_renamed: false, deleted: Vec::new(), partitions: BTreeSet::new() })
     }
 }
 

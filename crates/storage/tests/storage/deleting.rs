@@ -17,12 +17,9 @@ fn failed_rename_of_one_log_does_not_block_deleting_the_others() {
 
     let error = log_dir.delete_all(logs, TimestampMs(0)).expect_err("one directory is missing");
     assert!(error.to_string().contains("orders-1"), "{error}");
-    for (file, offset) in [
-        ("recovery-point-offset-checkpoint", 2),
-        ("replication-offset-checkpoint", 2),
-        ("log-start-offset-checkpoint", 1),
-        ("vltava-doubtful-replicas", 1),
-    ] {
+    for (file, offset) in
+        [("replication-offset-checkpoint", 2), ("log-start-offset-checkpoint", 1), ("vltava-doubtful-replicas", 1)]
+    {
         let contents = fs::read_to_string(directory.path().join(file)).expect("the file");
         assert_eq!(contents, format!("0\n1\norders 1 {offset}\n"), "{file}");
     }
@@ -42,15 +39,16 @@ fn logs_that_a_batch_deleted_or_set_aside_are_not_reported_as_lost() {
     let log_dir = LogDir::open(directory.path()).expect("opened");
     let logs: Vec<Log> = (0..3).map(|index| checkpointed_log(&log_dir, index)).collect();
 
-    let mut removal = log_dir.begin_removal();
+    let mut removal = log_dir.begin_removal(logs[..2].iter().map(Log::directory)).expect("written");
     removal.delete(&logs[0], TimestampMs(0)).expect("renamed");
     let stray = removal.set_aside(&logs[1]).expect("renamed");
-    assert_eq!(log_dir.lost_partitions().len(), 2, "the checkpoints are written once, at the end");
+    // A crash at this point would leave this file.
+    let recovery_points = fs::read_to_string(directory.path().join("recovery-point-offset-checkpoint"));
+    assert_eq!(recovery_points.expect("the file"), "0\n1\norders 2 2\n");
+    assert_eq!(log_dir.lost_partitions(), []);
     removal.finish().expect("finished");
 
     log_dir.remove_deleted(TimestampMs(0), 0).expect("removed");
-    drop(log_dir);
-    assert_eq!(LogDir::open(directory.path()).expect("opened").lost_partitions(), []);
     let paths = fs::read_dir(directory.path()).expect("a directory").map(|entry| entry.expect("an entry").path());
     let mut directories: Vec<_> = paths.filter(|path| path.is_dir()).collect();
     directories.sort();
