@@ -73,7 +73,7 @@ def test_wrong_and_missing_passwords_are_named(authority, check, tmp_path, kind)
     error = check(trust_store(trusted))
     assert error is None if kind == "JKS" else "ssl.truststore.password is not set" in error
     (tmp_path / "cut").write_bytes(keys.read_bytes()[:-100])
-    assert re.search("damaged|cannot be read as PKCS12", check(key_store(tmp_path / "cut", PASSWORD)))
+    assert re.search("corrupt|cannot be read as PKCS12", check(key_store(tmp_path / "cut", PASSWORD)))
 
 
 @pytest.mark.parametrize(("kind", "key_password"), [("PKCS12", PASSWORD), ("JKS", KEY_PASSWORD)])
