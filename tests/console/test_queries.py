@@ -39,9 +39,9 @@ def test_filters_and_searches_agree_with_python(cluster, broker):
 
 
 def test_a_filter_is_typed_explained_and_shared(page, cluster, broker):
-    create_topic(cluster, "typed")
-    produce(cluster, "typed", [{"value": json.dumps({"id": 2**53 + index, "city": "Plzeň"})} for index in range(3)])
-    visit(page, broker, "topic?name=typed")
+    create_topic(cluster, "queried")
+    produce(cluster, "queried", [{"value": json.dumps({"id": 2**53 + index, "city": "Plzeň"})} for index in range(3)])
+    visit(page, broker, "topic?name=queried")
     page.get_by_label("Filter").fill("id = 1")
     click(page, "Read")
     expect(page.get_by_role("alert")).to_contain_text("The filter needs a field such as value.status")
