@@ -14,7 +14,8 @@ use vltava_storage::{Log, PartitionName, Removal, StorageError};
 use super::log_dirs::LogDirs;
 use crate::disk::Disk;
 
-/// A batch takes no more logs after this time, so that the image task can look for a newer image.
+/// A batch ends after this many logs or this time, so that the image task can look for a newer image.
+const REMOVE_BATCH: usize = 256;
 const REMOVE_BATCH_TIME: Duration = Duration::from_millis(200);
 
 /// Each batch rewrites the checkpoint files, which have a line for every partition. In the long run that may take one
@@ -73,11 +74,16 @@ impl LogRemover {
         if self.is_idle() || self.remaining_pause().is_some() {
             return false;
         }
-        let batch = self.take_all();
+        let batch: Vec<UnwantedLog> = {
+            let mut queue = self.queue.lock();
+            let count = queue.len().min(REMOVE_BATCH);
+            queue.drain(..count).collect()
+        };
         let count = batch.len();
         let Batch { remaining, checkpoint_time } =
             task::blocking(move || remove(batch, Some(Instant::now() + REMOVE_BATCH_TIME))).await;
-        if remaining.is_empty() {
+        // A backlog fills its batches without waiting.
+        if remaining.is_empty() && count < REMOVE_BATCH {
             let (mut refilled_at, now) = (self.refilled_at.lock(), Instant::now());
             let charged = now.max(*refilled_at) + checkpoint_time * CHECKPOINT_TIME_DIVISOR;
             *refilled_at = charged.min(now + BURST_PERIOD + MAX_PAUSE);
@@ -99,7 +105,7 @@ impl LogRemover {
         self.queue.lock().extend(remaining);
     }
 
-    /// Empties the queue.
+    /// Empties the queue, for a shutdown.
     pub fn take_all(&self) -> Vec<UnwantedLog> {
         std::mem::take(&mut *self.queue.lock())
     }

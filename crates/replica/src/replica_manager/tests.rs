@@ -1137,11 +1137,21 @@ async fn new_partitions_do_not_wait_until_old_ones_are_removed() {
     let cluster = Cluster::start(1, &[]).await;
     let old = cluster.create_topic("old", &[&[1][..]; 500], &[]);
     until("all replicas are hosted", || cluster.broker(1).manager.partitions().len() == 500).await;
+    let manager = &cluster.broker(1).manager;
+    let log_dir = manager.log_dirs.disks()[0].log_dir.path().to_owned();
+    let opener = Arc::clone(manager.jobs.applier.opener());
+    let first = cluster.leader(partition_of(old)).await;
+    let deletion = shutdown::hold(move |wait| first.with_log(|_, _| wait()).expect("the replica has a log")).await;
+    let creation = shutdown::hold(move |wait| opener.block_creations(wait)).await;
+
     cluster.delete_topic(old);
+    until("the deletion has begun", || manager.partitions().is_empty()).await;
     let new = partition_of(cluster.create_topic("new", &[&[1]], &[]));
-    let leader = cluster.leader(new).await;
-    let log_dir = leader.disk().log_dir.path().to_owned();
+    drop(deletion);
+    until("the creation has begun", || manager.assigned_images().borrow().topic(new.topic_id).is_some()).await;
     assert!((0..500).any(|index| log_dir.join(format!("old-{index}")).exists()));
+    drop(creation);
+    cluster.leader(new).await;
     for index in 0..500 {
         until("the log is removed", || !log_dir.join(format!("old-{index}")).exists()).await;
     }

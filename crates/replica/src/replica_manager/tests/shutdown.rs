@@ -46,7 +46,7 @@ async fn a_shutdown_closes_the_log_of_a_creation_in_progress() {
 }
 
 /// Runs `lock_and` on another thread. It takes a lock and calls its argument, which returns when the sender is dropped.
-async fn hold(lock_and: impl FnOnce(Box<dyn FnOnce()>) + Send + 'static) -> mpsc::Sender<()> {
+pub(super) async fn hold(lock_and: impl FnOnce(Box<dyn FnOnce()>) + Send + 'static) -> mpsc::Sender<()> {
     let (release, released) = mpsc::channel();
     let (locked, is_locked) = oneshot::channel();
     task::spawn(task::blocking(move || {

@@ -110,7 +110,7 @@ fn the_worst_comes_first_and_unknowns_last() {
         expect![[r#"
         critical addresses: broker 2 is not reachable at its advertised address b2:9092: connection refused
         critical partitions: under min.insync.replicas, refusing acks=all writes: t-0
-        warning brokers: broker 3 is fenced: it is stopped, starting, or cut off from the quorum
+        warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
         unknown quorum: not checked: permission denied
         unknown disks: not checked for broker 1, broker 2: no answer in time
     "#]],
@@ -134,7 +134,7 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
         change,
         expect![[r#"
         critical partitions: offline, without a leader: t-0
-        warning brokers: broker 3 is fenced: it is stopped, starting, or cut off from the quorum
+        warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
     "#]],
     );
 }
