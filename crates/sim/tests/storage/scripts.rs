@@ -39,6 +39,7 @@ pub const ALL: &[fn()] = &[
     truncated_records_never_replace_later_appends,
     a_producer_is_known_after_its_records_are_deleted,
     a_move_leaves_one_log_whenever_the_power_fails,
+    completeness::replacing_a_lost_log_keeps_other_losses_detectable,
     completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,
     completeness::a_truncated_log_stays_possibly_incomplete_across_restarts,
     journaling::a_commit_survives_a_loss_of_power_during_its_replay,

@@ -53,3 +53,28 @@ pub fn a_truncated_log_stays_possibly_incomplete_across_restarts() {
         assert!(log_dir.is_possibly_incomplete(&name()), "disk {seed}, power fails at change {power_fails_at}");
     }
 }
+
+/// A recovery point without a directory is the only evidence of a lost log. Creating a log in place of a lost one
+/// rewrites that checkpoint file, and a power loss must not take the other entries with it.
+#[test]
+pub fn replacing_a_lost_log_keeps_other_losses_detectable() {
+    for seed in 0..DISKS {
+        let disk = mount(seed);
+        let log_dir = open();
+        let other = PartitionName::new("payments", PartitionIndex(0));
+        for partition in [name(), other.clone()] {
+            let mut log = log_dir.create(&partition, TopicId::from_random([1; 16]), config()).expect("created");
+            append(&mut log).expect("appended");
+            log.close().expect("closed");
+            let point = log.recovery_checkpoint().expect("never checkpointed");
+            log_dir.checkpoint_recovery_points([(partition, point)].into()).expect("written");
+            fs::remove_dir_all(log.directory()).expect("removed");
+        }
+        assert_eq!(log_dir.lost_partitions(), [name(), other.clone()]);
+        drop(create(&log_dir));
+        drop(log_dir);
+        disk.lose_power();
+        let (log_dir, _) = load(&disk);
+        assert_eq!(log_dir.lost_partitions(), [other], "disk {seed}");
+    }
+}
