@@ -18,11 +18,11 @@ use crate::disk::Disk;
 const REMOVE_BATCH: usize = 256;
 const REMOVE_BATCH_TIME: Duration = Duration::from_millis(200);
 
-/// Each batch rewrites the checkpoint files, which have a line for every partition. In the long run that may take one
-/// part in this many of the time, so that thousands of topics which are deleted one after another share the cost.
+/// Each batch rewrites the checkpoint files, which have a line for every partition. A token bucket limits these writes
+/// to one twentieth of the time, so that topics which are deleted one after another share a batch.
 const CHECKPOINT_TIME_DIVISOR: u32 = 20;
-/// Batches do not wait until they have used the allowance of this period, which is one second of writing. A queued log
-/// becomes a stray one if the broker crashes, so occasional deletions must not wait.
+/// The time in which the bucket refills. A full bucket allows one second of writes without a pause. Occasional
+/// deletions must not wait, because a crash turns a queued log into a stray one.
 const BURST_PERIOD: Duration = Duration::from_secs(20);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 

@@ -1,6 +1,6 @@
 //! The key of a store's cache, which compares eight bytes at a time.
 //!
-//! A lookup in the B-tree makes about twenty comparisons of short keys. With the order of slices, each is a call to `memcmp`.
+//! A lookup in the B-tree compares many short keys. With the order of slices, each comparison is a call to `memcmp`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
