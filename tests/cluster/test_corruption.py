@@ -50,7 +50,7 @@ def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, ro
     moment = time.monotonic()
     wait_for("records", lambda: producer.produced_after(moment, 0))
     producer.stop()
-    acknowledged = set(producer.acknowledged.values())
+    acknowledged = producer.known_offsets()
     for consumer in consumers:
         wait_for("the group to read everything", lambda: acknowledged <= consumer.seen.keys())
         consumer.stop()

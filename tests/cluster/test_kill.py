@@ -75,7 +75,7 @@ def test_sigkill_of_leader_and_controller_loses_and_repeats_nothing(make_cluster
     pulse.stop()
     cluster.wait_in_sync(TOPIC, PULSE)
     log = read_all(cluster.bootstrap, TOPIC, PARTITIONS)
-    acknowledged = set(producer.acknowledged.values())
+    acknowledged = producer.known_offsets()
     wait_for("the group to have seen everything",
              lambda: acknowledged <= set().union(*(consumer.seen for consumer in consumers)), timeout=60)
     for consumer in consumers:

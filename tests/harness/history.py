@@ -31,8 +31,9 @@ class RunningProducer:
         self.keys = keys
         self.per_second = per_second
         self.next_sequence = [0] * keys
-        #: (key, sequence number) -> (partition, offset)
-        self.acknowledged: dict[tuple[int, int], tuple[int, int]] = {}
+        #: (key, sequence number) -> (partition, offset). The offset is None if librdkafka inferred the acknowledgement
+        #: from that of a later batch, as it does for a batch that waits for a retry.
+        self.acknowledged: dict[tuple[int, int], tuple[int, int | None]] = {}
         #: partition -> (when acknowledged, when produced), in order of acknowledgement
         self.acknowledgements: dict[int, list[tuple[float, float]]] = defaultdict(list)
         self.failures: list[str] = []
@@ -81,6 +82,10 @@ class RunningProducer:
             self.acknowledgements[message.partition()].append((time.monotonic(), produced_at))
 
         return delivered
+
+    def known_offsets(self) -> set[tuple[int, int]]:
+        """The partition and offset of each acknowledgement that has an offset."""
+        return {(partition, offset) for partition, offset in list(self.acknowledged.values()) if offset is not None}
 
     def produced_after(self, moment: float, partition: int) -> bool:
         """Whether a record produced after `moment` was acknowledged on the partition."""
@@ -181,14 +186,26 @@ def read_all(bootstrap: str, topic: str, partitions: int, timeout: float = 120.0
     return seen
 
 
+def locate(acknowledged: dict[tuple[int, int], tuple[int, int | None]],
+           log: dict[tuple[int, int], bytes]) -> dict[tuple[int, int], bytes]:
+    """The acknowledged values by partition and offset. Fails unless the log has each of them there."""
+    offsets = {(partition, value): offset for (partition, offset), value in log.items()}
+    expected, lost = {}, []
+    for (key, sequence), (partition, offset) in acknowledged.items():
+        value = f"{key}:{sequence}".encode()
+        at = partition, offsets.get((partition, value), -1) if offset is None else offset
+        if log.get(at) != value:
+            lost.append((at, value))
+        expected[at] = value
+    assert not lost, f"{len(lost)} acknowledged records are lost, first: {lost[0]}, there now: {log.get(lost[0][0])}"
+    return expected
+
+
 def check(producer: RunningProducer, log: dict[tuple[int, int], bytes], consumers: list[RunningConsumer]) -> str:
     """Nothing acknowledged is lost, nothing is there twice, keys are in order, and everybody saw the same log.
     Returns a summary for people."""
     assert not producer.failures, f"{len(producer.failures)} records were refused, first: {producer.failures[0]}"
-    expected = {at: f"{key}:{sequence}".encode() for (key, sequence), at in producer.acknowledged.items()}
-    assert len(expected) == len(producer.acknowledged), "two records were acknowledged at the same offset"
-    lost = [(at, value) for at, value in expected.items() if log.get(at) != value]
-    assert not lost, f"{len(lost)} acknowledged records are lost, first: {lost[0]}, there now: {log.get(lost[0][0])}"
+    expected = locate(producer.acknowledged, log)
     offsets_of = defaultdict(list)
     for at, value in log.items():
         offsets_of[value].append(at)

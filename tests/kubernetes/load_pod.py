@@ -38,9 +38,7 @@ class Workload:
         wait_until("a new record on each partition",
                    lambda: all(self.producer.produced_after(now, index) for index in range(self.partitions)))
         acknowledged = self.producer.acknowledged.copy()
-        log = self.read_all()
-        lost = [at for (key, sequence), at in acknowledged.items() if log.get(at) != f"{key}:{sequence}".encode()]
-        assert not lost, f"{len(lost)} acknowledged records are lost, first: {lost[0]}"
+        history.locate(acknowledged, self.read_all())
         assert not self.producer.failures, self.producer.failures[0]
         pause = max(self.longest_pause(index) for index in range(self.partitions))
         return f"{len(acknowledged)} records acknowledged, 0 lost; the slowest so far took {pause:.1f} s"
@@ -48,7 +46,7 @@ class Workload:
     def finish(self) -> str:
         """Ends the load, and also checks order, duplicates and what the group saw."""
         self.producer.stop()
-        acknowledged = set(self.producer.acknowledged.values())
+        acknowledged = self.producer.known_offsets()
         wait_until("the group to read everything", lambda: acknowledged <= self.consumer.seen.copy().keys())
         self.consumer.stop()
         return history.check(self.producer, self.read_all(), [self.consumer])
