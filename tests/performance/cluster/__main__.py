@@ -47,6 +47,13 @@ def positive(text: str) -> float:
     return float(text)
 
 
+def setting(text: str) -> tuple[str, str]:
+    key, value = text.split("=", 1)
+    if not key:
+        raise ValueError(text)
+    return key, value
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     names = [load.name for load in loads.ALL]
@@ -61,6 +68,8 @@ def parse_options() -> argparse.Namespace:
         ("--minutes", 16.5, "time limit; rounds that do not fit are left out"),
     ]:
         parser.add_argument(flag, type=positive, default=default, help=f"{meaning} (default {default})")
+    parser.add_argument("--override", type=setting, action="append", default=[], metavar="KEY=VALUE",
+                        help="a setting for Vltava's brokers; may be repeated; an empty value leaves it unset")
     parser.add_argument("--perf", nargs="?", const="fp", choices=["fp", "dwarf"],
                         help="profile the brokers during each measured time, with this kind of call graph")
     parser.add_argument("--directory", type=Path, default=Path(tempfile.gettempdir()),
@@ -85,6 +94,8 @@ def parse_options() -> argparse.Namespace:
 def measure(options: argparse.Namespace) -> Results:
     deadline = time.monotonic() + options.minutes * 60
     programs.build_load_program()
+    if loads.ALLOCATIONS.name in options.loads:
+        programs.build_allocation_counter()
     description: dict[str, object] = {
         "date": time.strftime("%Y-%m-%d %H:%M"),
         "cores": os.cpu_count(),
@@ -109,6 +120,7 @@ def measure(options: argparse.Namespace) -> Results:
         kafka_warm_up_seconds=options.kafka_warm_up,
         directory=options.directory,
         measure_limits=loads.LARGE_BATCHES in chosen,
+        overrides=dict(options.override),
         results=results,
         results_file=options.output / "results.json",
     )

@@ -1,9 +1,9 @@
-"""Three brokers of one system, and their topics."""
+"""The brokers of one system, and their topics."""
 
 import os
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -15,7 +15,6 @@ from harness.processes import Cluster, wait_for
 from .loads import KAFKA, Load
 
 CREATE_TOPICS, DELETE_TOPICS = 19, 20
-REPLICATION_FACTOR = 3
 
 #: A deleted topic must leave the disk before the next load starts. Vltava removes it at a retention check.
 PROMPT_DELETION = {"log_segment_delete_delay_ms": "200", "log_retention_check_interval_ms": "1000"}
@@ -24,16 +23,25 @@ PROMPT_DELETION = {"log_segment_delete_delay_ms": "200", "log_retention_check_in
 class Brokers:
     """Each wait ends at `deadline`, on the clock of `time.monotonic`, at the latest."""
 
-    def __init__(self, system: str, directory: Path, deadline: float, deletes_topics: bool) -> None:
+    def __init__(self, system: str, directory: Path, deadline: float, deletes_topics: bool, size: int = 3,
+                 overrides: dict[str, str] | None = None) -> None:
+        """`size` is the number of brokers and the replication factor. `overrides` apply to Vltava only."""
+        self.size = size
         self.system = system
         self.deadline = deadline
         self.topic_numbers = count()
         settings = PROMPT_DELETION if deletes_topics else {}
         self.cluster: Cluster
         if system == KAFKA:
-            self.cluster = KafkaCluster(directory, 3, PRODUCTION_JVM, log_initial_task_delay_ms="200", **settings)
+            self.cluster = KafkaCluster(directory, size, PRODUCTION_JVM, log_initial_task_delay_ms="200", **settings)
         else:
-            self.cluster = Cluster(directory, 3, False, None, None, "human", vltava_durability=system, **settings)
+            self.cluster = Cluster(directory, size, False, None, None, "human", vltava_durability=system, **settings)
+            for broker in self.cluster.brokers:
+                for key, value in (overrides or {}).items():
+                    if value:
+                        broker.settings[key] = value
+                    else:
+                        broker.settings.pop(key, None)
 
     @property
     def pids(self) -> list[int]:
@@ -48,11 +56,22 @@ class Brokers:
             broker.resume()
         self.cluster.start(self.timeout(120))
 
-    def create_topic(self, load: Load) -> str:
+    def create_topic(self, load: Load, replicas: Sequence[list[int]] = ()) -> str:
+        """`replicas` has the node ids for each partition, with the leader first. By default the controller chooses."""
         name = f"{load.name}.{next(self.topic_numbers)}"
-        # No replica assignments and no configurations.
-        topic = wire.string(name) + struct.pack(">ihii", load.partitions, REPLICATION_FACTOR, 0, 0)
+        shape = (-1, -1) if replicas else (load.partitions, self.size)
+        topic = wire.string(name) + struct.pack(">ihi", *shape, len(replicas))
+        for index, nodes in enumerate(replicas):
+            topic += struct.pack(f">ii{len(nodes)}i", index, len(nodes), *nodes)
+        topic += struct.pack(">i", len(load.topic_configs))
+        topic += b"".join(wire.string(key) + wire.string(str(value)) for key, value in load.topic_configs)
         self.change_topic(CREATE_TOPICS, 2, topic, validate_only=b"\0")
+        return name
+
+    def ready_topic(self, load: Load) -> str:
+        """A new topic that every broker knows. It lasts as long as the cluster."""
+        name = self.create_topic(load)
+        self.cluster.wait_in_sync(name, timeout=self.timeout(60))
         return name
 
     def delete_topic(self, name: str) -> None:

@@ -3,8 +3,10 @@
 import os
 import socket
 import statistics
+import subprocess
 import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -37,15 +39,48 @@ def write_copy(directory: Path, deadline: float) -> tuple[int, float]:
         return file.tell(), time.monotonic()
 
 
-def small_sync_ms(directory: Path) -> float:
+def latency_floor_ms(directory: Path, pause_seconds: float) -> float:
+    """One sync and three loopback round trips. A pause before each attempt adds the cost of waking an idle machine."""
+    return small_sync_ms(directory, pause_seconds) + three_round_trips_ms(pause_seconds)
+
+
+def small_sync_ms(directory: Path, pause_seconds: float = 0) -> float:
     """The median time to append 1 KiB and sync it."""
-    times: list[float] = []
     with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
-        while sum(times) < 0.2:
-            began = time.monotonic()
+        def append() -> None:
             file.write(bytes(1024))
             os.fdatasync(file)
-            times.append(time.monotonic() - began)
+
+        return median_ms(append, pause_seconds)
+
+
+def three_round_trips_ms(pause_seconds: float) -> float:
+    """The median time for another process to echo 1 KiB over TCP three times."""
+    with (socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as near,
+          server.accept()[0] as far, subprocess.Popen(["cat"], stdin=far.fileno(), stdout=far.fileno()) as echo):
+        def exchange() -> None:
+            for _ in range(3):
+                near.sendall(bytes(1024))
+                near.recv(1024, socket.MSG_WAITALL)
+
+        try:
+            for end in (near, far):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            far.close()
+            return median_ms(exchange, pause_seconds)
+        finally:
+            echo.kill()
+
+
+def median_ms(operation: Callable[[], None], pause_seconds: float) -> float:
+    times: list[float] = []
+    deadline = time.monotonic() + 0.3
+    while not times or time.monotonic() < deadline:
+        if pause_seconds:
+            time.sleep(pause_seconds)
+        began = time.monotonic()
+        operation()
+        times.append(time.monotonic() - began)
     return statistics.median(times) * 1000
 
 

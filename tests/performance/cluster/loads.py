@@ -1,6 +1,6 @@
 """The systems and the loads that the benchmark knows."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 KAFKA, PAGE_CACHE, FLUSH = "kafka", "page-cache", "flush"
 SYSTEMS = [KAFKA, PAGE_CACHE, FLUSH]
@@ -17,6 +17,7 @@ class Load:
     record_bytes: int = 1024
     batch_bytes: int = 1_000_000
     lz4: bool = False
+    topic_configs: tuple[tuple[str, int], ...] = ()
 
 
 LARGE_BATCHES = Load("1mb", "1 MB batches")
@@ -36,12 +37,21 @@ FIXED_RATES = [
 ALTERNATING = [load for load in THROUGHPUT + FIXED_RATES if load is not THOUSAND_PARTITIONS]
 
 CATCH_UP = Load("catch-up", "catch-up read beside 10,000/s", rate=10_000)
-LONE_RECORDS = Load("syscalls", "system calls per lone record", rate=100)
+LONE_RECORDS = Load("syscalls", "a lone record", rate=100)
 SIGSTOP = Load("sigstop", "SIGSTOP of a leader", rate=1000)
 SIGKILL = Load("sigkill", "SIGKILL of a leader", rate=1000)
 MANY_PARTITIONS = Load("10000p", "10,000 partitions", partitions=10_000)
 
-ALL = [*THROUGHPUT, *FIXED_RATES, CATCH_UP, LONE_RECORDS, SIGSTOP, SIGKILL, MANY_PARTITIONS]
+FILE_WRITES = replace(THOUSAND_PARTITIONS, name="writes")
+ALLOCATIONS = Load("allocations", "heap allocations per batch")
+ALLOCATING = [LONE_RECORDS, SMALL_BATCHES, THOUSAND_PARTITIONS]
+FIRST_SECONDS = Load("fresh", "20,000/s on a new cluster", rate=20_000)
+#: The load of each of several clients.
+THREADS = Load("threads", "CPU by thread", rate=2500, partitions=16)
+#: These do not apply to Kafka.
+VLTAVA_ONLY = [FILE_WRITES, ALLOCATIONS, FIRST_SECONDS, THREADS]
+
+ALL = [*THROUGHPUT, *FIXED_RATES, CATCH_UP, LONE_RECORDS, SIGSTOP, SIGKILL, *VLTAVA_ONLY, MANY_PARTITIONS]
 
 #: The name under which the limits of the disk and of loopback are saved, as a system and as a load.
 LIMITS = "limits"

@@ -2,7 +2,7 @@
 
 import signal
 import time
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -28,13 +28,17 @@ class Window:
     call_graph: str = "fp"
 
 
+def start_client(brokers: Brokers, topic: str, load: Load, window: Window,
+                 **overrides: object) -> AbstractContextManager[client.Client]:
+    timeout = brokers.timeout(window.warm_up_seconds + window.seconds + 45)
+    return client.start(brokers.cluster.bootstrap, topic, load, timeout, warm_up_seconds=window.warm_up_seconds,
+                        seconds=window.seconds, **overrides)
+
+
 def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides: object) -> Figures:
     """Throughput and latency, with the brokers' CPU time and memory."""
-    timeout = brokers.timeout(window.warm_up_seconds + window.seconds + 45)
     with ExitStack() as stack:
-        running = stack.enter_context(client.start(
-            brokers.cluster.bootstrap, topic, load, timeout, warm_up_seconds=window.warm_up_seconds,
-            seconds=window.seconds, **overrides))
+        running = stack.enter_context(start_client(brokers, topic, load, window, **overrides))
         running.expect("start")
         brokers_before, client_before = probes.cpu_seconds(brokers.pids), probes.cpu_seconds([running.process.pid])
         jvms = brokers.pids if brokers.system == loads.KAFKA else []
@@ -79,22 +83,6 @@ def catch_up(brokers: Brokers, backlog_topic: str, backlog_records: int, window:
     with brokers.topic(loads.CATCH_UP) as topic:
         return stream(brokers, topic, loads.CATCH_UP, window, backlog_topic=backlog_topic,
                       backlog_records=backlog_records)
-
-
-def system_calls(brokers: Brokers) -> Figures:
-    """The calls that one record adds to those of idle brokers, including its delivery to the consumer."""
-    load, seconds = loads.LONE_RECORDS, 5
-    with brokers.topic(load) as topic:
-        with client.start(brokers.cluster.bootstrap, topic, load, brokers.timeout(60), warm_up_seconds=0.5,
-                          seconds=seconds) as running:
-            running.expect("start")
-            began = time.monotonic()
-            busy = probes.system_calls_per_second(brokers.pids, 2)
-            assert time.monotonic() - began < seconds, "the load ended while system calls were counted"
-            running.expect("end")
-            assert not running.expect("result")["falls_behind"], "the brokers fell behind, so records were not alone"
-        idle = probes.system_calls_per_second(brokers.pids, 1)
-    return {"calls_per_record": (busy - idle) / load.rate, "idle_calls_per_second": idle}
 
 
 def pause(brokers: Brokers, load: Load) -> Figures:

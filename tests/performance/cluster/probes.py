@@ -1,41 +1,106 @@
-"""Observes running processes: CPU time, system calls and profiles."""
+"""Observes running processes: CPU time, kernel events and profiles."""
 
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import NamedTuple
+
+
+class Thread(NamedTuple):
+    id: int
+    name: str
+
+
+class Event(NamedTuple):
+    tracepoint: str
+    filter: str | None = None
+
+
+SYSTEM_CALLS = Event("raw_syscalls:sys_enter")
+#: A thread that is preempted stays runnable, and has none of these state bits.
+VOLUNTARY_SWITCHES = Event("sched:sched_switch", "prev_state & 255")
+
+
+def file_write_events() -> list[Event]:
+    events = [Event(f"syscalls:sys_enter_{call}") for call in ("pwrite64", "pwritev", "pwritev2")]
+    listed = subprocess.check_output(["perf", "list", "--raw-dump", "tracepoint"], text=True).split()
+    # The opcodes are WRITEV, WRITE_FIXED, WRITE and WRITEV_FIXED. The tracepoint's name depends on the kernel.
+    writes = " || ".join(f"opcode == {opcode}" for opcode in (2, 5, 23, 61))
+    return events + [Event(name, writes) for name in listed if name.startswith("io_uring:io_uring_submit_")]
 
 
 def cpu_seconds(pids: list[int]) -> float:
-    """User and system time of all threads."""
-    return sum(cpu_seconds_in(Path(f"/proc/{pid}/stat").read_text()) for pid in pids)
+    """User and system time of all threads, including those that have ended."""
+    # This is the clock that clock_getcpuclockid(3) returns. /proc has only hundredths of a second.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
 
 
-def compiler_cpu_seconds(pids: list[int]) -> dict[Path, float]:
-    """The CPU time of each thread of a JVM's just-in-time compilers. These threads come and go."""
+def thread_cpu_seconds(pids: list[int]) -> dict[Thread, float]:
     seconds = {}
-    for file in (file for pid in pids for file in Path(f"/proc/{pid}/task").glob("*/stat")):
+    for task in (task for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()):
         with suppress(OSError):
-            if "CompilerThre" in (stat := file.read_text()):
-                seconds[file] = cpu_seconds_in(stat)
+            name, _, rest = (task / "stat").read_text().partition("(")[2].rpartition(")")
+            ticks = sum(map(int, rest.split()[11:13]))
+            seconds[Thread(int(task.name), name)] = ticks / os.sysconf("SC_CLK_TCK")
     return seconds
 
 
-def cpu_seconds_in(stat: str) -> float:
-    fields = stat.rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+def compiler_cpu_seconds(pids: list[int]) -> dict[Thread, float]:
+    """The CPU time of each thread of a JVM's just-in-time compilers."""
+    return {thread: seconds for thread, seconds in thread_cpu_seconds(pids).items() if "CompilerThre" in thread.name}
 
 
-def system_calls_per_second(pids: list[int], seconds: float) -> float:
-    event = "raw_syscalls:sys_enter"
-    command = ["perf", "stat", "-x,", "-e", event, "-p", ",".join(map(str, pids)), "--", "sleep", str(seconds)]
-    counted = subprocess.run(command, capture_output=True, text=True, timeout=seconds + 20, check=False)
-    counts = [line.split(",")[0] for line in counted.stderr.splitlines() if f",{event}," in line]
-    if counted.returncode != 0 or not counts:
-        raise RuntimeError(f"perf cannot count system calls: {counted.stderr.strip()[:300]}")
-    return (0 if counts[0] == "<not counted>" else int(counts[0])) / seconds
+class EventCounter:
+    """An attached `perf stat`. New threads inherit its counters, and threads that end keep their counts."""
+
+    def __init__(self, process: subprocess.Popen[str], events: list[Event]) -> None:
+        self.process = process
+        self.events = events
+        self.began = self.command("disable")
+
+    def start(self) -> None:
+        self.began = self.command("enable")
+
+    def stop(self) -> dict[Event, float]:
+        """Returns each event's rate per second."""
+        seconds = self.command("disable") - self.began
+        self.process.send_signal(signal.SIGINT)
+        rows = [line.split(",") for line in self.process.communicate(timeout=20)[1].splitlines()]
+        counts = {row[2]: row[0].replace("<not counted>", "0") for row in rows if len(row) > 2}
+        return {event: int(counts[event.tracepoint]) / seconds for event in self.events}
+
+    def command(self, name: str) -> float:
+        """Returns the time at which perf acknowledged the command."""
+        assert self.process.stdout and self.process.stderr
+        print(name, file=self.process.stdin, flush=True)
+        if "ack" not in self.process.stdout.readline():
+            raise RuntimeError(f"perf cannot count events: {self.process.stderr.read().strip()[:300]}")
+        return time.monotonic()
+
+
+@contextmanager
+def event_counter(pids: list[int], events: list[Event]) -> Iterator[EventCounter]:
+    command = ["perf", "stat", "-x,", "--delay=-1", "--control=fd:0,1", "-p", ",".join(map(str, pids))]
+    for event in events:
+        command += ["-e", event.tracepoint, *(["--filter", event.filter] if event.filter else [])]
+    pipe = subprocess.PIPE
+    # perf fails if a thread ends while it attaches.
+    for retries in reversed(range(3)):
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as process:
+            try:
+                counter = EventCounter(process, events)
+            except RuntimeError:
+                if not retries:
+                    raise
+            else:
+                yield counter
+                return
+            finally:
+                process.kill()
 
 
 @contextmanager

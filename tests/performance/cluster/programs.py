@@ -1,4 +1,4 @@
-"""Builds the load program and fetches Apache Kafka, into `target/bench-cluster`."""
+"""Builds the load program and the allocation counter and fetches Apache Kafka, into `target/bench-cluster`."""
 
 import os
 import re
@@ -8,12 +8,18 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "bench-cluster"
 LOAD_PROGRAM = TARGET / "load"
+ALLOCATION_COUNTER = TARGET / "allocation_counter.so"
 
 
 def build_load_program() -> None:
     TARGET.mkdir(parents=True, exist_ok=True)
     subprocess.run(["go", "build", "-buildvcs=false", "-o", LOAD_PROGRAM, "./load"], cwd=ROOT / "tests/clients/go",
                    check=True)
+
+
+def build_allocation_counter() -> None:
+    source = Path(__file__).with_name("allocation_counter.c")
+    subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", ALLOCATION_COUNTER, source], check=True)
 
 
 def fetch_kafka() -> str:

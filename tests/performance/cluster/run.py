@@ -9,7 +9,7 @@ from functools import cache, partial
 from itertools import cycle
 from pathlib import Path
 
-from . import limits, loads, measurements, report
+from . import counts, limits, loads, measurements, report
 from .brokers import Brokers
 from .loads import FLUSH, KAFKA, PAGE_CACHE, Load
 from .measurements import Window
@@ -38,6 +38,7 @@ class Run:
     measure_limits: bool
     results: Results
     results_file: Path
+    overrides: dict[str, str]
 
     def execute(self, end: float) -> None:
         """`end` is the time limit, on the clock of `time.monotonic`."""
@@ -65,7 +66,7 @@ class Run:
                 for load in alternating:
                     self.measure(brokers, load, partial(measurements.stream_on_new_topic, brokers, load, self.window))
             if loads.LONE_RECORDS in self.chosen:
-                self.measure(brokers, loads.LONE_RECORDS, partial(measurements.system_calls, brokers))
+                self.measure(brokers, loads.LONE_RECORDS, partial(counts.lone_records, brokers))
             if loads.CATCH_UP in self.chosen:
                 self.measure_catch_up(brokers)
             if loads.SIGSTOP in self.chosen:
@@ -75,6 +76,21 @@ class Run:
             # This comes last, because a restarted JVM is cold.
             if loads.SIGKILL in self.chosen:
                 self.measure(brokers, loads.SIGKILL, partial(measurements.pause, brokers, loads.SIGKILL))
+        for load in loads.VLTAVA_ONLY:
+            if load in self.chosen and system != KAFKA:
+                self.measure_count(system, load, deadline)
+
+    def measure_count(self, system: str, load: Load, deadline: float) -> None:
+        settings = {"vltava.data.threads": str(counts.DATA_THREADS)} if load is loads.THREADS else {}
+        with self.brokers(system, deadline, False, **settings) as brokers:
+            if load is loads.ALLOCATIONS:
+                counts.preload_allocation_counter(brokers)
+            self.measure(brokers, load, {
+                loads.FILE_WRITES: lambda: counts.file_writes(brokers, brokers.ready_topic(load), self.window),
+                loads.ALLOCATIONS: lambda: counts.allocations(brokers),
+                loads.FIRST_SECONDS: lambda: counts.first_seconds(brokers),
+                loads.THREADS: lambda: counts.thread_shares(brokers, self.window),
+            }[load])
 
     def measure_catch_up(self, brokers: Brokers) -> None:
         """The rounds share one backlog."""
@@ -124,10 +140,10 @@ class Run:
             last_round_seconds = (time.monotonic() - began) * (0.5 if number == 0 else 1)
 
     @contextmanager
-    def brokers(self, system: str, deadline: float, deletes_topics: bool) -> Iterator[Brokers]:
+    def brokers(self, system: str, deadline: float, deletes_topics: bool, **settings: str) -> Iterator[Brokers]:
         """Brokers that are not started yet. Their logs are kept beside the results."""
         with tempfile.TemporaryDirectory(dir=self.directory, ignore_cleanup_errors=True) as directory:
-            brokers = Brokers(system, Path(directory), deadline, deletes_topics)
+            brokers = Brokers(system, Path(directory), deadline, deletes_topics, 3, settings | self.overrides)
             try:
                 yield brokers
             finally:

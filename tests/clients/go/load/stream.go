@@ -203,6 +203,7 @@ func (st *stream) summarize(result figures, first, last mark, drained bool) {
 	result["records"] = last.acknowledged - first.acknowledged
 	result["records_per_second"] = float64(last.acknowledged-first.acknowledged) / seconds
 	result["consumed_per_second"] = float64(last.consumed-first.consumed) / seconds
+	result["batches"] = last.batches - first.batches
 	result["mean_batch_bytes"] = (last.batchBytes - first.batchBytes) / max(1, last.batches-first.batches)
 	result["drained"] = drained
 	if st.Rate == 0 {
