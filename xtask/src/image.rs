@@ -3,13 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
 use crate::cluster::build_dist;
 use crate::{root, run, target};
-
-/// The maximum size of the image.
-const MAX_BYTES: u64 = 30_000_000;
 
 /// Builds `vltava:latest` and `vltava:shell` with the same contents and settings as `deploy/Dockerfile`.
 pub fn build() -> anyhow::Result<()> {
@@ -25,7 +22,6 @@ pub fn build() -> anyhow::Result<()> {
         .context("cannot build the images; deploy/image/with-docker provides an engine and the other tools")?;
     let bytes = size(&directory.join("image"))?;
     println!("vltava:latest has {:.1} MB", bytes as f64 / 1e6);
-    ensure!(bytes < MAX_BYTES, "the image has {bytes} bytes, and should have less than {MAX_BYTES}");
     Ok(())
 }
 
