@@ -36,7 +36,7 @@ compatibility:
 rolling-upgrade *old_binary:
     cargo xtask rolling-upgrade {{old_binary}}
 
-# Measure three replicated brokers beside Apache Kafka's.
+# Measure one broker and three replicated brokers beside Apache Kafka's.
 bench-cluster *arguments:
     cargo xtask bench-cluster {{arguments}}
 

@@ -1,14 +1,18 @@
-"""Three replicated brokers under load, beside Apache Kafka. docs/performance.md describes the method.
+"""One broker and three replicated brokers under load, beside Apache Kafka. docs/performance.md describes the method.
 
-The full run takes at most 17 minutes and needs Go, Maven, a JDK, perf and 15 GB of disk:
+The full run takes at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 15 GB of disk:
 
     just bench-cluster
 
 One load on one mode takes about 10 seconds. `--perf` keeps a profile of the brokers:
 
-    just bench-cluster --systems flush --loads 100p --rounds 1 --perf
+    just bench-cluster --systems flush --brokers 3 --loads 100p --rounds 1 --perf
 
-One report from several invocations, where a later file replaces the same load on the same system:
+The counts, which depend less on the machine than timings do:
+
+    just bench-cluster --systems flush --loads syscalls writes allocations fresh threads
+
+One report from several invocations, where a later file replaces the same load on the same system and size:
 
     just bench-cluster --report /tmp/a/results.json /tmp/b/results.json --output /tmp/combined
 
@@ -35,7 +39,7 @@ from pathlib import Path
 
 from harness.processes import binary
 
-from . import loads, programs, report
+from . import loads, plan, programs, report
 from .measurements import Window
 from .results import Results, Sample
 from .run import Run
@@ -57,15 +61,18 @@ def setting(text: str) -> tuple[str, str]:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     names = [load.name for load in loads.ALL]
-    parser.add_argument("--systems", nargs="+", choices=loads.SYSTEMS, default=loads.SYSTEMS)
+    parser.add_argument("--systems", nargs="+", choices=loads.SYSTEMS, help="default: kafka and flush, and "
+                        "page-cache for 1000p on three brokers")
+    parser.add_argument("--brokers", nargs="+", type=int, choices=list(loads.SIZES), default=list(loads.SIZES),
+                        help="cluster sizes (default: both); one broker runs only the throughput and latency loads")
     parser.add_argument("--loads", nargs="+", choices=names, default=names)
-    parser.add_argument("--rounds", type=int, default=3, help="of each load; syscalls, sigstop, sigkill and 10000p "
-                        "have one (default 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="of the short throughput and latency loads (default 3)")
     for flag, default, meaning in [
         ("--seconds", 4, "measured time of a round"),
         ("--warm-up", 1, "seconds of load before each measured time"),
-        ("--kafka-warm-up", 150, "seconds of mixed load before Kafka is measured"),
-        ("--minutes", 16.5, "time limit; rounds that do not fit are left out"),
+        ("--sustained-seconds", 60, "measured time of the sustained load"),
+        ("--kafka-warm-up", 600, "most seconds of warm-up for each Kafka cluster, if the time limit allows"),
+        ("--minutes", 26, "time limit; Kafka's warm-up is shortened first, and then rounds are left out"),
     ]:
         parser.add_argument(flag, type=positive, default=default, help=f"{meaning} (default {default})")
     parser.add_argument("--override", type=setting, action="append", default=[], metavar="KEY=VALUE",
@@ -77,6 +84,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--output", type=Path, default=programs.TARGET / time.strftime("%Y%m%d-%H%M%S"),
                         help="the output directory (default: a new one in target/bench-cluster)")
     parser.add_argument("--report", nargs="+", type=Path, metavar="JSON", help="measure nothing; report saved results")
+    parser.add_argument("--plan", action="store_true", help="measure nothing; print the expected time of each part")
     options = parser.parse_args()
     if options.rounds < 1:
         parser.error("--rounds must be at least 1")
@@ -88,7 +96,33 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"no such file: {', '.join(missing)}")
     if not options.report and (options.output / "results.json").exists():
         parser.error(f"{options.output} already has results")
+    if not options.report and not parts(options):
+        parser.error("none of these loads applies to these systems and numbers of brokers")
     return options
+
+
+def parts(options: argparse.Namespace) -> list[plan.Part]:
+    """Kafka comes last, so that its warm-up gets the time that the others leave."""
+    planned = [
+        plan.Part(system, size, {
+            load: plan.expected_seconds(system, size, load, options.rounds, options.warm_up + options.seconds,
+                                        options.sustained_seconds)
+            for load in loads.ALL if is_chosen(options, system, size, load)})
+        for system in reversed(loads.SYSTEMS) for size in sorted(set(options.brokers))
+    ]
+    return [part for part in planned if part.steps]
+
+
+def is_chosen(options: argparse.Namespace, system: str, size: int, load: loads.Load) -> bool:
+    systems = options.systems or loads.SYSTEMS
+    if load.name not in options.loads or system not in systems:
+        return False
+    if (size == 1 and load not in loads.ON_ONE_BROKER) or (system == loads.KAFKA and load in loads.VLTAVA_ONLY):
+        return False
+    if system == loads.PAGE_CACHE and not options.systems:
+        return size == 3 and load is loads.THOUSAND_PARTITIONS
+    # 10,000 partitions take long, so a run of several loads measures them on the default mode only.
+    return load is not loads.MANY_PARTITIONS or system == loads.FLUSH or 1 in (len(systems), len(options.loads))
 
 
 def measure(options: argparse.Namespace) -> Results:
@@ -103,23 +137,20 @@ def measure(options: argparse.Namespace) -> Results:
         "load average": round(os.getloadavg()[0], 2),
         "arguments": " ".join(sys.argv[1:]),
     }
-    if loads.KAFKA in options.systems:
+    systems = {part.system for part in parts(options)}
+    if loads.KAFKA in systems:
         description["Kafka"] = programs.fetch_kafka()
-    if options.systems != [loads.KAFKA]:
+        description["Java"] = subprocess.check_output(["java", "--version"], text=True).splitlines()[0]
+    if systems != {loads.KAFKA}:
         description["Vltava"] = subprocess.check_output([binary(), "--version"], text=True).strip()
     results = Results([description])
-    chosen = [load for load in loads.ALL if load.name in options.loads]
-    # 10,000 partitions take long, so a run of several loads measures them on the default mode only.
-    alone = chosen == [loads.MANY_PARTITIONS] or len(options.systems) == 1
     run = Run(
-        systems=options.systems,
-        chosen=chosen,
-        many_partitions_on=[system for system in options.systems if alone or system == loads.FLUSH],
+        parts=parts(options),
         rounds=options.rounds,
         window=Window(options.warm_up, options.seconds, options.output if options.perf else None, options.perf or "fp"),
         kafka_warm_up_seconds=options.kafka_warm_up,
         directory=options.directory,
-        measure_limits=loads.LARGE_BATCHES in chosen,
+        sustained_seconds=options.sustained_seconds,
         overrides=dict(options.override),
         results=results,
         results_file=options.output / "results.json",
@@ -134,6 +165,10 @@ def measure(options: argparse.Namespace) -> Results:
 
 def main() -> int:
     options = parse_options()
+    if not options.report:
+        print(plan.describe(parts(options), options.minutes * 60, options.kafka_warm_up), flush=True)
+    if options.plan:
+        return 0
     options.output.mkdir(parents=True, exist_ok=True)
     results = Results.combine(options.report) if options.report else measure(options)
     text = report.markdown(results)
@@ -144,7 +179,7 @@ def main() -> int:
         plots.draw(results, options.output)
     else:
         print("No plots: matplotlib is not installed.")
-    return int(any(sample.error for sample in results.samples))
+    return int(bool(results.failures()))
 
 
 if __name__ == "__main__":

@@ -19,6 +19,9 @@ CREATE_TOPICS, DELETE_TOPICS = 19, 20
 #: A deleted topic must leave the disk before the next load starts. Vltava removes it at a retention check.
 PROMPT_DELETION = {"log_segment_delete_delay_ms": "200", "log_retention_check_interval_ms": "1000"}
 
+#: A compiler thread that ended would take its CPU time out of the compilers' share.
+JVM_OPTIONS = (*PRODUCTION_JVM, "-XX:-UseDynamicNumberOfCompilerThreads")
+
 
 class Brokers:
     """Each wait ends at `deadline`, on the clock of `time.monotonic`, at the latest."""
@@ -33,7 +36,7 @@ class Brokers:
         settings = PROMPT_DELETION if deletes_topics else {}
         self.cluster: Cluster
         if system == KAFKA:
-            self.cluster = KafkaCluster(directory, size, PRODUCTION_JVM, log_initial_task_delay_ms="200", **settings)
+            self.cluster = KafkaCluster(directory, size, JVM_OPTIONS, log_initial_task_delay_ms="200", **settings)
         else:
             self.cluster = Cluster(directory, size, False, None, None, "human", vltava_durability=system, **settings)
             for broker in self.cluster.brokers:
@@ -101,6 +104,13 @@ class Brokers:
 
     def partition_directories(self, topic: str) -> list[Path]:
         return [path for broker in self.cluster.brokers for path in broker.data.glob(f"{topic}-*")]
+
+    def stored_bytes(self, topic: str) -> int:
+        total = 0
+        for file in (file for directory in self.partition_directories(topic) for file in directory.iterdir()):
+            with suppress(FileNotFoundError):
+                total += file.stat().st_blocks * 512
+        return total
 
     def evict_from_page_cache(self, topic: str) -> None:
         segments = [file for directory in self.partition_directories(topic) for file in directory.glob("*.log")]

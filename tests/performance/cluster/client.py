@@ -9,7 +9,7 @@ from .loads import Load
 from .programs import LOAD_PROGRAM
 from .results import Figures
 
-#: A load ends early after this many bytes. The brokers store three times as much.
+#: A load ends early after this many bytes. Each replica stores as much.
 MAX_BYTES = 4 << 30
 
 

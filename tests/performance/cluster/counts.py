@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 from harness.processes import LOOPBACK
 
-from . import client, limits, loads, measurements, probes, programs
+from . import limits, loads, measurements, probes, programs
 from .brokers import Brokers
 from .loads import Load
 from .measurements import Window

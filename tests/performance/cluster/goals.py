@@ -1,11 +1,14 @@
 """The speed goals, judged on medians. Each is a goal for `flush`, the default mode."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from . import loads
 from .loads import FLUSH, KAFKA, LIMITS, PAGE_CACHE, Load
-from .results import Results
+from .results import Results, is_compiling
+
+#: Heap allocations per batch of commit c0fdbb1. The goal is a quarter of each.
+BASELINE_ALLOCATIONS = {loads.LONE_RECORDS: 114, loads.SMALL_BATCHES: 36, loads.THOUSAND_PARTITIONS: 35}
 
 
 @dataclass(frozen=True)
@@ -17,6 +20,10 @@ class Goal:
     at_least: bool = False
     #: A system that does not keep up with a fixed rate misses the goal, whatever its figure.
     falls_behind: bool = False
+    #: The figure is relative to a Kafka that was not warm.
+    compiling: bool = False
+    #: "the client" or "the disk", if the evidence shows that it limited the throughput.
+    limited_by: str | None = None
 
     @property
     def met(self) -> bool:
@@ -25,37 +32,68 @@ class Goal:
         return self.value >= self.bound if self.at_least else self.value <= self.bound
 
 
-def goals(results: Results) -> Iterator[Goal]:
+def goals(results: Results, size: int) -> Iterator[Goal]:
+    """`results` are those with `size` brokers."""
     def relative(load: Load, figure: str, what: str, other: str, bound: float, at_least: bool = False) -> Goal:
         value = ratio(results.median(FLUSH, load.name, figure), results.median(other, load.name, figure))
         title = f"{load.title}: {what} ÷ {'Kafka' if other == KAFKA else f'`{other}`'}"
         if results.falls_behind(other, load.name):
             title += ", which falls behind"
-        return Goal(title, value, bound, at_least, results.falls_behind(FLUSH, load.name))
+        return Goal(title, value, bound, at_least, results.falls_behind(FLUSH, load.name),
+                    is_compiling(results.of(other, load.name)))
 
-    large = loads.LARGE_BATCHES
-    yield relative(large, "records_per_second", "records/s", KAFKA, 3, at_least=True)
-    disk = results.median(LIMITS, LIMITS, "disk_three_copies_mb_per_second")
-    disk_records = ratio(disk, large.record_bytes / 1e6)
-    yield Goal(f"{large.title}: records/s ÷ the disk's limit for three copies",
-               ratio(results.median(FLUSH, large.name, "records_per_second"), disk_records), 0.8, at_least=True)
-    yield relative(loads.SMALL_BATCHES, "records_per_second", "records/s", PAGE_CACHE, 0.7, at_least=True)
-    yield relative(loads.SMALL_RECORDS, "records_per_second", "records/s", KAFKA, 1.3, at_least=True)
-    for load in loads.FIXED_RATES:
+    def absolute(load: Load, figure: str, what: str, bound: float) -> Goal:
+        return Goal(f"{load.title}: {what}", results.median(FLUSH, load.name, figure), bound)
+
+    for load in loads.THROUGHPUT:
+        goal = relative(load, "records_per_second", "records/s", KAFKA, 1.5, at_least=True)
+        yield replace(goal, limited_by=limited_by(results, FLUSH, load))
+    for load in loads.THROUGHPUT:
+        yield relative(load, "cpu_us_per_record", "CPU per record", KAFKA, 0.5)
+    for load in (loads.LOW_RATE, loads.HIGH_RATE, loads.THOUSAND_PARTITIONS):
         yield relative(load, "p99_ms", "p99", KAFKA, 0.25)
-        if load.partitions >= 100:
-            yield relative(load, "p99_ms", "p99", PAGE_CACHE, 2)
-    for load in loads.FIXED_RATES:
-        yield relative(load, "cpu_us_per_record", "CPU per record", KAFKA, 0.4)
     yield Goal("highest resident memory ÷ Kafka", ratio(peak_memory(results, FLUSH), peak_memory(results, KAFKA)), 0.1)
-    yield Goal(loads.LONE_RECORDS.title, results.median(FLUSH, loads.LONE_RECORDS.name, "calls_per_record"), 30)
+    if size == 1:
+        return
+
+    lone = loads.LONE_RECORDS
+    yield absolute(lone, "calls_per_record", "system calls", 25)
+    yield absolute(lone, "switches_per_record", "voluntary thread switches", 12)
+    floor = results.median(FLUSH, lone.name, "floor_ms")
+    for figure, what in [("ack_p50_ms", "acknowledgement"), ("p50_ms", "end-to-end")]:
+        yield Goal(f"{lone.title}: {what} p50 ÷ the floor", ratio(results.median(FLUSH, lone.name, figure), floor), 3)
+    yield absolute(loads.FILE_WRITES, "writes_per_batch", "file writes per batch and replica", 0.2)
+    yield relative(loads.THOUSAND_PARTITIONS, "p99_ms", "p99", PAGE_CACHE, 2)
+    for load, baseline in BASELINE_ALLOCATIONS.items():
+        yield absolute(loads.ALLOCATIONS, f"{load.name}_per_batch", load.title, baseline / 4)
+    yield absolute(loads.FIRST_SECONDS, "first_to_steady", "first p99 ÷ steady p99", 2)
     for figure, what, bound in MANY_PARTITIONS_FIGURES:
-        yield Goal(f"{loads.MANY_PARTITIONS.title}: {what}",
-                   results.median(FLUSH, loads.MANY_PARTITIONS.name, figure), bound)
+        yield absolute(loads.MANY_PARTITIONS, figure, what, bound)
+
+
+def limited_by(results: Results, system: str, load: Load) -> str | None:
+    """What other than the brokers limited a load at full speed, if the evidence shows it."""
+    def median(figure: str) -> float:
+        return results.median(system, load.name, figure) or 0
+
+    if not median("stored_mb_per_second"):
+        return None
+    # Bytes that a broker writes twice count once, and bytes that stay in the page cache do not count.
+    useful = min(median("stored_mb_per_second"), median("disk_mb_per_second"))
+    if (disk := disk_mb_per_second(results)) and useful >= 0.8 * disk and median("disk_busy_percent") >= 70:
+        return "the disk"
+    if median("idle_percent") < 15 and median("client_cores") >= 2 * median("broker_cores"):
+        return "the client"
+    return None
+
+
+def disk_mb_per_second(results: Results) -> float | None:
+    """The best rate of the disk without a broker. A slow probe must not excuse a slow broker."""
+    return max((3 * each for each in results.values(LIMITS, LIMITS, "disk_three_copies_mb_per_second")), default=None)
 
 
 MANY_PARTITIONS_FIGURES = [
-    ("first_seconds", "creation to a record in each, s", 11),
+    ("first_seconds", "creation to a record in each, s", 8),
     ("second_seconds", "one more record in each, s", 2.75),
     ("after_kill_seconds", "the same just after SIGKILL, s", 3.75),
     ("added_by_kill_seconds", "added by SIGKILL, s", 1),
@@ -64,7 +102,7 @@ MANY_PARTITIONS_FIGURES = [
 
 def peak_memory(results: Results, system: str) -> float | None:
     """The highest median among the loads that all systems run."""
-    medians = [results.median(system, load.name, "memory_mb") for load in loads.THROUGHPUT + loads.FIXED_RATES]
+    medians = [results.median(system, load.name, "memory_mb") for load in loads.FULL_SPEED + loads.FIXED_RATES]
     return max((median for median in medians if median is not None), default=None)
 
 

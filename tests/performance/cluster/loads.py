@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 
 KAFKA, PAGE_CACHE, FLUSH = "kafka", "page-cache", "flush"
 SYSTEMS = [KAFKA, PAGE_CACHE, FLUSH]
+SIZES = {1: "one broker", 3: "three brokers"}
 
 
 @dataclass(frozen=True)
@@ -25,16 +26,16 @@ SMALL_BATCHES = Load("16kib", "16 KiB batches", batch_bytes=16384)
 SMALL_RECORDS = Load("100b", "100 B records, lz4", record_bytes=100, lz4=True)
 THROUGHPUT = [LARGE_BATCHES, SMALL_BATCHES, SMALL_RECORDS]
 
-THOUSAND_PARTITIONS = Load("1000p", "10,000/s, 1,000 partitions", rate=10_000, partitions=1000)
-FIXED_RATES = [
-    Load("1k", "1,000/s", rate=1000),
-    Load("20k", "20,000/s", rate=20_000),
-    Load("100p", "10,000/s, 100 partitions", rate=10_000, partitions=100),
-    THOUSAND_PARTITIONS,
-]
+RETENTION_BYTES = 128 << 20
+SUSTAINED = Load("sustained", "1 MB batches, sustained",
+                 topic_configs=(("retention.bytes", RETENTION_BYTES), ("segment.bytes", RETENTION_BYTES)))
+FULL_SPEED = [*THROUGHPUT, SUSTAINED]
 
-#: These take turns within a round, each on a new topic.
-ALTERNATING = [load for load in THROUGHPUT + FIXED_RATES if load is not THOUSAND_PARTITIONS]
+LOW_RATE = Load("1k", "1,000/s", rate=1000)
+HIGH_RATE = Load("20k", "20,000/s", rate=20_000)
+HUNDRED_PARTITIONS = Load("100p", "10,000/s, 100 partitions", rate=10_000, partitions=100)
+THOUSAND_PARTITIONS = Load("1000p", "10,000/s, 1,000 partitions", rate=10_000, partitions=1000)
+FIXED_RATES = [LOW_RATE, HIGH_RATE, HUNDRED_PARTITIONS, THOUSAND_PARTITIONS]
 
 CATCH_UP = Load("catch-up", "catch-up read beside 10,000/s", rate=10_000)
 LONE_RECORDS = Load("syscalls", "a lone record", rate=100)
@@ -51,7 +52,20 @@ THREADS = Load("threads", "CPU by thread", rate=2500, partitions=16)
 #: These do not apply to Kafka.
 VLTAVA_ONLY = [FILE_WRITES, ALLOCATIONS, FIRST_SECONDS, THREADS]
 
-ALL = [*THROUGHPUT, *FIXED_RATES, CATCH_UP, LONE_RECORDS, SIGSTOP, SIGKILL, *VLTAVA_ONLY, MANY_PARTITIONS]
+#: Each of these gets a new cluster. The others share one.
+OWN_CLUSTER = [*VLTAVA_ONLY, MANY_PARTITIONS]
+
+#: In the order of a run. SIGKILL is the last load on the shared cluster, because a restarted JVM is cold.
+ALL = [HUNDRED_PARTITIONS, HIGH_RATE, LOW_RATE, LONE_RECORDS, SMALL_BATCHES, SMALL_RECORDS, LARGE_BATCHES, SUSTAINED,
+       CATCH_UP, THOUSAND_PARTITIONS, SIGSTOP, SIGKILL, *OWN_CLUSTER]
+ON_ONE_BROKER = [*FULL_SPEED, *FIXED_RATES]
+#: These have several rounds.
+REPEATED = [*THROUGHPUT, *FIXED_RATES, CATCH_UP]
+#: These store little, so their rounds use the same topic.
+SHARED_TOPIC = [LOW_RATE, HUNDRED_PARTITIONS, THOUSAND_PARTITIONS]
+#: What replaces a load that is slow to set up in the mixed part of Kafka's warm-up.
+WARMED_BY = {THOUSAND_PARTITIONS: HUNDRED_PARTITIONS, SUSTAINED: LARGE_BATCHES, CATCH_UP: HIGH_RATE,
+             LONE_RECORDS: LOW_RATE, SIGSTOP: LOW_RATE, SIGKILL: LOW_RATE}
 
 #: The name under which the limits of the disk and of loopback are saved, as a system and as a load.
 LIMITS = "limits"

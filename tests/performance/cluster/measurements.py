@@ -1,9 +1,11 @@
 """One function for each kind of measurement. Each returns the figures of one round, or raises."""
 
+import os
 import signal
 import time
+from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
@@ -15,6 +17,8 @@ from .loads import Load
 from .results import Figures
 
 BACKLOG_BYTES = 512 << 20
+#: The most that a topic may take on all brokers together.
+MAX_STORED_BYTES = 12 << 30
 
 
 @dataclass(frozen=True)
@@ -35,20 +39,25 @@ def start_client(brokers: Brokers, topic: str, load: Load, window: Window,
                         seconds=window.seconds, **overrides)
 
 
-def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides: object) -> Figures:
-    """Throughput and latency, with the brokers' CPU time and memory."""
+def stream(brokers: Brokers, topic: str, load: Load, window: Window, watch: Callable[[], None] = lambda: None,
+           **overrides: object) -> Figures:
+    """Throughput and latency, with the brokers' CPU time and memory. `watch` runs in the measured time."""
     with ExitStack() as stack:
         running = stack.enter_context(start_client(brokers, topic, load, window, **overrides))
         running.expect("start")
         brokers_before, client_before = probes.cpu_seconds(brokers.pids), probes.cpu_seconds([running.process.pid])
         jvms = brokers.pids if brokers.system == loads.KAFKA else []
         compilers_before = probes.compiler_cpu_seconds(jvms)
+        machine_before = probes.machine_counters(brokers.cluster.directory)
         perf = None
         if window.profiles:
-            files = (window.profiles / f"{brokers.system}-{load.name}-{number}.perf" for number in count(1))
+            files = (window.profiles / f"{brokers.system}-{brokers.size}-{load.name}-{number}.perf"
+                     for number in count(1))
             file = next(file for file in files if not file.exists())
             perf = stack.enter_context(probes.profile(brokers.pids, file, window.call_graph))
+        watch()
         running.expect("end")
+        machine = probes.machine_counters(brokers.cluster.directory)
         broker_cpu = probes.cpu_seconds(brokers.pids) - brokers_before
         client_cpu = probes.cpu_seconds([running.process.pid]) - client_before
         compiler_cpu = sum(seconds - compilers_before.get(thread, 0)
@@ -57,6 +66,10 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides
         if perf:
             perf.send_signal(signal.SIGINT)
         figures = running.expect("result")
+    figures |= {name: (total - machine_before[name]) / figures["seconds"] for name, total in machine.items()}
+    figures["idle_percent"] = figures["idle_cores"] / (os.cpu_count() or 1) * 100
+    stored = figures["batches"] * figures["mean_batch_bytes"] * brokers.size
+    figures["stored_mb_per_second"] = stored / 1e6 / figures["seconds"]
     if jvms and broker_cpu:
         figures["compiler_percent"] = compiler_cpu / broker_cpu * 100
     if figures["records"]:
@@ -67,7 +80,28 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, **overrides
 
 def stream_on_new_topic(brokers: Brokers, load: Load, window: Window) -> Figures:
     with brokers.topic(load) as topic:
-        return stream(brokers, topic, load, window)
+        return stream(brokers, topic, load, window, max_bytes=MAX_STORED_BYTES // brokers.size)
+
+
+def sustained(brokers: Brokers, window: Window, seconds: float) -> Figures:
+    """Full speed while retention deletes. Fails unless every replica has deleted its first segment."""
+    stored = [0]
+    with brokers.topic(loads.SUSTAINED) as topic:
+        def watch_disk() -> None:
+            end = time.monotonic() + seconds - 1.5
+            while time.monotonic() < end:
+                time.sleep(0.5)
+                stored.append(brokers.stored_bytes(topic))
+                assert stored[-1] < MAX_STORED_BYTES, f"retention fell behind: {stored[-1] / 1e9:.1f} GB are stored"
+
+        # The warm-up is short because nothing watches the disk during it.
+        figures = stream(brokers, topic, loads.SUSTAINED, replace(window, warm_up_seconds=1, seconds=seconds),
+                         watch_disk, max_bytes=1 << 40, max_lag_bytes=loads.RETENTION_BYTES * 3 // 4)
+        replicas = brokers.partition_directories(topic)
+        kept = sum(any(replica.glob(f"{0:020}.log*")) for replica in replicas)
+    assert replicas and not kept, f"retention deleted nothing in {kept} of {len(replicas)} replicas"
+    return figures | {"highest_stored_gb": max(stored) / 1e9,
+                      "written_gb": figures["stored_mb_per_second"] * figures["seconds"] / 1000}
 
 
 def fill_backlog(brokers: Brokers, topic: str) -> int:

@@ -9,8 +9,8 @@ from matplotlib.patches import Patch
 
 from . import loads
 from .loads import FLUSH, KAFKA, PAGE_CACHE, SYSTEMS, Load
-from .report import number
-from .results import Results
+from .report import NOT_WARM, number
+from .results import Results, is_compiling
 
 LABELS = {KAFKA: "Apache Kafka, no fsync", PAGE_CACHE: "Vltava, page-cache", FLUSH: "Vltava, flush (default)"}
 COLORS = {KAFKA: "#999999", PAGE_CACHE: "#8fc3e8", FLUSH: "#0b62a4"}
@@ -21,9 +21,9 @@ STYLE = {"svg.fonttype": "none", "svg.hashsalt": "vltava", "font.size": 9}
 
 def draw(results: Results, directory: Path) -> None:
     for name, title, figure, plotted in [
-        ("throughput", "Records per second (higher is better)", "records_per_second", loads.THROUGHPUT),
+        ("throughput", "Records per second (higher is better)", "records_per_second", loads.FULL_SPEED),
         ("latency", "End-to-end p99 latency, ms (lower is better)", "p99_ms", loads.FIXED_RATES),
-        ("cpu", "Broker CPU per record, µs (lower is better)", "cpu_us_per_record", loads.FIXED_RATES),
+        ("cpu", "Broker CPU per record, µs (lower is better)", "cpu_us_per_record", loads.FULL_SPEED),
     ]:
         measured = [load for load in plotted if any(results.values(system, load.name, figure) for system in SYSTEMS)]
         if measured:
@@ -33,30 +33,37 @@ def draw(results: Results, directory: Path) -> None:
 
 
 def plot(results: Results, title: str, figure: str, plotted: list[Load]) -> Figure:
-    """One panel for each load, each with its own linear scale from zero."""
-    canvas = Figure(figsize=(8, 2.7), layout="constrained")
+    """One row for each size and one panel for each load. Each panel has its own linear scale from zero."""
+    sizes = [size for size in loads.SIZES if results.on(size).samples]
+    systems = [system for system in SYSTEMS if any(results.of(system, load.name) for load in plotted)]
+    canvas = Figure(figsize=(8, 0.8 + 1.9 * len(sizes)), layout="constrained")
     canvas.suptitle(title, fontweight="bold")
-    for axes, load in zip(canvas.subplots(1, len(plotted), squeeze=False)[0], plotted, strict=True):
-        draw_panel(axes, results, load, figure)
-    canvas.legend(handles=[Patch(color=COLORS[system], label=LABELS[system]) for system in SYSTEMS],
-                  loc="outside lower center", ncols=len(SYSTEMS), frameon=False)
+    for row, size in zip(canvas.subplots(len(sizes), len(plotted), squeeze=False), sizes, strict=True):
+        row[0].set_ylabel(loads.SIZES[size], fontweight="bold")
+        for axes, load in zip(row, plotted, strict=True):
+            draw_panel(axes, results.on(size), load, figure)
+    compiling = any(is_compiling(results.on(size).of(KAFKA, load.name)) for size in sizes for load in plotted)
+    canvas.legend(handles=[Patch(color=COLORS[system], label=LABELS[system]) for system in systems],
+                  loc="outside lower center", ncols=len(systems), frameon=False, title=NOT_WARM if compiling else None)
     return canvas
 
 
 def draw_panel(axes: Axes, results: Results, load: Load, figure: str) -> None:
     """A bar is the median, and its whisker spans the rounds."""
     top = 0.0
-    for position, system in enumerate(SYSTEMS):
+    systems = [system for system in SYSTEMS if system != PAGE_CACHE or results.of(system, load.name)]
+    for position, system in enumerate(systems):
         values, median = results.values(system, load.name, figure), results.median(system, load.name, figure)
         if median is None:
             label = "failed" if results.of(system, load.name) else "not run"
         else:
-            label = number(median) + ("\nfalls behind" if results.falls_behind(system, load.name) else "")
+            label = number(median) + (" †" if is_compiling(results.of(system, load.name)) else "")
+            label += "\nfalls behind" if results.falls_behind(system, load.name) else ""
             axes.bar(position, median, color=COLORS[system])
             axes.vlines(position, min(values), max(values), color="black", linewidth=1)
         height = max(values, default=0)
         axes.annotate(label, (position, height), xytext=(0, 2), textcoords="offset points", ha="center", va="bottom",
                       fontsize=8)
         top = max(top, height)
-    axes.set(xlim=(-0.6, len(SYSTEMS) - 0.4), ylim=(0, top * 1.25), xticks=[], yticks=[], xlabel=load.title)
+    axes.set(xlim=(-0.6, len(systems) - 0.4), ylim=(0, top * 1.3 or 1), xticks=[], yticks=[], xlabel=load.title)
     axes.spines[["left", "right", "top"]].set_visible(False)

@@ -43,15 +43,43 @@ def thread_cpu_seconds(pids: list[int]) -> dict[Thread, float]:
     seconds = {}
     for task in (task for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()):
         with suppress(OSError):
-            name, _, rest = (task / "stat").read_text().partition("(")[2].rpartition(")")
-            ticks = sum(map(int, rest.split()[11:13]))
-            seconds[Thread(int(task.name), name)] = ticks / os.sysconf("SC_CLK_TCK")
+            thread = Thread(int(task.name), (task / "comm").read_text().strip())
+            seconds[thread] = int((task / "schedstat").read_text().split()[0]) / 1e9
     return seconds
 
 
 def compiler_cpu_seconds(pids: list[int]) -> dict[Thread, float]:
     """The CPU time of each thread of a JVM's just-in-time compilers."""
     return {thread: seconds for thread, seconds in thread_cpu_seconds(pids).items() if "CompilerThre" in thread.name}
+
+
+@contextmanager
+def prioritized_compilers(pids: list[int]) -> Iterator[None]:
+    """Lets the JIT compilers run ahead of the request threads, if this process may raise priorities."""
+    original = {thread.id: os.getpriority(os.PRIO_PROCESS, thread.id) for thread in compiler_cpu_seconds(pids)}
+
+    def shift(change: int) -> None:
+        for thread, niceness in original.items():
+            with suppress(PermissionError, ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, thread, niceness + change)
+
+    shift(-10)
+    try:
+        yield
+    finally:
+        shift(0)
+
+
+def machine_counters(directory: Path) -> dict[str, float]:
+    """Totals for the machine and the directory's disk. Each is named for its increase per second."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+    idle, io_wait, stolen = (ticks[index] / os.sysconf("SC_CLK_TCK") for index in (3, 4, 7))
+    counters = {"idle_cores": idle + io_wait, "stolen_cores": stolen}
+    device = directory.stat().st_dev
+    with suppress(FileNotFoundError):
+        fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
+        counters |= {"disk_mb_per_second": int(fields[6]) * 512 / 1e6, "disk_busy_percent": int(fields[9]) / 10}
+    return counters
 
 
 class EventCounter:

@@ -1,167 +1,167 @@
-"""The order of the measurements and their time limit. A measurement that fails is recorded, and the run goes on."""
+"""Executes the plan and warms Kafka up. A measurement that fails is recorded, and the run goes on."""
 
 import tempfile
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import cache, partial
-from itertools import cycle
 from pathlib import Path
 
-from . import counts, limits, loads, measurements, report
+from . import counts, limits, loads, measurements, plan, probes, report
 from .brokers import Brokers
-from .loads import FLUSH, KAFKA, PAGE_CACHE, Load
+from .loads import KAFKA, Load
 from .measurements import Window
-from .results import Figures, Results, Sample
+from .plan import MARGIN_SECONDS, Part
+from .results import Figures, Results, Sample, is_compiling
 
-#: How the time limit is divided, in the order of the run. Time that one part leaves goes to the later ones.
-SHARES = {FLUSH: 23, PAGE_CACHE: 21, KAFKA: 49, loads.MANY_PARTITIONS.name: 7}
+Measurement = Callable[[], Figures]
 
-#: A load's second and later rounds are left out if they would leave less than this for the loads that follow them.
-RESERVED_SECONDS = {FLUSH: 45, PAGE_CACHE: 45, KAFKA: 110}
+#: The part of Kafka's warm-up time that the mixed loads may take. The rest is for extra rounds of each load.
+MIXED_WARM_UP_SHARE = 0.7
 
 PRINTED_FIGURES = ["records_per_second", "p50_ms", "p99_ms", "cpu_us_per_record", "broker_cores", "client_cores",
-                   "mean_batch_bytes", "memory_mb", "catch_up_mb_per_second", "compiler_percent", "falls_behind"]
+                   "idle_cores", "disk_mb_per_second", "mean_batch_bytes", "memory_mb", "catch_up_mb_per_second",
+                   "compiler_percent", "falls_behind"]
 
 
 @dataclass
 class Run:
-    systems: list[str]
-    chosen: list[Load]
-    many_partitions_on: list[str]
+    parts: list[Part]
     rounds: int
     window: Window
+    sustained_seconds: float
+    #: The limit for each Kafka cluster.
     kafka_warm_up_seconds: float
     #: The parent of the brokers' directories.
     directory: Path
-    measure_limits: bool
+    overrides: dict[str, str]
     results: Results
     results_file: Path
-    overrides: dict[str, str]
 
     def execute(self, end: float) -> None:
         """`end` is the time limit, on the clock of `time.monotonic`."""
-        parts = [system for system in SHARES if system in self.systems and set(self.chosen) - {loads.MANY_PARTITIONS}]
-        if loads.MANY_PARTITIONS in self.chosen and self.many_partitions_on:
-            parts.append(loads.MANY_PARTITIONS.name)
-        for index, part in enumerate(parts):
+        for index, part in enumerate(self.parts):
             now = time.monotonic()
-            deadline = now + (end - now) * SHARES[part] / sum(SHARES[later] for later in parts[index:])
-            if part in self.systems:
-                self.measure_system(part, deadline)
-                continue
-            for system in self.many_partitions_on:
-                with self.brokers(system, deadline, deletes_topics=False) as brokers:
-                    self.measure(brokers, loads.MANY_PARTITIONS, partial(measurements.many_partitions, brokers))
+            deadline = now + plan.time_limit(self.parts[index:], end - now)
+            print(f"{part}: at most {deadline - now:.0f} s", flush=True)
+            if any(load in part.steps for load in loads.FULL_SPEED):
+                self.record(Sample(loads.LIMITS, loads.LIMITS, brokers=part.size),
+                            partial(limits.measure, self.directory))
+            if shared := [load for load in part.steps if load not in loads.OWN_CLUSTER]:
+                with self.brokers(part, deadline) as brokers:
+                    if part.system == KAFKA:
+                        self.warm_up(part, brokers, shared)
+                    for load in shared:
+                        self.measure_load(part, brokers, load)
+            for load in part.steps:
+                if load in loads.OWN_CLUSTER:
+                    with self.brokers(part, deadline, only_for=load) as brokers:
+                        self.measure_load(part, brokers, load)
 
-    def measure_system(self, system: str, deadline: float) -> None:
-        if self.measure_limits:
-            self.record(loads.LIMITS, loads.LIMITS, partial(limits.measure, self.directory))
-        with self.brokers(system, deadline, deletes_topics=True) as brokers:
-            if system == KAFKA:
-                self.warm_up(brokers)
-            alternating = [load for load in loads.ALTERNATING if load in self.chosen]
-            for _ in self.rounds_until(deadline - RESERVED_SECONDS[system]):
-                for load in alternating:
-                    self.measure(brokers, load, partial(measurements.stream_on_new_topic, brokers, load, self.window))
-            if loads.LONE_RECORDS in self.chosen:
-                self.measure(brokers, loads.LONE_RECORDS, partial(counts.lone_records, brokers))
-            if loads.CATCH_UP in self.chosen:
-                self.measure_catch_up(brokers)
-            if loads.SIGSTOP in self.chosen:
-                self.measure(brokers, loads.SIGSTOP, partial(measurements.pause, brokers, loads.SIGSTOP))
-            if loads.THOUSAND_PARTITIONS in self.chosen:
-                self.measure_thousand_partitions(brokers)
-            # This comes last, because a restarted JVM is cold.
-            if loads.SIGKILL in self.chosen:
-                self.measure(brokers, loads.SIGKILL, partial(measurements.pause, brokers, loads.SIGKILL))
-        for load in loads.VLTAVA_ONLY:
-            if load in self.chosen and system != KAFKA:
-                self.measure_count(system, load, deadline)
+    def warm_up(self, part: Part, brokers: Brokers, measured: list[Load]) -> None:
+        """Runs the loads in turn, so that the JVMs compile for all of them. A load drops out once it is warm."""
+        pending = deque(dict.fromkeys(loads.WARMED_BY.get(load, load) for load in measured))
+        try:
+            brokers.start()
+        except (AssertionError, OSError) as error:
+            print(f"{part}: cannot start: {error}", flush=True)
+            return
+        end = time.monotonic() + self.warm_up_seconds_left(brokers, sum(part.steps.values())) * MIXED_WARM_UP_SHARE
+        with probes.prioritized_compilers(brokers.pids):
+            while pending and (left := end - time.monotonic()) > 2:
+                load = pending.popleft()
+                # Compilation is triggered by the number of calls, and large batches make few.
+                seconds = min(left, 12 if load.rate or load is loads.SMALL_BATCHES else 4)
+                measurement = partial(measurements.stream_on_new_topic, brokers, load, Window(0, seconds))
+                sample = self.measure(brokers, load, measurement, warm_up=True)
+                if sample.error:
+                    time.sleep(1)
+                if sample.error or is_compiling([sample]):
+                    pending.append(load)
 
-    def measure_count(self, system: str, load: Load, deadline: float) -> None:
-        settings = {"vltava.data.threads": str(counts.DATA_THREADS)} if load is loads.THREADS else {}
-        with self.brokers(system, deadline, False, **settings) as brokers:
-            if load is loads.ALLOCATIONS:
-                counts.preload_allocation_counter(brokers)
-            self.measure(brokers, load, {
-                loads.FILE_WRITES: lambda: counts.file_writes(brokers, brokers.ready_topic(load), self.window),
-                loads.ALLOCATIONS: lambda: counts.allocations(brokers),
-                loads.FIRST_SECONDS: lambda: counts.first_seconds(brokers),
-                loads.THREADS: lambda: counts.thread_shares(brokers, self.window),
-            }[load])
+    def warm_up_seconds_left(self, brokers: Brokers, needed_seconds: float) -> float:
+        """Warm-up never takes the time that the remaining measurements are expected to need."""
+        spare = brokers.deadline - time.monotonic() - needed_seconds - MARGIN_SECONDS
+        return max(0, min(spare, self.kafka_warm_up_seconds - self.results.on(brokers.size).warm_up_seconds()))
 
-    def measure_catch_up(self, brokers: Brokers) -> None:
-        """The rounds share one backlog."""
+    def measure_load(self, part: Part, brokers: Brokers, load: Load) -> None:
         with ExitStack() as stack:
-            @cache
-            def backlog() -> tuple[str, int]:
-                topic = stack.enter_context(brokers.topic(loads.LARGE_BATCHES))
-                return topic, measurements.fill_backlog(brokers, topic)
+            measurement = self.measurement(brokers, load, stack)
+            if load in loads.REPEATED:
+                self.measure_rounds(part, brokers, load, measurement)
+            else:
+                self.measure(brokers, load, measurement)
 
-            for _ in self.rounds_until(brokers.deadline - RESERVED_SECONDS[brokers.system] * 0.8):
-                self.measure(brokers, loads.CATCH_UP, lambda: measurements.catch_up(brokers, *backlog(), self.window))
-
-    def measure_thousand_partitions(self, brokers: Brokers) -> None:
-        """The rounds share one topic, which is slow to create and to delete."""
-        load = loads.THOUSAND_PARTITIONS
-        with ExitStack() as stack:
-            topic = cache(lambda: stack.enter_context(brokers.topic(load)))
-            for _ in self.rounds_until(brokers.deadline - RESERVED_SECONDS[brokers.system] * 0.35):
-                self.measure(brokers, load, lambda: measurements.stream(brokers, topic(), load, self.window))
-
-    def warm_up(self, brokers: Brokers) -> None:
-        """Runs the loads in turn, so that the JVMs compile every path that is measured."""
-        print(f"{brokers.system}: warming up for {self.kafka_warm_up_seconds:.0f} s", flush=True)
-        end = None
-        for load in cycle(loads.ALTERNATING):
-            try:
-                brokers.start()
-                end = end or time.monotonic() + brokers.timeout(self.kafka_warm_up_seconds)
-                # The fixed rates make the most requests for the bytes that they store.
-                seconds = min(12 if load.rate else 4, max(1, end - time.monotonic()))
-                measurements.stream_on_new_topic(brokers, load, Window(0, seconds))
-            except Exception as error:
-                print(f"{brokers.system}: warm-up with {load.name} failed: {error}", flush=True)
-            if end is None or time.monotonic() >= end:
+    def measure_rounds(self, part: Part, brokers: Brokers, load: Load, measurement: Measurement) -> None:
+        """While Kafka compiles and time remains, a further round replaces the oldest, which becomes warm-up."""
+        began, own, later = time.monotonic(), part.steps[load], part.seconds_after(load)
+        # If time is short, this load and the later ones lose the same proportion.
+        end = max(brokers.deadline - later, began + (brokers.deadline - began) * own / (own + later))
+        samples = [self.measure(brokers, load, measurement)]
+        while len(samples) < self.rounds:
+            if time.monotonic() + self.window.seconds > end:
+                print(f"no time for round {len(samples) + 1}", flush=True)
                 return
+            samples.append(self.measure(brokers, load, measurement))
 
-    def rounds_until(self, deadline: float) -> Iterator[int]:
-        """Yields the first round, and each further round that is expected to end before the deadline."""
-        last_round_seconds = 0.0
-        for number in range(self.rounds):
-            began = time.monotonic()
-            if number > 0 and began + last_round_seconds > deadline:
-                print(f"no time for round {number + 1}", flush=True)
-                return
-            yield number
-            # The first round may include preparation, so it predicts too much. The reserve absorbs the error.
-            last_round_seconds = (time.monotonic() - began) * (0.5 if number == 0 else 1)
+        remaining = [each for each in part.steps if each in loads.REPEATED]
+        remaining = remaining[remaining.index(load):]
+        end = time.monotonic() + self.warm_up_seconds_left(brokers, later) / len(remaining)
+        while (is_compiling(samples) and not any(sample.error for sample in samples)
+               and time.monotonic() + samples[-1].wall_seconds < end):
+            samples.pop(0).warm_up = True
+            samples.append(self.measure(brokers, load, measurement))
+
+    def measurement(self, brokers: Brokers, load: Load, stack: ExitStack) -> Measurement:
+        """One round of a load. The first round creates what the rounds share, and `stack` deletes it."""
+        window = self.window
+        topic = cache(lambda: stack.enter_context(brokers.topic(load)))
+        if load in loads.SHARED_TOPIC:
+            return lambda: measurements.stream(brokers, topic(), load, window)
+        backlog_records = cache(lambda: measurements.fill_backlog(brokers, topic()))
+        special: dict[Load, Measurement] = {
+            loads.SUSTAINED: lambda: measurements.sustained(brokers, window, self.sustained_seconds),
+            loads.CATCH_UP: lambda: measurements.catch_up(brokers, topic(), backlog_records(), window),
+            loads.SIGSTOP: lambda: measurements.pause(brokers, load),
+            loads.SIGKILL: lambda: measurements.pause(brokers, load),
+            loads.MANY_PARTITIONS: lambda: measurements.many_partitions(brokers),
+            loads.LONE_RECORDS: lambda: counts.lone_records(brokers),
+            loads.FILE_WRITES: lambda: counts.file_writes(brokers, brokers.ready_topic(load), window),
+            loads.ALLOCATIONS: lambda: counts.allocations(brokers),
+            loads.FIRST_SECONDS: lambda: counts.first_seconds(brokers),
+            loads.THREADS: lambda: counts.thread_shares(brokers, window),
+        }
+        return special.get(load, lambda: measurements.stream_on_new_topic(brokers, load, window))
 
     @contextmanager
-    def brokers(self, system: str, deadline: float, deletes_topics: bool, **settings: str) -> Iterator[Brokers]:
+    def brokers(self, part: Part, deadline: float, only_for: Load | None = None) -> Iterator[Brokers]:
         """Brokers that are not started yet. Their logs are kept beside the results."""
+        settings = {"vltava.data.threads": str(counts.DATA_THREADS)} if only_for is loads.THREADS else {}
         with tempfile.TemporaryDirectory(dir=self.directory, ignore_cleanup_errors=True) as directory:
-            brokers = Brokers(system, Path(directory), deadline, deletes_topics, 3, settings | self.overrides)
+            brokers = Brokers(part.system, Path(directory), deadline, deletes_topics=only_for is None, size=part.size,
+                              overrides=settings | self.overrides)
+            if only_for is loads.ALLOCATIONS:
+                counts.preload_allocation_counter(brokers)
             try:
                 yield brokers
             finally:
                 brokers.cluster.destroy()
-                with self.results_file.with_name(f"{system}.log").open("a") as log:
+                with self.results_file.with_name(f"{part.system}.log").open("a") as log:
                     log.writelines(broker.log_text() for broker in brokers.cluster.brokers)
 
-    def measure(self, brokers: Brokers, load: Load, measurement: Callable[[], Figures]) -> None:
+    def measure(self, brokers: Brokers, load: Load, measurement: Measurement, warm_up: bool = False) -> Sample:
         def on_live_brokers() -> Figures:
             if time.monotonic() >= brokers.deadline:
                 raise TimeoutError("not run: the time limit was reached")
             brokers.start()
             return measurement()
 
-        self.record(brokers.system, load.name, on_live_brokers)
+        return self.record(Sample(brokers.system, load.name, brokers=brokers.size, warm_up=warm_up), on_live_brokers)
 
-    def record(self, system: str, load: str, measurement: Callable[[], Figures]) -> None:
-        sample, began = Sample(system, load), time.monotonic()
+    def record(self, sample: Sample, measurement: Measurement) -> Sample:
+        began = time.monotonic()
         try:
             sample.figures = measurement()
         except Exception as error:
@@ -173,4 +173,6 @@ class Run:
         names = [name for name in PRINTED_FIGURES if name in sample.figures] if "records" in sample.figures else None
         figures = " ".join(f"{name}={round(sample.figures[name], 2)}" for name in names or sample.figures)
         outcome = f"FAILED: {sample.error}" if sample.error else figures
-        print(f"{system} {load} ({sample.wall_seconds:.0f} s): {outcome}", flush=True)
+        kind = "warm-up, " if sample.warm_up else ""
+        print(f"{sample.system} {sample.load} ({kind}{sample.wall_seconds:.1f} s): {outcome}", flush=True)
+        return sample

@@ -30,6 +30,8 @@ type settings struct {
 	MaxBytes      int64   `json:"max_bytes"`
 	WarmUpSeconds float64 `json:"warm_up_seconds"`
 	Seconds       float64 `json:"seconds"`
+	// If MaxLagBytes is set, the producer waits while it is this far ahead of the consumer.
+	MaxLagBytes int64 `json:"max_lag_bytes"`
 	// DrainSeconds bounds the wait for outstanding records at the end of a stream.
 	DrainSeconds          float64 `json:"drain_seconds"`
 	RequestTimeoutSeconds float64 `json:"request_timeout_seconds"`

@@ -118,11 +118,19 @@ func (st *stream) produce(producer *kgo.Client) (sent int64) {
 			timer.sleep(st.schedule.due(sent) - time.Since(st.began))
 			now = time.Now()
 		} else if sent%256 == 0 {
+			st.limitLag(sent)
 			now = time.Now()
 		}
 		producer.Produce(context.Background(), st.records.get(sent, now), onAcknowledged)
 	}
 	return sent
+}
+
+// limitLag keeps retention from deleting records that the consumer has not read.
+func (st *stream) limitLag(sent int64) {
+	for st.MaxLagBytes > 0 && (sent-st.consumed.count())*int64(st.RecordBytes) > st.MaxLagBytes {
+		time.Sleep(time.Millisecond)
+	}
 }
 
 func (st *stream) onAcknowledged(record *kgo.Record, err error) {
