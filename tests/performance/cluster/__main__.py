@@ -1,6 +1,6 @@
 """One broker and three replicated brokers under load, beside Apache Kafka. docs/performance.md describes the method.
 
-The full run takes at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 15 GB of disk:
+The full run measures for at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 20 GB of disk:
 
     just bench-cluster
 
@@ -149,7 +149,7 @@ def measure(options: argparse.Namespace) -> Results:
         rounds=options.rounds,
         window=Window(options.warm_up, options.seconds, options.output if options.perf else None, options.perf or "fp"),
         kafka_warm_up_seconds=options.kafka_warm_up,
-        directory=options.directory,
+        directory=Path(tempfile.mkdtemp(dir=options.directory)),
         sustained_seconds=options.sustained_seconds,
         overrides=dict(options.override),
         results=results,
@@ -160,6 +160,9 @@ def measure(options: argparse.Namespace) -> Results:
         run.execute(deadline)
     except KeyboardInterrupt:
         results.samples.append(Sample("run", "run", error="interrupted"))
+    finally:
+        print("The measurements have ended. Removing the brokers' data.", flush=True)
+        shutil.rmtree(run.directory, ignore_errors=True)
     return results
 
 

@@ -35,7 +35,7 @@ class Part:
     @property
     def spare_time_weight(self) -> float:
         """Kafka spends spare time on its warm-up. Vltava needs it only if a load is slower than expected."""
-        return self.seconds * (0.5 + 0.25 * self.size if self.system == KAFKA else 0.5)
+        return self.seconds * (1.25 if self.system == KAFKA else 0.5)
 
     def seconds_after(self, load: Load) -> float:
         """The expected time of the loads that follow this one."""

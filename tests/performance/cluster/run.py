@@ -1,5 +1,6 @@
 """Executes the plan and warms Kafka up. A measurement that fails is recorded, and the run goes on."""
 
+import os
 import tempfile
 import time
 from collections import deque
@@ -34,7 +35,7 @@ class Run:
     sustained_seconds: float
     #: The limit for each Kafka cluster.
     kafka_warm_up_seconds: float
-    #: The parent of the brokers' directories.
+    #: The parent of the brokers' directories. The caller removes it, because deleting many files is slow.
     directory: Path
     overrides: dict[str, str]
     results: Results
@@ -47,6 +48,7 @@ class Run:
             deadline = now + plan.time_limit(self.parts[index:], end - now)
             print(f"{part}: at most {deadline - now:.0f} s", flush=True)
             if any(load in part.steps for load in loads.FULL_SPEED):
+                os.sync()
                 self.record(Sample(loads.LIMITS, loads.LIMITS, brokers=part.size),
                             partial(limits.measure, self.directory))
             if shared := [load for load in part.steps if load not in loads.OWN_CLUSTER]:
@@ -87,8 +89,9 @@ class Run:
         return max(0, min(spare, self.kafka_warm_up_seconds - self.results.on(brokers.size).warm_up_seconds()))
 
     def measure_load(self, part: Part, brokers: Brokers, load: Load) -> None:
+        is_last = [each for each in part.steps if each not in loads.OWN_CLUSTER][-1:] == [load]
         with ExitStack() as stack:
-            measurement = self.measurement(brokers, load, stack)
+            measurement = self.measurement(brokers, load, None if is_last else stack)
             if load in loads.REPEATED:
                 self.measure_rounds(part, brokers, load, measurement)
             else:
@@ -114,10 +117,10 @@ class Run:
             samples.pop(0).warm_up = True
             samples.append(self.measure(brokers, load, measurement))
 
-    def measurement(self, brokers: Brokers, load: Load, stack: ExitStack) -> Measurement:
-        """One round of a load. The first round creates what the rounds share, and `stack` deletes it."""
+    def measurement(self, brokers: Brokers, load: Load, stack: ExitStack | None) -> Measurement:
+        """One round of a load. The first round creates what the rounds share, and `stack`, if given, deletes it."""
         window = self.window
-        topic = cache(lambda: stack.enter_context(brokers.topic(load)))
+        topic = cache(lambda: stack.enter_context(brokers.topic(load)) if stack else brokers.ready_topic(load))
         if load in loads.SHARED_TOPIC:
             return lambda: measurements.stream(brokers, topic(), load, window)
         backlog_records = cache(lambda: measurements.fill_backlog(brokers, topic()))
@@ -139,17 +142,19 @@ class Run:
     def brokers(self, part: Part, deadline: float, only_for: Load | None = None) -> Iterator[Brokers]:
         """Brokers that are not started yet. Their logs are kept beside the results."""
         settings = {"vltava.data.threads": str(counts.DATA_THREADS)} if only_for is loads.THREADS else {}
-        with tempfile.TemporaryDirectory(dir=self.directory, ignore_cleanup_errors=True) as directory:
-            brokers = Brokers(part.system, Path(directory), deadline, deletes_topics=only_for is None, size=part.size,
-                              overrides=settings | self.overrides)
-            if only_for is loads.ALLOCATIONS:
-                counts.preload_allocation_counter(brokers)
-            try:
-                yield brokers
-            finally:
-                brokers.cluster.destroy()
-                with self.results_file.with_name(f"{part.system}.log").open("a") as log:
-                    log.writelines(broker.log_text() for broker in brokers.cluster.brokers)
+        directory = Path(tempfile.mkdtemp(dir=self.directory))
+        brokers = Brokers(part.system, directory, deadline, deletes_topics=only_for is None, size=part.size,
+                          overrides=settings | self.overrides)
+        if only_for is loads.ALLOCATIONS:
+            counts.preload_allocation_counter(brokers)
+        # The writeback of an earlier cluster must not slow this one down.
+        os.sync()
+        try:
+            yield brokers
+        finally:
+            brokers.cluster.destroy()
+            with self.results_file.with_name(f"{part.system}.log").open("a") as log:
+                log.writelines(broker.log_text() for broker in brokers.cluster.brokers)
 
     def measure(self, brokers: Brokers, load: Load, measurement: Measurement, warm_up: bool = False) -> Sample:
         def on_live_brokers() -> Figures:
