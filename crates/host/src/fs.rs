@@ -50,6 +50,15 @@ impl Directory {
         #[cfg(vltava_sim)]
         return crate::disk::sync_dir(&self.path);
     }
+
+    /// See [`sync_file_system`].
+    #[cfg_attr(vltava_sim, track_caller)]
+    pub fn sync_file_system(&self) -> io::Result<bool> {
+        #[cfg(not(vltava_sim))]
+        return crate::os::sync_file_system(&self.file);
+        #[cfg(vltava_sim)]
+        return crate::disk::sync_file_system(&self.path).map(|()| true);
+    }
 }
 
 /// Opens a directory and calls [`Directory::sync`].
@@ -136,15 +145,45 @@ pub fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
 /// faster than syncing many files one by one. Returns false if the platform does not support it.
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn sync_file_system(path: &Path) -> io::Result<bool> {
+    Directory::open(path)?.sync_file_system()
+}
+
+/// Whether [`sync_file_system`] is supported, and would now have little else to write.
+#[must_use]
+pub fn is_file_system_sync_cheap() -> bool {
     #[cfg(not(vltava_sim))]
     {
-        crate::os::sync_file_system(path)
+        const MAX_DIRTY_BYTES: u64 = 128 << 20;
+        crate::os::dirty_bytes().is_some_and(|bytes| bytes <= MAX_DIRTY_BYTES)
     }
     #[cfg(vltava_sim)]
     {
-        crate::disk::sync_file_system(path)?;
-        Ok(true)
+        true
     }
+}
+
+/// Asks the system to start writing a range of a file to the disk. Only a hint: the next sync reports any error.
+pub fn start_writeback(file: &File, position: u64, bytes: u64) {
+    #[cfg(not(vltava_sim))]
+    crate::os::start_writeback(file, position, bytes);
+    #[cfg(vltava_sim)]
+    let _ = (file, position, bytes);
+}
+
+/// Like [`FileExt::write_all_at`], for consecutive slices that are not empty.
+pub fn write_all_vectored_at(file: &File, mut slices: &mut [io::IoSlice<'_>], mut position: u64) -> io::Result<()> {
+    while !slices.is_empty() {
+        #[cfg(not(vltava_sim))]
+        let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(file, slices, position))?;
+        #[cfg(vltava_sim)]
+        let written = file.write_at(&slices[0], position)?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        io::IoSlice::advance_slices(&mut slices, written);
+        position += written as u64;
+    }
+    Ok(())
 }
 
 /// The size and free space of a file system.

@@ -11,6 +11,8 @@
 
 pub mod clock;
 mod compat;
+pub mod data_threads;
+pub mod direct_io;
 #[cfg(vltava_sim)]
 pub mod disk;
 pub mod fs;

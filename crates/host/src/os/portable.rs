@@ -5,7 +5,6 @@ use std::io::{self, Read as _};
 use std::num::NonZeroU64;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid, getppid, kill_process};
@@ -26,7 +25,7 @@ pub fn allocate(mut file: &File, bytes: u64) -> io::Result<()> {
 }
 
 /// POSIX `sync` may return before the data is on disk, so the caller must flush each file.
-pub fn sync_file_system(_path: &Path) -> io::Result<bool> {
+pub fn sync_file_system(_directory: &File) -> io::Result<bool> {
     Ok(false)
 }
 
@@ -54,4 +53,12 @@ pub fn terminate_with_parent() -> io::Result<()> {
         kill_process(getpid(), Signal::TERM).expect("a process may signal itself");
     })?;
     Ok(())
+}
+
+/// No portable call starts writeback without waiting for it.
+pub fn start_writeback(_file: &File, _position: u64, _bytes: u64) {}
+
+/// No portable call reports them.
+pub fn dirty_bytes() -> Option<u64> {
+    None
 }

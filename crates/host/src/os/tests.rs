@@ -27,8 +27,9 @@ macro_rules! contract {
             }
 
             #[test]
-            fn eviction_keeps_unflushed_data() {
+            fn writeback_and_eviction_keep_unflushed_data() {
                 let (file, mut buffer) = (unlinked_file(b"record"), [0; 6]);
+                os::start_writeback(&file, 0, 6);
                 os::drop_from_cache(&file, 0, NonZeroU64::new(6).unwrap()).unwrap();
                 file.read_exact_at(&mut buffer, 0).unwrap();
                 assert_eq!(&buffer, b"record");
@@ -76,7 +77,8 @@ fn the_fallback_reads_up_to_the_end_of_the_file() {
 
 #[test]
 fn the_fallback_never_claims_to_have_synced_a_file_system() {
-    assert!(!super::portable::sync_file_system(&std::env::temp_dir()).unwrap());
+    assert!(!super::portable::sync_file_system(&unlinked_file(b"")).unwrap());
+    assert_eq!(super::portable::dirty_bytes(), None);
 }
 
 fn unlinked_file(contents: &[u8]) -> File {
