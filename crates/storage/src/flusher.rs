@@ -9,19 +9,20 @@
 //! retry could succeed without the data. A checkpoint that cannot be written because the disk is full is not a failed
 //! flush, and is retried later.
 
+mod commit;
 mod queue;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_host::fs;
-use vltava_host::task;
+use vltava_host::{data_threads, fs, task};
 use vltava_types::{Offset, mutation};
 
 use crate::deletion_guard::DeletionGuard;
@@ -29,7 +30,7 @@ use crate::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
 use crate::error::AtPath;
 use crate::journal::JournalAppend;
 use crate::lazy_file::LazyFile;
-use crate::{Commit, Journal, LogDir, StorageError};
+use crate::{Journal, LogDir, StorageError};
 
 use queue::{Request, SyncQueue};
 
@@ -45,7 +46,7 @@ pub struct Flush {
     /// The log's truncation count when the flush began. If the count has changed, the flush's result is ignored.
     pub(crate) truncations: u64,
     pub(crate) deletion_guard: DeletionGuard,
-    pub(crate) files: Vec<Arc<LazyFile>>,
+    pub(crate) files: SmallVec<[Arc<LazyFile>; 1]>,
     /// The log's directory, if its entries have changed. A new file survives a crash only if its directory is synced
     /// too.
     pub(crate) directory: Option<PathBuf>,
@@ -98,7 +99,8 @@ impl Flush {
     }
 }
 
-/// The flusher's view of a log that its owner keeps behind a lock. The methods are called from a blocking thread.
+/// The flusher's view of a log that its owner keeps behind a lock. The methods are called from a blocking thread,
+/// or from a task after [`Flusher::use_io_uring`].
 pub trait Flushable: Send + Sync + 'static {
     /// Briefly takes the lock and calls [`crate::Log::begin_flush`]. Must return `None` if the log has moved out of
     /// `log_dir` since it was marked dirty. Otherwise a failure would take the wrong directory offline, and the failed
@@ -122,7 +124,9 @@ struct Shared {
     log_dir: PathBuf,
     journal: Option<Arc<Journal>>,
     dirty: Mutex<Dirty>,
-    has_dirty_logs: Notify,
+    /// One for the committing task of each data thread.
+    has_dirty_logs: Vec<Notify>,
+    uses_io_uring: AtomicBool,
     syncs: Arc<Lane>,
     epoch_checkpoints: Arc<Lane>,
     /// Logs whose flush must be retried, because free space or file descriptors were lacking.
@@ -144,8 +148,8 @@ struct Lane {
 #[derive(Default)]
 struct Dirty {
     logs: Vec<Arc<dyn Flushable>>,
-    addresses: BTreeSet<usize>,
-    /// While groups are being committed: when the current one began.
+    addresses: HashSet<usize>,
+    /// While a task is committing groups, or has been woken to: when the current group began.
     busy_since: Option<Instant>,
 }
 
@@ -188,7 +192,8 @@ impl Flusher {
             log_dir,
             journal,
             dirty: Mutex::default(),
-            has_dirty_logs: Notify::new(),
+            has_dirty_logs: (0..data_threads::count()).map(|_| Notify::new()).collect(),
+            uses_io_uring: AtomicBool::new(false),
             syncs: Arc::default(),
             epoch_checkpoints: Arc::default(),
             retries: Mutex::default(),
@@ -198,10 +203,14 @@ impl Flusher {
             on_failure: Mutex::new(Some(on_failure)),
         });
         let mut tasks = vec![
-            task::spawn(task::critical("flusher", commit_groups(Arc::clone(&shared)))),
+            task::spawn(task::critical("write-behind", write_behind(Arc::clone(&shared)))),
             task::spawn(task::critical("flush retries", retry_syncs(Arc::clone(&shared)))),
             task::spawn(task::critical("journal", maintain_journal(Arc::clone(&shared)))),
         ];
+        for thread in 0..shared.has_dirty_logs.len() {
+            tasks
+                .push(data_threads::spawn(thread, task::critical("flusher", commit::run(Arc::clone(&shared), thread))));
+        }
         for lane in std::iter::repeat_n(&shared.syncs, parallelism.max(1)).chain([&shared.epoch_checkpoints]) {
             tasks.push(task::spawn(task::critical("syncs", sync_logs(Arc::clone(&shared), Arc::clone(lane)))));
         }
@@ -212,6 +221,12 @@ impl Flusher {
     /// during a flush. A log is queued at most once.
     pub fn mark_dirty(&self, log: Arc<dyn Flushable>) {
         self.shared.mark_dirty(log);
+    }
+
+    /// Lets data threads submit commits themselves, where io_uring is available. A hung file system can block the
+    /// submitting thread, so this suits only a broker's sole log directory. Call it before the first flush.
+    pub fn use_io_uring(&self) {
+        self.shared.uses_io_uring.store(true, Ordering::Relaxed);
     }
 
     /// Whether the directory failed.
@@ -247,8 +262,9 @@ impl Shared {
         let mut dirty = self.dirty.lock();
         // A thread that is committing takes the next group without being woken.
         if dirty.insert(log) && dirty.busy_since.is_none() {
+            dirty.busy_since = Some(Instant::now());
             drop(dirty);
-            self.has_dirty_logs.notify_one();
+            self.has_dirty_logs[data_threads::current() % self.has_dirty_logs.len()].notify_one();
         }
     }
 
@@ -260,48 +276,6 @@ impl Shared {
         if !self.has_failed() && lane.queue.lock().push(request) {
             lane.has_requests.notify_one();
         }
-    }
-
-    /// Takes the dirty logs. Returns `None` if there are none, and the next dirty log then wakes the task.
-    fn next_group(&self) -> Option<Vec<Arc<dyn Flushable>>> {
-        let mut dirty = self.dirty.lock();
-        let logs = std::mem::take(&mut *dirty).logs;
-        dirty.busy_since = (!logs.is_empty() && !self.has_failed()).then(Instant::now);
-        dirty.busy_since.map(|_| logs)
-    }
-
-    /// Commits the appends that the journal can take, and queues the other logs for a sync of their own files.
-    fn commit(&self, group: Vec<Arc<dyn Flushable>>) -> Result<(), StorageError> {
-        let (mut logs, mut flushes) = (Vec::with_capacity(group.len()), Vec::with_capacity(group.len()));
-        for log in group {
-            match log.begin_flush(&self.log_dir) {
-                Some(flush) if flush.is_journaled() && self.journal.is_some() => {
-                    logs.push((log, flush.epochs.is_some()));
-                    flushes.push(flush);
-                }
-                Some(_) => self.request_sync(log, self.journal.is_some()),
-                None => {}
-            }
-        }
-        let Some(journal) = self.journal.as_ref().filter(|_| !flushes.is_empty()) else { return Ok(()) };
-        let began = Instant::now();
-        let commit = journal.commit(&mut flushes).or_else(|error| unless_ignored(error).map(|()| Commit::Durable))?;
-        if commit == Commit::Durable {
-            (self.on_flushed)(began.elapsed());
-        }
-        for ((log, has_new_epochs), flush) in logs.into_iter().zip(flushes) {
-            match commit {
-                Commit::Durable => {
-                    log.end_flush(&flush);
-                    if has_new_epochs {
-                        self.enqueue(&self.epoch_checkpoints, Request { log, may_use_journal: false });
-                    }
-                }
-                Commit::NoSpace => self.request_sync(log, false),
-                Commit::Stale => self.mark_dirty(log),
-            }
-        }
-        Ok(())
     }
 
     /// Syncs the files of one log.
@@ -351,20 +325,10 @@ impl Dirty {
     }
 }
 
-/// Under load, one thread commits group after group without returning to the runtime.
-async fn commit_groups(shared: Arc<Shared>) {
-    while !shared.has_failed() {
-        shared.has_dirty_logs.notified().await;
-        // From here on a thread that does not start counts as a stall.
-        shared.dirty.lock().busy_since = Some(Instant::now());
-        let shared = Arc::clone(&shared);
-        task::blocking(move || {
-            while let Some(group) = shared.next_group() {
-                shared.commit(group).unwrap_or_else(|error| shared.fail(error));
-            }
-        })
-        .await;
-    }
+async fn write_behind(shared: Arc<Shared>) {
+    let Some(journal) = &shared.journal else { return };
+    let error = journal.write_behind.run().await;
+    task::blocking(move || shared.fail(error)).await;
 }
 
 async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {

@@ -12,11 +12,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use vltava_host::fs::{self, File, FileExt};
+use vltava_host::fs::FileExt;
 
 use crate::StorageError;
 use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
+use crate::lazy_file::{FileReader, LazyFile};
+
+/// When appended bytes go to their file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriteMode {
+    Now,
+    /// They stay in the file's tail at first.
+    Buffered,
+}
 
 /// One entry of the offset index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,11 +70,20 @@ impl OffsetIndex {
         Ok(Self { file: IndexFile::for_reading(path)?, base_offset })
     }
 
+    /// An empty index whose file is created when it is first needed.
+    pub fn deferred(path: PathBuf, base_offset: i64) -> Self {
+        Self { file: IndexFile::deferred(path), base_offset }
+    }
+
     pub fn append(&self, entry: OffsetEntry) -> Result<(), StorageError> {
+        self.append_in(WriteMode::Now, entry)
+    }
+
+    pub fn append_in(&self, mode: WriteMode, entry: OffsetEntry) -> Result<(), StorageError> {
         let mut bytes = [0; 8];
         bytes[..4].copy_from_slice(&relative(entry.offset, self.base_offset).to_be_bytes());
         bytes[4..].copy_from_slice(&entry.position.to_be_bytes());
-        self.file.append(bytes)
+        self.file.append(mode, bytes)
     }
 
     pub fn entry(&self, index: u64) -> Result<OffsetEntry, StorageError> {
@@ -147,22 +164,26 @@ impl TimeIndex {
         Ok(Self { file: IndexFile::for_reading(path)?, base_offset, appended: Mutex::default() })
     }
 
-    /// Appends an entry, unless it is no newer than the last one.
+    /// As [`OffsetIndex::deferred`].
+    pub fn deferred(path: PathBuf, base_offset: i64) -> Self {
+        Self { file: IndexFile::deferred(path), base_offset, appended: Mutex::default() }
+    }
+
     pub fn append(&self, entry: TimeEntry) -> Result<(), StorageError> {
-        let mut appended = self.appended.lock();
-        // The cached entry is valid unless a truncation has changed the number of entries.
-        let last = match appended.filter(|(entries, _)| *entries == self.len()) {
-            Some((_, last)) => Some(last),
-            None => self.last()?,
-        };
+        self.append_in(WriteMode::Now, entry)
+    }
+
+    /// Appends an entry, unless it is no newer than the last one.
+    pub fn append_in(&self, mode: WriteMode, entry: TimeEntry) -> Result<(), StorageError> {
+        let last = self.prepare_append()?;
         if last.is_some_and(|last| entry.timestamp <= last.timestamp || entry.offset <= last.offset) {
             return Ok(());
         }
         let mut bytes = [0; 12];
         bytes[..8].copy_from_slice(&entry.timestamp.to_be_bytes());
         bytes[8..].copy_from_slice(&relative(entry.offset, self.base_offset).to_be_bytes());
-        self.file.append(bytes)?;
-        *appended = Some((self.len(), entry));
+        self.file.append(mode, bytes)?;
+        *self.appended.lock() = Some((self.len(), entry));
         Ok(())
     }
 
@@ -175,6 +196,16 @@ impl TimeIndex {
             Some(last) => self.entry(last).map(Some),
             None => Ok(None),
         }
+    }
+
+    /// The last entry, which is read at most once. Afterwards buffered appends need no I/O and cannot fail.
+    pub fn prepare_append(&self) -> Result<Option<TimeEntry>, StorageError> {
+        let mut appended = self.appended.lock();
+        // The cached entry is valid unless a truncation has changed the number of entries.
+        if appended.is_none_or(|(entries, _)| entries != self.len()) {
+            *appended = self.last()?.map(|last| (self.len(), last));
+        }
+        Ok(appended.map(|(_, last)| last))
     }
 
     /// The last entry whose timestamp is below `timestamp`: every record up to it is older.
@@ -240,6 +271,10 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         Ok(Self { file: Arc::new(file), entries: AtomicU64::new(length / WIDTH as u64) })
     }
 
+    fn deferred(path: PathBuf) -> Self {
+        Self { file: Arc::new(LazyFile::deferred(path)), entries: AtomicU64::new(0) }
+    }
+
     fn for_reading(path: PathBuf) -> Result<Self, StorageError> {
         let file = LazyFile::for_reading(path)?;
         let length = file.handle()?.metadata().at(file.path())?.len();
@@ -253,36 +288,40 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
     /// Keeps only the first `entries` entries, and drops any partial entry.
     fn truncate(&self, entries: u64) -> Result<(), StorageError> {
         self.entries.store(entries, Ordering::Release);
-        self.file.handle()?.set_len(entries * WIDTH as u64).at(self.file.path())
+        self.file.truncate(entries * WIDTH as u64)
     }
 
-    fn append(&self, bytes: [u8; WIDTH]) -> Result<(), StorageError> {
+    fn append(&self, mode: WriteMode, bytes: [u8; WIDTH]) -> Result<(), StorageError> {
         let entries = self.len();
-        self.file.handle()?.write_all_at(&bytes, entries * WIDTH as u64).at_or_full(self.file.path())?;
+        let position = entries * WIDTH as u64;
+        match mode {
+            WriteMode::Now => self.file.handle()?.write_all_at(&bytes, position).at_or_full(self.file.path())?,
+            WriteMode::Buffered => self.file.tail().push_entry(position, &bytes),
+        }
         self.entries.store(entries + 1, Ordering::Release);
         Ok(())
     }
 
     fn read(&self, index: u64) -> Result<[u8; WIDTH], StorageError> {
-        self.read_from(&*self.file.handle()?, index)
+        Self::read_from(&mut self.file.reader(), index)
     }
 
-    fn read_from(&self, file: &File, index: u64) -> Result<[u8; WIDTH], StorageError> {
+    fn read_from(file: &mut FileReader<'_>, index: u64) -> Result<[u8; WIDTH], StorageError> {
         let mut bytes = [0; WIDTH];
-        fs::read_exact_at(file, &mut bytes, index * WIDTH as u64).at(self.file.path())?;
+        file.read_exact_at(&mut bytes, index * WIDTH as u64)?;
         Ok(bytes)
     }
 
     /// The last entry for which `predicate` holds, where it holds for a prefix of the entries.
     fn last_where(&self, predicate: impl Fn([u8; WIDTH]) -> bool) -> Result<Option<(u64, [u8; WIDTH])>, StorageError> {
-        let file = self.file.handle()?;
+        let mut file = self.file.reader();
         let mut found = None;
         let mut low = 0;
         let mut high = self.len();
         // Most lookups are near the end of the log, so try the last entry first.
         let mut probe = high.saturating_sub(1);
         while low < high {
-            let bytes = self.read_from(&file, probe)?;
+            let bytes = Self::read_from(&mut file, probe)?;
             if predicate(bytes) {
                 found = Some((probe, bytes));
                 low = probe + 1;
@@ -297,13 +336,13 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
     /// Whether `predicate` holds for all entries, in order.
     fn all(&self, mut predicate: impl FnMut([u8; WIDTH]) -> bool) -> Result<bool, StorageError> {
         const ENTRIES_AT_ONCE: usize = 8192;
-        let file = self.file.handle()?;
+        let mut file = self.file.reader();
         let mut buffer = Vec::new();
         let mut next = 0;
         while next < self.len() {
             let count = usize::try_from(self.len() - next).map_or(ENTRIES_AT_ONCE, |left| left.min(ENTRIES_AT_ONCE));
             buffer.resize(count * WIDTH, 0);
-            file.read_exact_at(&mut buffer, next * WIDTH as u64).at(self.file.path())?;
+            file.read_exact_at(&mut buffer, next * WIDTH as u64)?;
             let (entries, _) = buffer.as_chunks::<WIDTH>();
             if !entries.iter().all(|bytes| predicate(*bytes)) {
                 return Ok(false);

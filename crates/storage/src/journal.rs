@@ -1,9 +1,9 @@
 //! The journal of a log directory: small appends of all its logs become durable with one write and one `fdatasync`
 //! (ADR 8).
 //!
-//! Every append is written to its segment, and all reads use the segments. The journal only holds a second copy, so
-//! that a replica can acknowledge before the segment is synced. An entry is a copy of bytes of a segment file, with
-//! their position. The journal has two files, and one of them takes commits at a time.
+//! A replica acknowledges a small append once it is in the journal. The append reaches its segment later, from the
+//! segment's tail in memory (see [`write_behind`]). The journal is read only after a crash. An entry is a copy of bytes
+//! of a segment, with their position. The journal has two files, and one of them takes commits at a time.
 //!
 //! # Operations
 //!
@@ -36,23 +36,27 @@ mod file;
 mod format;
 mod replay;
 mod write_behind;
+mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
+use vltava_host::direct_io::Ring;
 use vltava_host::{fs, task};
 use vltava_types::{Offset, TopicId};
 
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
+use crate::tail::Chunk;
 use crate::{Flush, StorageError};
 
 use file::JournalFile;
 pub(crate) use replay::{JournalContents, replay};
-use write_behind::{WriteBehind, write_back};
+use write_behind::WriteBehind;
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
 
@@ -77,8 +81,8 @@ pub struct Journal {
     active: AtomicUsize,
     /// Counts calls of [`Journal::release`]. An append that was prepared before a release may be stale.
     releases: AtomicU64,
-    buffered_bytes: Arc<AtomicUsize>,
-    write_behind: WriteBehind,
+    buffered_bytes: AtomicUsize,
+    pub(crate) write_behind: Arc<WriteBehind>,
     needs_maintenance: Notify,
     is_closed: AtomicBool,
     /// Held while files are created, recycled or removed.
@@ -105,25 +109,9 @@ pub(crate) struct JournalAppend {
     pub segment_base_offset: Offset,
     pub segment: Arc<LazyFile>,
     /// Never empty.
-    pub chunks: Vec<Arc<Chunk>>,
+    pub chunks: SmallVec<[Chunk; 2]>,
     /// The journal's release count when this append was prepared.
     pub releases_seen: u64,
-}
-
-/// A copy of one write to a segment. It counts against [`MAX_BUFFERED_BYTES`] until it is dropped.
-#[derive(Debug)]
-pub(crate) struct Chunk {
-    pub position: u64,
-    /// The log end offset before and after the write.
-    pub offsets: std::ops::Range<Offset>,
-    pub bytes: Box<[u8]>,
-    buffered_bytes: Arc<AtomicUsize>,
-}
-
-impl Drop for Chunk {
-    fn drop(&mut self) {
-        self.buffered_bytes.fetch_sub(self.bytes.len(), Ordering::Relaxed);
-    }
 }
 
 impl Journal {
@@ -134,8 +122,8 @@ impl Journal {
             files: FILE_NAMES.map(|name| JournalFile::new(log_dir.join(name))),
             active: AtomicUsize::new(0),
             releases: AtomicU64::new(0),
-            buffered_bytes: Arc::default(),
-            write_behind: WriteBehind::default(),
+            buffered_bytes: AtomicUsize::new(0),
+            write_behind: Arc::new(WriteBehind::new(log_dir)),
             needs_maintenance: Notify::new(),
             is_closed: AtomicBool::new(false),
             maintenance: Mutex::default(),
@@ -152,27 +140,46 @@ impl Journal {
     /// Makes the appends of `flushes` durable with one write and one sync. All must be [`Flush::is_journaled`]. After
     /// [`Commit::Durable`], pass each to [`crate::Log::end_flush`]. An error means that the log directory has failed.
     pub fn commit(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
-        let appends: Vec<_> =
-            flushes.iter().map(|flush| flush.journaled.as_ref().expect("the flush is journaled")).collect();
-        let is_current = || appends.iter().all(|append| append.releases_seen == self.releases());
         let active = self.active.load(Ordering::Relaxed);
         for index in [active, 1 - active] {
-            match self.files[index].commit(&appends, is_current)? {
-                Commit::NoSpace => self.needs_maintenance.notify_one(),
-                Commit::Stale => return Ok(Commit::Stale),
-                Commit::Durable => {
-                    self.active.store(index, Ordering::Relaxed);
-                    if self.write_behind.on_committed(&appends) {
-                        self.needs_maintenance.notify_one();
-                    }
-                    // The epoch checkpoints are still unwritten. Until they are written, recovery reads the epochs from
-                    // the batches.
-                    flushes.iter_mut().for_each(|flush| flush.epochs = None);
-                    return Ok(Commit::Durable);
-                }
+            let commit = self.files[index].commit(flushes, &self.releases)?;
+            self.on_commit(index, commit, flushes);
+            if commit != Commit::NoSpace {
+                return Ok(commit);
             }
         }
         Ok(Commit::NoSpace)
+    }
+
+    /// Like [`Journal::commit`], without blocking the thread. Returns `None` if that is not possible now, as when the
+    /// file must grow: call [`Journal::commit`] then.
+    pub(crate) async fn commit_on(
+        &self,
+        ring: &mut Ring,
+        flushes: &mut [Flush],
+    ) -> Result<Option<Commit>, StorageError> {
+        let active = self.active.load(Ordering::Relaxed);
+        let commit = self.files[active].commit_on(ring, flushes, &self.releases).await?;
+        Ok(commit.inspect(|commit| self.on_commit(active, *commit, flushes)))
+    }
+
+    fn on_commit(&self, index: usize, commit: Commit, flushes: &mut [Flush]) {
+        match commit {
+            Commit::NoSpace => self.needs_maintenance.notify_one(),
+            Commit::Stale => {}
+            Commit::Durable => {
+                self.active.store(index, Ordering::Relaxed);
+                // The epoch checkpoints are still unwritten. Until they are written, recovery reads the epochs from the
+                // batches.
+                flushes.iter_mut().for_each(|flush| flush.epochs = None);
+            }
+        }
+    }
+
+    /// Runs one pass of the job that writes buffered appends to their segments, for a caller without a
+    /// [`crate::Flusher`]. An error means that the log directory has failed.
+    pub fn write_segments(&self) -> Result<(), StorageError> {
+        self.write_behind.write(&self.write_behind.pass())
     }
 
     /// Makes the next [`Journal::maintain`] sync the journaled segments and empty the journal. Does nothing while the
@@ -184,9 +191,8 @@ impl Journal {
         }
     }
 
-    /// Creates missing files, recycles full ones after syncing their segments, and syncs one segment that has grown. If
-    /// space or file descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that
-    /// the log directory has failed.
+    /// Creates missing files, and recycles full ones after syncing their segments. If space or file descriptors are
+    /// lacking ([`StorageError::is_full`]), try again later. Any other error means that the log directory has failed.
     pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut outcome = Ok(());
         for index in 0..self.files.len() {
@@ -194,11 +200,6 @@ impl Journal {
                 Err(error) if error.is_full() => outcome = Err(error),
                 other => other?,
             }
-        }
-        if let Some(segment) = self.write_behind.pop() {
-            task::blocking(move || write_back(&segment)).await?;
-            // There may be more. A journal file that has filled up meanwhile comes first.
-            self.needs_maintenance.notify_one();
         }
         outcome
     }
@@ -216,10 +217,12 @@ impl Journal {
         let journal = Arc::clone(self);
         task::blocking(move || {
             let _maintenance = journal.maintenance.lock();
-            match journal.reserve_bytes.get().filter(|_| !journal.is_closed.load(Ordering::Acquire)) {
-                Some(reserve_bytes) => journal.files[index].recycle(&journal.log_dir, *reserve_bytes),
-                None => Ok(()),
-            }
+            let is_open = !journal.is_closed.load(Ordering::Acquire);
+            let Some(reserve_bytes) = journal.reserve_bytes.get().filter(|_| is_open) else { return Ok(()) };
+            let available_bytes = fs::space(&journal.log_dir).map_or(0, |space| space.available_bytes);
+            let usable_bytes = available_bytes.saturating_sub(*reserve_bytes);
+            journal.write_behind.budget.create_reserve(usable_bytes);
+            journal.files[index].recycle(&journal.log_dir, usable_bytes)
         })
         .await
     }
@@ -229,12 +232,18 @@ impl Journal {
         self.needs_maintenance.notified().await;
     }
 
-    /// Copies a write to a segment. `None` if the journal is disabled or too many bytes are already waiting.
-    pub(crate) fn buffer(&self, position: u64, offsets: std::ops::Range<Offset>, bytes: &[u8]) -> Option<Chunk> {
-        self.reserve_bytes.get()?;
-        let add = |buffered: usize| Some(buffered + bytes.len()).filter(|sum| *sum <= MAX_BUFFERED_BYTES);
-        self.buffered_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        Some(Chunk { position, offsets, bytes: bytes.into(), buffered_bytes: Arc::clone(&self.buffered_bytes) })
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.reserve_bytes.get().is_some()
+    }
+
+    /// Counts bytes that wait for a commit, unless too many already do.
+    pub(crate) fn try_charge(&self, bytes: usize) -> bool {
+        let add = |buffered: usize| Some(buffered + bytes).filter(|sum| *sum <= MAX_BUFFERED_BYTES);
+        self.buffered_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+    }
+
+    pub(crate) fn refund(&self, bytes: usize) {
+        self.buffered_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn releases(&self) -> u64 {
@@ -259,6 +268,8 @@ impl Journal {
         let _maintenance = self.maintenance.lock();
         self.abandon();
         let segments: Vec<_> = self.files.iter().flat_map(JournalFile::seal).collect();
+        self.write_behind.budget.release_reserve()?;
+        segments.iter().try_for_each(|segment| segment.write_tail())?;
         // A sync of the file system does not report an error that an earlier sync has consumed.
         segments.iter().try_for_each(|segment| segment.check_no_sync_failed())?;
         if !sync_together(&self.log_dir, segments.len())? {
@@ -267,9 +278,10 @@ impl Journal {
         self.files.iter().try_for_each(JournalFile::remove)
     }
 
-    /// Stops the journal from creating files, because the directory is about to be unlocked.
+    /// Stops the journal from creating files and writing segments, because the directory is about to be unlocked.
     pub(crate) fn abandon(&self) {
         self.is_closed.store(true, Ordering::Release);
+        self.write_behind.stop();
     }
 }
 

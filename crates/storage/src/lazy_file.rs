@@ -4,6 +4,11 @@
 //! exceed the descriptor limit of most systems. A file stays open from its first use until
 //! [`LazyFile::close_if_unused`] finds it unused since the previous call. At most half of the process's descriptors are
 //! held this way, which leaves the rest for connections. Beyond that limit, a file is opened for each use.
+//!
+//! A file's last bytes may be only in its [`Tail`]. A [`FileReader`] sees them, and [`LazyFile::handle`] and every sync
+//! write them first.
+
+mod buffered;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +22,9 @@ use vltava_host::task::block_in_place;
 
 use crate::StorageError;
 use crate::error::AtPath;
+use crate::tail::Tail;
+
+pub(crate) use buffered::FileReader;
 
 /// The number of files held open by all logs. It is global because the descriptor limit applies to the process.
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -34,6 +42,10 @@ pub(crate) struct LazyFile {
     /// Held over each sync. The system reports a write-back error to one sync only, and later ones succeed without the
     /// data.
     has_failed_a_sync: Mutex<bool>,
+    /// Never locked over I/O.
+    tail: Mutex<Tail>,
+    /// Held while the tail is written, or the file is truncated.
+    writing: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -42,15 +54,45 @@ struct Descriptor {
     /// The last descriptor handed out, while it is in use. A caller that holds it needs no new descriptor for later
     /// operations.
     used: Weak<File>,
+    existence: Existence,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Existence {
+    #[default]
+    Exists,
+    /// It is created when it is first opened.
+    Deferred,
+    /// It was never created, and its log was deleted. Its path may belong to another log now.
+    Cancelled,
 }
 
 impl LazyFile {
-    fn new(path: PathBuf) -> Self {
+    /// An existing file, which is not opened yet.
+    pub fn new(path: PathBuf) -> Self {
         Self {
             path,
             descriptor: Mutex::default(),
             was_used: AtomicBool::new(true),
             has_failed_a_sync: Mutex::default(),
+            tail: Mutex::default(),
+            writing: Mutex::default(),
+        }
+    }
+
+    /// An empty file that is created when it is first needed.
+    pub fn deferred(path: PathBuf) -> Self {
+        let lazy = Self::new(path);
+        lazy.descriptor.lock().existence = Existence::Deferred;
+        lazy
+    }
+
+    /// Makes sure that a deferred file is never created. Its bytes stay in its tail.
+    pub fn cancel_creation(&self) {
+        let _writing = self.writing.lock();
+        let existence = &mut self.descriptor.lock().existence;
+        if *existence == Existence::Deferred {
+            *existence = Existence::Cancelled;
         }
     }
 
@@ -82,9 +124,15 @@ impl LazyFile {
         &self.path
     }
 
-    /// The open file. It stays open while the caller holds it, even if it is renamed or removed. A caller that must not
-    /// block ([`fs::may_wait`]) gets `WouldBlock` unless the file is already open.
+    /// The open file, with all its bytes: see [`LazyFile::write_tail`] and [`LazyFile::descriptor`].
     pub fn handle(&self) -> Result<Arc<File>, StorageError> {
+        self.write_tail()?;
+        self.descriptor()
+    }
+
+    /// The open file, which may lack its tail. It stays open while the caller holds it, even if it is renamed or
+    /// removed. A caller that must not block ([`fs::may_wait`]) gets `WouldBlock` unless the file is already open.
+    pub fn descriptor(&self) -> Result<Arc<File>, StorageError> {
         self.was_used.store(true, Ordering::Relaxed);
         self.open_and_hold(false)
     }
@@ -92,11 +140,22 @@ impl LazyFile {
     /// Blocks until the contents are on disk. After one failure, all later syncs fail too.
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn sync_data(&self) -> Result<(), StorageError> {
-        let file = self.handle()?;
+        // The descriptor that wrote the tail is sure to get its write-back errors.
+        let _open = (self.existence() == Existence::Exists).then(|| self.descriptor()).transpose()?;
+        self.write_tail()?;
+        if self.existence() != Existence::Exists {
+            return Ok(());
+        }
+        let file = self.descriptor()?;
         let mut has_failed = self.has_failed_a_sync.lock();
         let synced = if *has_failed { Err(earlier_sync_failed()) } else { file.sync_data() };
         *has_failed = synced.is_err();
         synced.at(&self.path)
+    }
+
+    /// Makes all later syncs fail, after a failed write through another descriptor.
+    pub fn fail_syncs(&self) {
+        *self.has_failed_a_sync.lock() = true;
     }
 
     pub fn check_no_sync_failed(&self) -> Result<(), StorageError> {
@@ -105,7 +164,7 @@ impl LazyFile {
 
     /// Holds the file open regardless of the limit, so that its users can continue after it is renamed or removed.
     pub fn keep_open(&self) -> Result<(), StorageError> {
-        self.open_and_hold(true).map(drop)
+        if self.existence() == Existence::Cancelled { Ok(()) } else { self.open_and_hold(true).map(drop) }
     }
 
     /// Whether the descriptor is held.
@@ -127,6 +186,25 @@ impl LazyFile {
         }
     }
 
+    fn existence(&self) -> Existence {
+        self.descriptor.lock().existence
+    }
+
+    fn open(&self, existence: &mut Existence) -> Result<File, StorageError> {
+        match existence {
+            Existence::Exists => open(&self.path, false).at(&self.path),
+            Existence::Cancelled => Err(StorageError::Truncated),
+            Existence::Deferred => {
+                let directory = self.path.parent().expect("the file is in a log's directory");
+                let opened = fs::Directory::open(directory).at(directory)?;
+                let file = open(&self.path, true).at_or_full(&self.path)?;
+                opened.sync().at(directory)?;
+                *existence = Existence::Exists;
+                Ok(file)
+            }
+        }
+    }
+
     fn open_and_hold(&self, ignore_limit: bool) -> Result<Arc<File>, StorageError> {
         // The lock is held until the file is open. Code that renames or removes the file calls `keep_open` first, so
         // the path is valid whenever no descriptor is held.
@@ -138,7 +216,7 @@ impl LazyFile {
         }
         let file = match descriptor.used.upgrade() {
             Some(file) => file,
-            None if fs::may_wait() => Arc::new(block_in_place(|| open(&self.path, false)).at(&self.path)?),
+            None if fs::may_wait() => Arc::new(block_in_place(|| self.open(&mut descriptor.existence))?),
             None => return Err(would_wait()).at(&self.path),
         };
         hold(&mut descriptor, &file, ignore_limit);

@@ -46,6 +46,7 @@ mod retention;
 mod scan;
 mod scrub;
 mod segment;
+mod tail;
 mod transaction_index;
 mod truncation;
 
@@ -64,7 +65,7 @@ pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspe
 pub use journal::{Commit, Journal};
 pub use load_progress::{LoadProgress, Loading};
 pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
-pub use log_dir::{LoadFailure, LoadedLog, LogDir, Removal, Survey, is_log_file};
+pub use log_dir::{LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, is_log_file};
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;
 pub use partition_name::{ParsePartitionNameError, PartitionName};
@@ -75,6 +76,7 @@ pub use relocation::{Copied, DuplicateLog, FutureLog, is_newer};
 pub use retention::{DeletedFile, DeletedSegments};
 pub use scrub::SegmentScrub;
 pub use segment::SegmentInfo;
+pub use tail::RecentRecords;
 pub use transaction_index::AbortedTransaction;
 
 /// The directory of the metadata quorum's log. It sits beside the partition directories, but is not loaded with them.

@@ -152,10 +152,36 @@ impl Log {
         config: Arc<LogConfig>,
         options: LogOptions,
     ) -> Result<Self, StorageError> {
+        Self::create_with(Self::create_files, directory, topic_id, config, options)
+    }
+
+    /// Like [`Log::create`], but syncs nothing, and leaves the indexes and the epoch checkpoint until they are needed.
+    pub(crate) fn create_unsynced(
+        directory: &Path,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+        options: LogOptions,
+    ) -> Result<Self, StorageError> {
+        let create_files = |directory: &Path, topic_id, start, _: &EpochCheckpoint| {
+            fs::create_dir(directory).at_or_full(directory)?;
+            let segment = Segment::create_without_indexes(directory, start)?;
+            partition_metadata::write_unsynced(directory, topic_id)?;
+            Ok(segment)
+        };
+        Self::create_with(create_files, directory, topic_id, config, options)
+    }
+
+    fn create_with(
+        create_files: fn(&Path, TopicId, Offset, &EpochCheckpoint) -> Result<Segment, StorageError>,
+        directory: &Path,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+        options: LogOptions,
+    ) -> Result<Self, StorageError> {
         check_is_free(directory)?;
         let start = options.log_start_offset;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));
-        let segment = Self::create_files(directory, topic_id, start, &epoch_checkpoint).inspect_err(|_| {
+        let segment = create_files(directory, topic_id, start, &epoch_checkpoint).inspect_err(|_| {
             // Free the space of a failed creation. Anything left has no topic id, and the next start removes it.
             // `remove_dir` is tried first because it needs no file descriptor.
             let _ = fs::remove_dir(directory).or_else(|_| fs::remove_dir_all(directory));

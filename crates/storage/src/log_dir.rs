@@ -1,6 +1,7 @@
 //! One entry of `log.dirs`: the partitions' directories and the checkpoint files beside them.
 
 mod checkpoints;
+mod creation;
 mod entries;
 mod incomplete_logs;
 mod loading;
@@ -19,15 +20,15 @@ use parking_lot::Mutex;
 use vltava_host::fs;
 use vltava_host::fs::Directory;
 use vltava_host::task::block_in_place;
-use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, TopicId, Uuid};
+use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, Uuid};
 
 use crate::error::AtPath;
-use crate::log::{LogOptions, check_is_free};
+use crate::log::check_is_free;
 use crate::{
-    Journal, LoadProgress, Log, LogConfig, MetaProperties, OffsetCheckpoint, PartitionName, StorageError,
-    meta_properties,
+    Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, meta_properties,
 };
 
+pub use creation::UnsyncedLog;
 pub use entries::is_log_file;
 pub(crate) use entries::{Entry, parse_unique_name, split_log_file, unique_name};
 pub use loading::{LoadFailure, LoadedLog};
@@ -231,29 +232,6 @@ impl LogDir {
         let mut removal = self.begin_removal([])?;
         let renamed = removal.rename(directory, STRAY_SUFFIX)?;
         removal.finish().map(|()| renamed)
-    }
-
-    /// Creates an empty log. Durable on return.
-    pub fn create(
-        &self,
-        partition: &PartitionName,
-        topic_id: TopicId,
-        config: Arc<LogConfig>,
-    ) -> Result<Log, StorageError> {
-        let directory = self.path.join(partition.to_string());
-        // Fail first if the log exists, so that it keeps its checkpoints. Then remove those of an earlier topic with
-        // this name, which must not apply to the new log.
-        free_name(&directory)?;
-        self.forget(partition)?;
-        self.release_from_journal(&directory)?;
-        let mut log = Log::create(
-            &directory,
-            topic_id,
-            config,
-            LogOptions { recovery_points: Some(self.recovery_points_of(partition)), ..LogOptions::default() },
-        )?;
-        log.attach_journal(&self.journal, partition);
-        Ok(log)
     }
 
     /// Renames the log's directory to `<topic>-<partition>.<uuid>-delete` and removes its checkpoints, durably.

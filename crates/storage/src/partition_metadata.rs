@@ -8,12 +8,18 @@ use vltava_types::TopicId;
 use crate::StorageError;
 use crate::error::AtPath;
 
-const FILE_NAME: &str = "partition.metadata";
+pub(crate) const FILE_NAME: &str = "partition.metadata";
 
 /// Durable on return.
 pub(crate) fn write(directory: &Path, topic_id: TopicId) -> Result<(), StorageError> {
     let path = directory.join(FILE_NAME);
-    fs::write_atomically(&path, format!("version: 0\ntopic_id: {topic_id}\n").as_bytes()).at_or_full(&path)
+    fs::write_atomically(&path, print(topic_id).as_bytes()).at_or_full(&path)
+}
+
+/// For a log without records. If a crash tears the file, the next start removes the directory.
+pub(crate) fn write_unsynced(directory: &Path, topic_id: TopicId) -> Result<(), StorageError> {
+    let path = directory.join(FILE_NAME);
+    fs::write(&path, print(topic_id)).at_or_full(&path)
 }
 
 /// `None` if there is no such file.
@@ -27,6 +33,10 @@ pub(crate) fn read(directory: &Path) -> Result<Option<TopicId>, StorageError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).at(&path),
     }
+}
+
+fn print(topic_id: TopicId) -> String {
+    format!("version: 0\ntopic_id: {topic_id}\n")
 }
 
 fn parse(contents: &[u8]) -> Option<TopicId> {

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use vltava_host::fs::{self, FileExt};
 use vltava_protocol::batch::{RecordError, Records, batches, records};
 use vltava_replication::EpochCache;
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::error::AtPath;
 use crate::index::TimeEntry;
 use crate::scan::{Scan, ScannedBatch};
 use crate::segment::Segment;
@@ -219,7 +217,7 @@ impl LogReader {
         let Readable { index, first, max_length, end_offset } = *readable;
         let segment = &self.segments[index];
         let mut buffer = vec![0; max_length];
-        fs::read_exact_at(&*segment.file().handle()?, &mut buffer, first.position).at(segment.path())?;
+        segment.file().reader().read_exact_at(&mut buffer, first.position)?;
         let mut length = 0;
         let mut expected_offset = first.header.base_offset;
         let mut walk = batches(&buffer).peekable();
@@ -382,7 +380,7 @@ impl LogReader {
         self.check_order(index, batch)?;
         let segment = &self.segments[index];
         let mut bytes = vec![0; batch.header.size()];
-        segment.file().handle()?.read_exact_at(&mut bytes, batch.position).at(segment.path())?;
+        segment.file().reader().read_exact_at(&mut bytes, batch.position)?;
         Ok(records(&Bytes::from(bytes), MAX_UNCOMPRESSED))
     }
 

@@ -51,6 +51,7 @@ use crate::cleaner::finish_interrupted_swaps;
 use crate::deletion_guard::DeletionGuard;
 use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::{AtPath, none_if_corrupt};
+use crate::lazy_file::LazyFile;
 use crate::log::{ActiveSegment, JournalTail, UnflushedFile, ignore_if_full};
 use crate::scan::Scan;
 use crate::segment::{
@@ -208,6 +209,11 @@ impl Log {
             log.directory_flushed = log.directory_version;
         } else {
             log.add_recovered_to_next_flush(first_scanned);
+            if is_empty && !topic_id.is_zero() {
+                // The process may have ended between the creation of the log and its sync.
+                let file = Arc::new(LazyFile::new(directory.join(partition_metadata::FILE_NAME)));
+                log.unflushed.push(UnflushedFile { file, version: 1 });
+            }
             if !options.defer_flush {
                 log.flush()?;
             }

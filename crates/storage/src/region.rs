@@ -21,6 +21,10 @@ use crate::scan::Scan;
 use crate::segment::Segment;
 use crate::{StorageError, scan::ScannedBatch};
 
+/// A read that continues in the segment's unwritten tail stops before it if it has this much to send from the file.
+/// Otherwise all of it is copied.
+const MIN_PARTIAL_REGION_BYTES: usize = 128 << 10;
+
 /// Whole batches in a segment's file. The region holds the file open, so deleting the segment does not affect it. A
 /// truncation invalidates it.
 #[derive(Clone, Debug)]
@@ -170,26 +174,31 @@ impl LogReader {
         let Some(readable) = self.find_readable(offset, limits)? else { return Ok(WarmRead::Bytes(Bytes::new())) };
         let Readable { index, first, max_length, end_offset } = readable;
         let segment = self.segment(index);
-        let region = FileRegion {
-            file: segment.file().handle()?,
-            position: first.position,
-            length: max_length,
-            next_offset: end_offset,
-            truncations: Arc::clone(self.truncations()),
-            truncations_seen: self.truncations_seen(),
-        };
-        if !region.is_in_memory() {
-            return Ok(WarmRead::Cold);
-        }
-        if max_length >= min_region_bytes.max(1) {
-            let (size, segment_end) = (self.size_of(index), self.end_of(index));
-            let end = end_of_batches(segment, &first, max_length, size, segment_end, end_offset)?;
-            if let Some((end, next_offset)) = end
-                && segment.checked().is_sendable(&(first.position..end))
-                && let Ok(length) = usize::try_from(end - first.position)
-                && length >= min_region_bytes
-            {
-                return Ok(WarmRead::Region(FileRegion { length, next_offset, ..region }));
+        let written_end = segment.file().tail().unwritten().map_or(u64::MAX, |unwritten| unwritten.start);
+        let written_length = written_end.saturating_sub(first.position).min(max_length as u64) as usize;
+        if written_length > 0 {
+            let region = FileRegion {
+                file: segment.file().descriptor()?,
+                position: first.position,
+                length: written_length,
+                next_offset: end_offset,
+                truncations: Arc::clone(self.truncations()),
+                truncations_seen: self.truncations_seen(),
+            };
+            if !region.is_in_memory() {
+                return Ok(WarmRead::Cold);
+            }
+            if written_length >= min_region_bytes {
+                let (size, segment_end) = (self.size_of(index), self.end_of(index));
+                let end = end_of_batches(segment, &first, written_length, size, segment_end, end_offset)?;
+                if let Some((end, next_offset)) = end
+                    && segment.checked().is_sendable(&(first.position..end))
+                    && let Ok(length) = usize::try_from(end - first.position)
+                    && length >= min_region_bytes
+                    && (written_length == max_length || end_offset <= next_offset || length >= MIN_PARTIAL_REGION_BYTES)
+                {
+                    return Ok(WarmRead::Region(FileRegion { length, next_offset, ..region }));
+                }
             }
         }
         let copied = if max_copied_bytes < max_length {

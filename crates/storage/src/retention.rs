@@ -141,6 +141,8 @@ impl Log {
         }
         let largest_timestamp = match segment.largest_timestamp() {
             Some(largest) => largest.timestamp,
+            // The modification time does not cover these appends yet.
+            None if segment.file().unwritten_bytes() > 0 => now.value(),
             None => {
                 let modified =
                     fs::metadata(segment.path()).and_then(|metadata| metadata.modified()).at(segment.path())?;

@@ -1,14 +1,10 @@
 //! Iterates over the batches of a segment file by their headers.
 
-use std::sync::Arc;
-
-use vltava_host::fs::{self, File};
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE};
 use vltava_types::Offset;
 
 use crate::StorageError;
-use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
+use crate::lazy_file::{FileReader, LazyFile};
 
 /// Where the CRC's coverage begins within a batch.
 const CRC_COVERS_FROM: u64 = 21;
@@ -17,8 +13,7 @@ const CRC_COVERS_FROM: u64 = 21;
 /// claims.
 pub(crate) struct Scan<'a> {
     file: &'a LazyFile,
-    /// Held from the first read on, so that the scan survives a rename or removal of the file.
-    handle: Option<Arc<File>>,
+    reader: FileReader<'a>,
     position: u64,
     end: u64,
     /// The lowest valid base offset of the next batch. `None` if the order is not checked.
@@ -56,7 +51,7 @@ impl<'a> Scan<'a> {
     pub const fn new(file: &'a LazyFile, position: u64, end: u64, read_ahead: usize) -> Self {
         Self {
             file,
-            handle: None,
+            reader: file.reader(),
             position,
             end,
             next_offset: None,
@@ -126,11 +121,7 @@ impl<'a> Scan<'a> {
             let left = usize::try_from(self.end - position).unwrap_or(usize::MAX);
             self.buffer.resize(read_ahead.max(count).min(left), 0);
             self.buffer_position = position;
-            let handle = match &self.handle {
-                Some(handle) => handle,
-                None => self.handle.insert(self.file.handle()?),
-            };
-            fs::read_exact_at(handle, &mut self.buffer, position).at(self.file.path())?;
+            self.reader.read_exact_at(&mut self.buffer, position)?;
         }
         let start = (position - self.buffer_position) as usize;
         Ok(&self.buffer[start..start + count])

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use vltava_host::fs::{self, File, FileExt};
@@ -10,7 +10,7 @@ use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, LOG_OVERHEAD};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::error::{AtPath, none_if_corrupt};
-use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
+use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex, WriteMode};
 use crate::lazy_file::LazyFile;
 use crate::region::Checked;
 use crate::scan::{Scan, ScannedBatch};
@@ -58,6 +58,9 @@ pub(crate) struct Segment {
     pub time_index: TimeIndex,
     /// The transactions whose abort markers are in this segment, in order: see [`crate::transaction_index`].
     pub aborted: RwLock<Vec<AbortedTransaction>>,
+    /// Whether the segment is in each of the two queues of its directory's write-behind job.
+    pub is_listed: AtomicBool,
+    pub is_due: AtomicBool,
 }
 
 /// Where a segment and its indexes ended before an append.
@@ -98,16 +101,33 @@ impl Segment {
     fn open_files(base_offset: Offset, path_of: impl Fn(&str) -> PathBuf) -> Result<Self, StorageError> {
         let (file, size) = LazyFile::create_or_open(path_of(LOG_SUFFIX))?;
         let base = base_offset.value();
-        Ok(Self {
+        let offset_index = OffsetIndex::open(path_of(OFFSET_INDEX_SUFFIX), base)?;
+        let time_index = TimeIndex::open(path_of(TIME_INDEX_SUFFIX), base)?;
+        Ok(Self::new(base_offset, file, size, offset_index, time_index))
+    }
+
+    /// Creates the first segment in a new directory. Its indexes get their files when they are first written.
+    pub fn create_without_indexes(directory: &Path, base_offset: Offset) -> Result<Self, StorageError> {
+        let path_of = |suffix| file_path(directory, base_offset, suffix);
+        let (file, size) = LazyFile::create_or_open(path_of(LOG_SUFFIX))?;
+        let offset_index = OffsetIndex::deferred(path_of(OFFSET_INDEX_SUFFIX), base_offset.value());
+        let time_index = TimeIndex::deferred(path_of(TIME_INDEX_SUFFIX), base_offset.value());
+        Ok(Self::new(base_offset, file, size, offset_index, time_index))
+    }
+
+    fn new(base_offset: Offset, file: LazyFile, size: u64, offset_index: OffsetIndex, time_index: TimeIndex) -> Self {
+        Self {
             base_offset,
             file: Arc::new(file),
             size: AtomicU64::new(size),
             largest_timestamp: Mutex::new(None),
             checked: Mutex::default(),
             aborted: RwLock::default(),
-            offset_index: OffsetIndex::open(path_of(OFFSET_INDEX_SUFFIX), base)?,
-            time_index: TimeIndex::open(path_of(TIME_INDEX_SUFFIX), base)?,
-        })
+            offset_index,
+            time_index,
+            is_listed: AtomicBool::new(false),
+            is_due: AtomicBool::new(false),
+        }
     }
 
     pub fn path(&self) -> &Path {
@@ -175,7 +195,7 @@ impl Segment {
 
     /// Removes what a failed append has written past `end`.
     pub fn roll_back(&self, end: &SegmentEnd) -> Result<(), StorageError> {
-        self.file.handle()?.set_len(end.size).at(self.path())?;
+        self.file.truncate(end.size)?;
         self.offset_index.truncate(end.offset_entries)?;
         self.time_index.truncate(end.time_entries)?;
         *self.largest_timestamp.lock() = end.largest_timestamp;
@@ -190,6 +210,7 @@ impl Segment {
     /// it begins more than `interval` bytes after the last indexed one.
     pub fn index_batch(
         &self,
+        mode: WriteMode,
         position: u64,
         header: &BatchHeader,
         bytes_since_index_entry: &mut u64,
@@ -197,8 +218,8 @@ impl Segment {
     ) -> Result<(), StorageError> {
         match self.account_for_batch(position, header, bytes_since_index_entry, interval) {
             Some(entry) => {
-                self.offset_index.append(entry)?;
-                self.complete_time_index()
+                self.offset_index.append_in(mode, entry)?;
+                self.largest_timestamp().map_or(Ok(()), |largest| self.time_index.append_in(mode, largest))
             }
             None => Ok(()),
         }
@@ -251,7 +272,8 @@ impl Segment {
         [&self.file, self.offset_index.file(), self.time_index.file()]
     }
 
-    /// Opens all three files. While the caller holds them, no operation on the segment needs another file descriptor.
+    /// Opens all three files, and writes their tails. While the caller holds them, no operation on the segment needs
+    /// another file descriptor.
     pub fn handles(&self) -> Result<[Arc<File>; 3], StorageError> {
         let [log, offset_index, time_index] = self.files();
         Ok([log.handle()?, offset_index.handle()?, time_index.handle()?])
@@ -309,7 +331,9 @@ impl Segment {
     /// Overwrites the leader epoch of the batch at `position`. The field follows the base offset and the length.
     /// Durable after the file's next flush.
     pub fn write_leader_epoch(&self, position: u64, epoch: LeaderEpoch) -> Result<(), StorageError> {
-        self.file.handle()?.write_all_at(&epoch.0.to_be_bytes(), position + LOG_OVERHEAD as u64).at(self.path())
+        let file = self.file.handle()?;
+        self.file.tail().clear_cache();
+        file.write_all_at(&epoch.0.to_be_bytes(), position + LOG_OVERHEAD as u64).at(self.path())
     }
 
     pub fn order_error(&self, batch: &ScannedBatch) -> StorageError {
@@ -507,7 +531,7 @@ impl Segment {
 
     /// Truncates the log file, but not the indexes.
     pub fn truncate_file(&self, position: u64) -> Result<(), StorageError> {
-        self.file.handle()?.set_len(position).at(self.path())?;
+        self.file.truncate(position)?;
         self.set_size(position);
         Ok(())
     }

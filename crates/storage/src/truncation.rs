@@ -193,6 +193,7 @@ impl Log {
     ) -> Result<Directory, StorageError> {
         let directory = Directory::open(&self.directory).at(&self.directory)?;
         Segment::keep_all_open(&self.segments[index..])?;
+        self.active_segment().file().write_tail()?;
         self.release_journal_entries()?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.is_closed_cleanly = false;

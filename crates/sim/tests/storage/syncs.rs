@@ -85,7 +85,6 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
         "remove_stays_file: ",
         "it matters only if the power fails between a move and the old directory's removal",
     ),
-    ("log", "write_back: ", "the journal holds these bytes until a checkpoint has synced the segment"),
     ("vltava-journal-0", "grow_to: ", ZEROS_ONLY),
     ("vltava-journal-1", "grow_to: ", ZEROS_ONLY),
     (

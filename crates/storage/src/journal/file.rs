@@ -1,33 +1,27 @@
-//! One of a journal's two files. It is filled with zeros in advance, so that a commit overwrites allocated blocks and
-//! its `fdatasync` writes no metadata.
+//! One of a journal's two files: which logs have entries in it, and whether it takes commits.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-use vltava_host::fs::{self, FileExt};
-use vltava_host::random;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use vltava_host::direct_io::Ring;
+use vltava_host::fs;
+use vltava_host::task::block_in_place;
 use vltava_types::Offset;
 
 use super::format::{self, FIRST_ENTRY_POSITION};
+use super::writer::{STEP_BYTES, Write, Writer};
 use super::{Commit, JournalAppend};
-use crate::StorageError;
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
+use crate::{Flush, StorageError};
 
-/// A file starts with the first size, and grows to the next each time commits fill it.
-const SIZES: [u64; 3] = if cfg!(vltava_sim) { [2 << 10, 8 << 10, 32 << 10] } else { [1 << 20, 8 << 20, 64 << 20] };
+const MAX_BYTES: u64 = if cfg!(vltava_sim) { 16 << 10 } else { 64 << 20 };
 
-/// A file grows only if the free space above the reserve is this many times its new size.
+/// A file grows only if the usable space at its last recycling was this many times its new size.
 const FREE_SPACE_FACTOR: u64 = 32;
-
-/// Zeros are synced in steps of this size, so that commits to the other file do not queue behind them.
-const FILL_STEP_BYTES: u64 = 1 << 20;
-
-/// The size of one write of zeros. Larger writes create large pages in the cache, which each commit would dirty.
-const FILL_WRITE_BYTES: usize = 16 << 10;
 
 /// The segments of one log that have live entries, by base offset.
 type Segments = BTreeMap<Offset, Arc<LazyFile>>;
@@ -35,29 +29,45 @@ type Segments = BTreeMap<Offset, Arc<LazyFile>>;
 #[derive(Debug)]
 pub(super) struct JournalFile {
     path: PathBuf,
-    /// `None` while the file does not exist. Held over writes and syncs.
-    writer: Mutex<Option<Writer>>,
-    /// The file takes no commits until it is created or recycled. Changed only under the lock of `writer`.
+    /// `None` while the file does not exist. Held over blocking writes and syncs: see [`JournalFile::lock`].
+    open: Mutex<Option<OpenFile>>,
+    write_ended: Condvar,
+    /// The threads that wait for `write_ended`. No further [`RingWrite`] begins meanwhile, or they could starve.
+    waiters: AtomicU64,
+    /// The file takes no commits until it is created or recycled. Changed only under the lock of `open`.
     is_sealed: AtomicBool,
-    /// The logs with live entries. Changed only under the lock of `writer`, and never held over I/O.
+    /// The logs with live entries. Changed only under the lock of `open`, and never held over I/O.
     logs: Mutex<BTreeMap<Arc<str>, Segments>>,
 }
 
+/// Invariant: `writer.position + reserved_bytes <= writer.size <= max_size`.
 #[derive(Debug)]
-struct Writer {
-    file: Arc<LazyFile>,
-    salt: u64,
-    /// Invariant: `position + reserved_bytes <= size`.
-    position: u64,
+struct OpenFile {
+    writer: Writer,
     /// Space for a cancel entry of each log, so that a full file or disk never prevents a deletion.
     reserved_bytes: u64,
-    size: u64,
-    has_overflowed: bool,
+    max_size: u64,
+    /// A [`RingWrite`] has the file, although the lock is free.
+    is_writing: bool,
+}
+
+/// Keeps others from the file while a task awaits a write.
+struct RingWrite<'a> {
+    file: &'a JournalFile,
+    has_completed: bool,
 }
 
 impl JournalFile {
     pub fn new(path: PathBuf) -> Self {
-        Self { path, writer: Mutex::default(), is_sealed: AtomicBool::new(true), logs: Mutex::default() }
+        let is_sealed = AtomicBool::new(true);
+        Self {
+            path,
+            open: Mutex::default(),
+            write_ended: Condvar::new(),
+            waiters: AtomicU64::new(0),
+            is_sealed,
+            logs: Mutex::default(),
+        }
     }
 
     pub fn takes_commits(&self) -> bool {
@@ -68,45 +78,79 @@ impl JournalFile {
         self.logs.lock().contains_key(log)
     }
 
-    /// Writes and syncs all appends, or none. Seals the file if they do not fit.
-    pub fn commit(&self, appends: &[&JournalAppend], is_current: impl Fn() -> bool) -> Result<Commit, StorageError> {
+    /// Makes all appends durable, or none. Seals the file if they do not fit. `releases` is the journal's count.
+    pub fn commit(&self, flushes: &[Flush], releases: &AtomicU64) -> Result<Commit, StorageError> {
         // Checked before taking the lock, which may be held for a long time while a sealed file is recycled.
         if !self.takes_commits() {
             return Ok(Commit::NoSpace);
         }
-        let mut writer = self.writer.lock();
-        let Some(writer) = writer.as_mut().filter(|_| self.takes_commits()) else { return Ok(Commit::NoSpace) };
-        let chunks = appends.iter().flat_map(|append| &append.chunks);
-        let mut entries =
-            Vec::with_capacity(chunks.map(|chunk| chunk.bytes.len()).sum::<usize>() + 128 * appends.len());
-        appends.iter().for_each(|append| format::put_append(&mut entries, writer.salt, append));
-        {
-            // Under this lock, a concurrent release has either made the appends stale already, or will find their log
-            // in `logs`.
-            let mut logs = self.logs.lock();
-            if !is_current() {
-                return Ok(Commit::Stale);
-            }
-            let new_logs = appends.iter().filter(|append| !logs.contains_key(&append.log));
-            let reserved_bytes =
-                writer.reserved_bytes + new_logs.map(|new| format::cancel_bytes(&new.log)).sum::<u64>();
-            if writer.position + entries.len() as u64 + reserved_bytes > writer.size {
-                writer.has_overflowed = true;
-                self.is_sealed.store(true, Ordering::Release);
-                return Ok(Commit::NoSpace);
-            }
-            writer.reserved_bytes = reserved_bytes;
-            for append in appends {
-                let segments = logs.entry(Arc::clone(&append.log)).or_default();
-                segments.entry(append.segment_base_offset).or_insert_with(|| Arc::clone(&append.segment));
-            }
+        let mut open = self.lock();
+        let Some(open) = open.as_mut().filter(|_| self.takes_commits()) else { return Ok(Commit::NoSpace) };
+        let needed_size = open.size_for(flushes);
+        if open.max_size < needed_size {
+            return self.outcome_of(Err(self.full()));
         }
-        let written = writer.write_at(&entries, writer.position);
-        // Advance after a failure too: some entries may have been written, and a cancel entry must come after them.
-        writer.position += entries.len() as u64;
+        if let Err(error) = open.writer.grow_to(needed_size) {
+            return self.outcome_of(Err(error));
+        }
+        let Some(write) = self.prepare(open, flushes, releases) else { return Ok(Commit::Stale) };
+        self.outcome_of(open.writer.write_durably(write))
+    }
+
+    /// Like [`JournalFile::commit`], through io_uring. `None` if that would block; nothing has changed then.
+    pub async fn commit_on(
+        &self,
+        ring: &mut Ring,
+        flushes: &[Flush],
+        releases: &AtomicU64,
+    ) -> Result<Option<Commit>, StorageError> {
+        let (file, mut write) = {
+            let mut open = self.open.try_lock();
+            let Some(Some(open)) = open.as_deref_mut() else { return Ok(None) };
+            let is_free = !open.is_writing && self.waiters.load(Ordering::Relaxed) == 0;
+            let is_ready = is_free && self.takes_commits() && open.size_for(flushes) <= open.writer.size;
+            let Some(file) = open.writer.direct.clone().filter(|_| is_ready) else { return Ok(None) };
+            open.writer.check_no_write_failed()?;
+            let Some(write) = self.prepare(open, flushes, releases) else { return Ok(Some(Commit::Stale)) };
+            open.is_writing = true;
+            (file, write)
+        };
+        let mut ring_write = RingWrite { file: self, has_completed: false };
+        let written = ring.write(&file, &mut write.blocks, write.position).await;
+        ring_write.has_completed = true;
+        let mut open = self.open.lock();
+        let writer = &mut open.as_mut().expect("the file is not removed during a write").writer;
+        let written = match written {
+            Ok(false) => block_in_place(|| writer.write_durably(write)),
+            written => writer.on_written(write, written.map(drop)),
+        };
+        self.outcome_of(written).map(Some)
+    }
+
+    /// Records the logs of the appends, and encodes their entries. `None` if they are stale.
+    fn prepare(&self, open: &mut OpenFile, flushes: &[Flush], releases: &AtomicU64) -> Option<Write> {
+        // Under this lock, a concurrent release has either made the appends stale already, or will find their log in
+        // `logs`.
+        let mut logs = self.logs.lock();
+        let releases = releases.load(Ordering::SeqCst);
+        if appends(flushes).any(|append| append.releases_seen != releases) {
+            return None;
+        }
+        for append in appends(flushes) {
+            let segments = logs.entry(Arc::clone(&append.log)).or_insert_with(|| {
+                open.reserved_bytes += format::cancel_bytes(&append.log);
+                Segments::new()
+            });
+            segments.entry(append.segment_base_offset).or_insert_with(|| Arc::clone(&append.segment));
+        }
+        drop(logs);
+        Some(open.writer.encode(appends(flushes), appends(flushes).map(format::append_bytes).sum::<u64>() as usize))
+    }
+
+    /// Seals the file if a write lacked space. On a copy-on-write file system, even an overwrite needs some.
+    fn outcome_of(&self, written: Result<(), StorageError>) -> Result<Commit, StorageError> {
         match written {
-            Ok(()) => writer.file.sync_data().map(|()| Commit::Durable),
-            // A copy-on-write file system needs space for an overwrite.
+            Ok(()) => Ok(Commit::Durable),
             Err(error) if error.is_full() => {
                 self.is_sealed.store(true, Ordering::Release);
                 Ok(Commit::NoSpace)
@@ -125,30 +169,26 @@ impl JournalFile {
         for segment in segments.values() {
             segment.sync_data()?;
         }
-        let mut writer = self.writer.lock();
+        let mut open = self.lock();
         // The file may have been recycled meanwhile.
-        let Some(writer) = writer.as_mut().filter(|_| self.holds(log)) else { return Ok(()) };
-        let mut cancel = Vec::new();
-        format::put_cancel(&mut cancel, writer.salt, log);
-        writer.write_at(&cancel, writer.position)?;
-        writer.file.sync_data()?;
-        writer.position += cancel.len() as u64;
-        writer.reserved_bytes -= cancel.len() as u64;
+        let Some(open) = open.as_mut().filter(|_| self.holds(log)) else { return Ok(()) };
+        open.writer.cancel(log)?;
+        open.reserved_bytes -= format::cancel_bytes(log);
         self.logs.lock().remove(log);
         Ok(())
     }
 
     /// Seals the file if it has entries. Returns whether it has.
     pub fn seal_unless_empty(&self) -> bool {
-        let writer = self.writer.lock();
-        let has_entries = writer.as_ref().is_some_and(|writer| writer.position > FIRST_ENTRY_POSITION as u64);
+        let open = self.lock();
+        let has_entries = open.as_ref().is_some_and(|open| open.writer.position > FIRST_ENTRY_POSITION as u64);
         self.is_sealed.fetch_or(has_entries, Ordering::AcqRel);
         has_entries
     }
 
     /// Seals the file, and returns the segments that have live entries.
     pub fn seal(&self) -> Vec<Arc<LazyFile>> {
-        let _writer = self.writer.lock();
+        let _open = self.lock();
         self.is_sealed.store(true, Ordering::Release);
         self.logs.lock().values().flat_map(Segments::values).cloned().collect()
     }
@@ -164,94 +204,76 @@ impl JournalFile {
     }
 
     /// Empties or creates the file, and opens it for commits. It must be sealed, and its segments synced.
-    pub fn recycle(&self, log_dir: &Path, reserve_bytes: u64) -> Result<(), StorageError> {
-        let has_space_for = |size: &u64| {
-            let available_bytes = fs::space(log_dir).map_or(0, |space| space.available_bytes);
-            size * FREE_SPACE_FACTOR <= available_bytes.saturating_sub(reserve_bytes)
-        };
-        let mut writer = match self.empty()? {
-            Some(writer) => writer,
-            None if has_space_for(&SIZES[0]) => Writer::create(&self.path, log_dir).inspect_err(|_| {
+    pub fn recycle(&self, log_dir: &Path, usable_bytes: u64) -> Result<(), StorageError> {
+        let max_size = MAX_BYTES.min(usable_bytes / FREE_SPACE_FACTOR / STEP_BYTES * STEP_BYTES);
+        let mut open = self.lock();
+        if let Some(open) = open.as_mut() {
+            open.writer.write_new_header()?;
+            self.logs.lock().clear();
+        }
+        let writer = match open.take() {
+            Some(open) => open.writer,
+            None if max_size == 0 => return Err(self.full()),
+            None => Writer::create(&self.path, log_dir).inspect_err(|_| {
                 // If the removal fails, the file holds no entry, and the next start removes it.
                 let _ = fs::remove_file(&self.path);
             })?,
-            None => return Err(StorageError::Full { path: self.path.clone() }),
         };
-        let next_size = SIZES.into_iter().find(|size| *size > writer.size);
-        if std::mem::take(&mut writer.has_overflowed)
-            && let Some(size) = next_size.filter(has_space_for)
-        {
-            match writer.grow_to(size) {
-                Err(error) if error.is_full() => writer.file.handle()?.set_len(writer.size).at(&self.path)?,
-                grown => grown?,
-            }
-        }
-        let mut slot = self.writer.lock();
-        *slot = Some(writer);
+        *open = Some(OpenFile { max_size: max_size.max(writer.size), writer, reserved_bytes: 0, is_writing: false });
         self.is_sealed.store(false, Ordering::Release);
         Ok(())
     }
 
-    /// Durably invalidates all entries, and takes the writer out of its lock. A sealed file without entries has no
-    /// other user.
-    fn empty(&self) -> Result<Option<Writer>, StorageError> {
-        let mut slot = self.writer.lock();
-        if let Some(writer) = slot.as_mut() {
-            writer.write_new_header()?;
-            self.logs.lock().clear();
-        }
-        Ok(slot.take())
-    }
-
     /// Deletes the file. It must be sealed, and its segments synced.
     pub fn remove(&self) -> Result<(), StorageError> {
-        let mut writer = self.writer.lock();
-        if writer.is_some() {
+        let mut open = self.lock();
+        if open.is_some() {
             fs::remove_if_present(&self.path).at(&self.path)?;
-            *writer = None;
+            *open = None;
             self.logs.lock().clear();
         }
         Ok(())
+    }
+
+    /// Locks the file once no write is in progress.
+    fn lock(&self) -> MutexGuard<'_, Option<OpenFile>> {
+        let mut open = self.open.lock();
+        if open.as_ref().is_some_and(|open| open.is_writing) {
+            self.waiters.fetch_add(1, Ordering::Relaxed);
+            // The writing task may belong to this thread.
+            let is_writing = |open: &mut Option<OpenFile>| open.as_ref().is_some_and(|open| open.is_writing);
+            block_in_place(|| self.write_ended.wait_while(&mut open, is_writing));
+            self.waiters.fetch_sub(1, Ordering::Relaxed);
+        }
+        open
+    }
+
+    fn full(&self) -> StorageError {
+        StorageError::Full { path: self.path.clone() }
     }
 }
 
-impl Writer {
-    fn create(path: &Path, log_dir: &Path) -> Result<Self, StorageError> {
-        let (file, _) = LazyFile::create_or_open(path.to_owned())?;
-        file.keep_open()?;
-        let file = Arc::new(file);
-        let mut writer = Self { file, salt: 0, position: 0, reserved_bytes: 0, size: 0, has_overflowed: false };
-        writer.grow_to(SIZES[0])?;
-        writer.write_new_header()?;
-        fs::sync_dir(log_dir).at(log_dir)?;
-        Ok(writer)
+impl OpenFile {
+    /// The size that the file needs for these appends, if all their logs are new to it.
+    fn size_for(&self, flushes: &[Flush]) -> u64 {
+        let bytes = |append: &JournalAppend| format::append_bytes(append) + format::cancel_bytes(&append.log);
+        self.writer.position + self.reserved_bytes + appends(flushes).map(bytes).sum::<u64>()
     }
+}
 
-    fn write_new_header(&mut self) -> Result<(), StorageError> {
-        // Never zero, so that unused space does not match the salt.
-        let salt = random::u64() | 1;
-        self.write_at(&format::header(salt), 0)?;
-        self.file.sync_data()?;
-        (self.salt, self.position, self.reserved_bytes) = (salt, FIRST_ENTRY_POSITION as u64, 0);
-        Ok(())
-    }
-
-    fn grow_to(&mut self, size: u64) -> Result<(), StorageError> {
-        let zeros = vec![0; FILL_WRITE_BYTES];
-        let mut position = self.size;
-        while position < size {
-            let length = FILL_WRITE_BYTES.min(usize::try_from(size - position).unwrap_or(usize::MAX));
-            self.write_at(&zeros[..length], position)?;
-            position += length as u64;
-            if position == size || position.is_multiple_of(FILL_STEP_BYTES) {
-                self.file.sync_data()?;
+impl Drop for RingWrite<'_> {
+    fn drop(&mut self) {
+        if let Some(open) = self.file.open.lock().as_mut() {
+            open.is_writing = false;
+            if !self.has_completed {
+                // The abandoned write could still overwrite a later cancel entry or header.
+                open.writer.fail();
             }
         }
-        self.size = size;
-        Ok(())
+        self.file.write_ended.notify_all();
     }
+}
 
-    fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        self.file.handle()?.write_all_at(bytes, position).at_or_full(self.file.path())
-    }
+fn appends(flushes: &[Flush]) -> impl Iterator<Item = &JournalAppend> {
+    flushes.iter().map(|flush| flush.journaled.as_ref().expect("the flush is journaled"))
 }

@@ -70,8 +70,17 @@ pub(super) fn put_cancel(buffer: &mut Vec<u8>, salt: u64, log: &str) {
     put_entry(buffer, salt, CANCEL, log, |_| {});
 }
 
+pub(super) fn append_bytes(append: &JournalAppend) -> u64 {
+    let records: usize = append.chunks.iter().map(|chunk| chunk.bytes.len()).sum();
+    entry_bytes(&append.log, size_of::<TopicId>() + 4 * size_of::<u64>() + records)
+}
+
 pub(super) const fn cancel_bytes(log: &str) -> u64 {
-    (FRAME_BYTES + size_of::<u8>() + size_of::<u16>() + log.len()).next_multiple_of(ALIGNMENT) as u64
+    entry_bytes(log, 0)
+}
+
+const fn entry_bytes(log: &str, rest: usize) -> u64 {
+    (FRAME_BYTES + size_of::<u8>() + size_of::<u16>() + log.len() + rest).next_multiple_of(ALIGNMENT) as u64
 }
 
 fn put_entry(buffer: &mut Vec<u8>, salt: u64, kind: u8, log: &str, put_rest: impl FnOnce(&mut Vec<u8>)) {
@@ -87,7 +96,7 @@ fn put_entry(buffer: &mut Vec<u8>, salt: u64, kind: u8, log: &str, put_rest: imp
     entry[12..FRAME_BYTES].copy_from_slice(&length.to_be_bytes());
     let crc = crc32c::crc32c(&entry[12..]);
     entry[8..12].copy_from_slice(&crc.to_be_bytes());
-    buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
+    buffer.resize(start + (buffer.len() - start).next_multiple_of(ALIGNMENT), 0);
 }
 
 /// Decodes a file. Continues past an unreadable part, because a later entry may cancel an earlier one.

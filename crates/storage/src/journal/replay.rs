@@ -14,6 +14,7 @@ use super::{FILE_NAMES, sync_together};
 use crate::error::{AtPath, none_if_corrupt};
 use crate::lazy_file::LazyFile;
 use crate::segment::{LOG_SUFFIX, file_path};
+use crate::tail::RESERVE_FILE;
 use crate::{StorageError, partition_metadata};
 
 /// The live entries of a log directory's journal.
@@ -37,6 +38,11 @@ struct Run<'a> {
 /// missing acknowledged records.
 pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
     let contents = JournalContents::read(log_dir)?;
+    // Its space is for the appends that the segments lack.
+    let reserve = log_dir.join(RESERVE_FILE);
+    if fs::metadata(&reserve).is_ok() {
+        fs::remove_file(&reserve).at(&reserve)?;
+    }
     let mut segments = Vec::new();
     for log in contents.entries.keys() {
         for run in contents.runs_of(log)? {

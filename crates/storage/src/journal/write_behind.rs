@@ -1,107 +1,148 @@
-//! Journaled segments are synced a little at a time. Otherwise a checkpoint would send a whole journal's worth of
-//! segment data to the disk at once, and commits would queue behind it. Durability never depends on these syncs.
+//! Writes the tails of a log directory's segments to their files, in large pieces and off the data threads, and expires
+//! their caches. Durability never depends on this job: every sync of a segment writes its tail first.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+use vltava_host::{fs, task};
 
-use super::JournalAppend;
 use crate::StorageError;
 use crate::lazy_file::LazyFile;
+use crate::log::ignore_if_full;
+use crate::segment::Segment;
+use crate::tail::{Budget, Chunk};
 
-/// A segment is synced whenever journaled appends cross a multiple of this size.
+/// A segment is written whenever small appends cross a multiple of this size. Its writeback starts too: otherwise a
+/// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.
 const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 512 << 10 };
 
-/// Further segments are left to the next checkpoint.
-const MAX_QUEUED_SEGMENTS: usize = 256;
+/// An index is written when this much of it is unwritten.
+const INDEX_STEP_BYTES: u64 = if cfg!(vltava_sim) { 32 } else { 2 << 10 };
 
-/// The segments that are due, each at most once.
+/// The interval of the passes over all tails. A chunk is cached for one to two of them.
+const PASS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Under load, each segment is written in one of this many passes. They take turns, so that the writes are spread out.
+const PASSES_PER_WRITE: usize = 10;
+
+#[derive(Debug)]
+pub(crate) struct WriteBehind {
+    pub budget: Arc<Budget>,
+    queues: Mutex<Queues>,
+    has_segments: Notify,
+    has_appended_since_pass: AtomicBool,
+    /// Another process may own the directory, so nothing is written any more.
+    is_stopped: AtomicBool,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct WriteBehind(Mutex<VecDeque<Arc<LazyFile>>>);
+struct Queues {
+    /// The segments whose tail may hold something, each once, with the number of passes until its next write.
+    listed: Vec<(Weak<Segment>, usize)>,
+    /// The segments that have completed a step, each once.
+    due: Vec<Weak<Segment>>,
+}
 
 impl WriteBehind {
-    /// Returns whether a segment became due.
-    pub fn on_committed(&self, appends: &[&JournalAppend]) -> bool {
-        let mut has_new = false;
-        for append in appends.iter().filter(|append| completes_a_step(append)) {
-            has_new |= self.push(&append.segment);
+    pub fn new(log_dir: &Path) -> Self {
+        Self {
+            budget: Arc::new(Budget::new(log_dir)),
+            queues: Mutex::default(),
+            has_segments: Notify::new(),
+            has_appended_since_pass: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
         }
-        has_new
     }
 
-    pub fn pop(&self) -> Option<Arc<LazyFile>> {
-        self.0.lock().pop_front()
+    /// Call it after each addition to the segment's tail.
+    pub fn on_pushed(&self, segment: &Arc<Segment>) {
+        self.has_appended_since_pass.store(true, Ordering::Relaxed);
+        if !segment.is_listed.swap(true, Ordering::AcqRel) {
+            let listed = &mut self.queues.lock().listed;
+            listed.push((Arc::downgrade(segment), PASSES_PER_WRITE - listed.len() % (PASSES_PER_WRITE / 2)));
+            self.has_segments.notify_one();
+        }
     }
 
-    fn push(&self, segment: &Arc<LazyFile>) -> bool {
-        let mut due = self.0.lock();
-        let is_added = due.len() < MAX_QUEUED_SEGMENTS && !due.iter().any(|queued| Arc::ptr_eq(queued, segment));
-        due.extend(is_added.then(|| Arc::clone(segment)));
-        is_added
-    }
-}
-
-/// Syncs a segment, and fails only if the disk does. A segment that cannot be opened was deleted, or is left to the
-/// checkpoint.
-pub(super) fn write_back(segment: &LazyFile) -> Result<(), StorageError> {
-    segment.sync_data().or_else(|error| segment.check_no_sync_failed().map_err(|_| error))
-}
-
-fn completes_a_step(append: &JournalAppend) -> bool {
-    let step = |position: u64| position / STEP_BYTES;
-    append.chunks.iter().any(|chunk| step(chunk.position) < step(chunk.position + chunk.bytes.len() as u64))
-}
-
-#[cfg(all(test, not(vltava_sim)))]
-mod tests {
-    use std::sync::Arc;
-
-    use vltava_types::{Offset, TopicId};
-
-    use super::{JournalAppend, LazyFile, STEP_BYTES, WriteBehind, write_back};
-    use crate::Journal;
-
-    #[test]
-    fn a_segment_is_due_once_when_an_append_completes_a_step() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let segment = Arc::new(LazyFile::create_or_open(directory.path().join("segment")).expect("created").0);
-        let journal = Journal::new(directory.path());
-        journal.enable(0);
-        let write_behind = WriteBehind::default();
-        let commit_100_bytes_at = |position| {
-            let chunk = journal.buffer(position, Offset(0)..Offset(1), &[0; 100]).expect("there is memory");
-            write_behind.on_committed(&[&JournalAppend {
-                log: "orders-0".into(),
-                topic_id: TopicId::from_random([1; 16]),
-                segment_base_offset: Offset(0),
-                segment: Arc::clone(&segment),
-                chunks: vec![Arc::new(chunk)],
-                releases_seen: 0,
-            }])
-        };
-        let positions = [0, STEP_BYTES - 101, STEP_BYTES - 100, STEP_BYTES, 2 * STEP_BYTES - 1];
-        assert_eq!(positions.map(commit_100_bytes_at), [false, false, true, false, false]);
-        assert!(write_behind.pop().is_some());
-        assert!(write_behind.pop().is_none());
-        assert!(commit_100_bytes_at(3 * STEP_BYTES - 1));
+    /// Call it for each append that no sync of its segment will follow.
+    pub fn on_journaled(&self, segment: &Arc<Segment>, chunk: &Chunk) {
+        if chunk.position / STEP_BYTES < chunk.end() / STEP_BYTES && !segment.is_due.swap(true, Ordering::AcqRel) {
+            self.queues.lock().due.push(Arc::downgrade(segment));
+            self.budget.needs_writing.notify_one();
+        } else if self.budget.has_reserve() && self.budget.is_under_pressure() {
+            self.budget.needs_writing.notify_one();
+        }
     }
 
-    #[test]
-    fn a_deleted_segment_does_not_fail_the_directory() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let (segment, _) = LazyFile::create_or_open(directory.path().join("segment")).expect("created");
-        segment.close();
-        vltava_host::fs::remove_file(segment.path()).expect("removed");
-        assert!(segment.sync_data().is_err());
-        assert!(write_back(&segment).is_ok());
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Release);
     }
 
-    /// `fdatasync` fails on `/dev/null`.
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_failed_sync_fails_the_directory() {
-        let (segment, _) = LazyFile::create_or_open("/dev/null".into()).expect("opened");
-        assert!(write_back(&segment).is_err_and(|error| error.is_io()));
+    /// Runs until a write fails, which means that the log directory has failed.
+    pub async fn run(self: &Arc<Self>) -> StorageError {
+        let mut next_pass = Instant::now();
+        loop {
+            if self.queues.lock().listed.is_empty() {
+                self.has_segments.notified().await;
+                next_pass = Instant::now() + PASS_INTERVAL;
+            }
+            let _ = timeout_at(next_pass, self.budget.needs_writing.notified()).await;
+            let mut files = Vec::new();
+            if next_pass <= Instant::now() || self.budget.is_under_pressure() {
+                next_pass = Instant::now() + PASS_INTERVAL;
+                files = self.pass();
+            }
+            if !files.is_empty() || !self.queues.lock().due.is_empty() {
+                let write_behind = Arc::clone(self);
+                if let Err(error) = task::blocking(move || write_behind.write(&files)).await {
+                    return error;
+                }
+            }
+        }
+    }
+
+    /// Expires the caches, and returns the files to write. When appends pause, those are all unwritten segments.
+    pub fn pass(&self) -> Vec<Arc<LazyFile>> {
+        let writes_all =
+            !self.has_appended_since_pass.swap(false, Ordering::Relaxed) || self.budget.is_under_pressure();
+        let mut files = Vec::new();
+        let mut listed = std::mem::take(&mut self.queues.lock().listed);
+        listed.retain_mut(|(segment, passes_left)| {
+            let Some(segment) = segment.upgrade() else { return false };
+            let [log, indexes @ ..] = segment.files();
+            *passes_left = passes_left.checked_sub(1).unwrap_or(PASSES_PER_WRITE - 1);
+            if (writes_all || *passes_left == 0) && log.unwritten_bytes() > 0 {
+                files.push(Arc::clone(log));
+            }
+            files.extend(indexes.into_iter().filter(|index| index.unwritten_bytes() >= INDEX_STEP_BYTES).cloned());
+            // Under the tail's lock, so that a concurrent append is either seen here or lists the segment again.
+            let mut tail = log.tail();
+            tail.expire();
+            segment.is_listed.store(!tail.is_empty(), Ordering::Release);
+            !tail.is_empty()
+        });
+        self.queues.lock().listed.append(&mut listed);
+        files
+    }
+
+    /// Writes the due segments and `files`. One that lacks space or a file descriptor is left for a later pass.
+    pub fn write(&self, files: &[Arc<LazyFile>]) -> Result<(), StorageError> {
+        let is_running = || !self.is_stopped.load(Ordering::Acquire);
+        let due = std::mem::take(&mut self.queues.lock().due);
+        for segment in due.iter().filter_map(Weak::upgrade).take_while(|_| is_running()) {
+            segment.is_due.store(false, Ordering::Release);
+            // The last, partial step is left out: its last page is about to change again.
+            let end = segment.size() / STEP_BYTES * STEP_BYTES;
+            ignore_if_full(segment.file().write_tail())?;
+            if let Ok(file) = segment.file().descriptor() {
+                fs::start_writeback(&file, 0, end);
+            }
+        }
+        files.iter().take_while(|_| is_running()).try_for_each(|file| ignore_if_full(file.write_tail()))
     }
 }

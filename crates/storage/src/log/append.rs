@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use smallvec::SmallVec;
 use vltava_host::task::block_in_place;
 use vltava_protocol::batch::{BatchHeader, batches};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{Log, roll_back};
 use crate::StorageError;
+use crate::index::WriteMode;
+use crate::segment::Segment;
+use crate::tail::Chunk;
 
 /// Positions are 32-bit signed in Kafka's index files.
 const MAX_SEGMENT_BYTES: u32 = i32::MAX as u32;
@@ -31,6 +36,18 @@ enum Origin {
     Follower,
 }
 
+/// The batches of an append, with their positions in it.
+type Headers = SmallVec<[(BatchHeader, usize); 4]>;
+
+/// The bytes of an append.
+#[derive(Clone, Copy)]
+struct Input<'a> {
+    bytes: &'a [u8],
+    /// The same bytes, if the log may keep them instead of a copy.
+    shared: Option<&'a Bytes>,
+    origin: Origin,
+}
+
 impl Log {
     /// Appends batches that the caller has validated and completed: base offsets (contiguous from the log end offset),
     /// leader epoch, timestamps and CRC. They are readable at once, and durable after the next flush.
@@ -38,17 +55,31 @@ impl Log {
     /// Appends all batches or none, with one exception. After [`StorageError::Full`], those that fit into the active
     /// segment may have been appended: check the log end offset.
     pub fn append_as_leader(&mut self, batches: &[u8]) -> Result<Appended, StorageError> {
-        self.append(batches, Origin::Leader)
+        self.append(Input { bytes: batches, shared: None, origin: Origin::Leader })
+    }
+
+    /// Like [`Log::append_as_leader`], but keeps `batches` without a copy, and caches them for [`Log::read_recent`].
+    /// They should have an allocation of their own.
+    pub fn append_shared_as_leader(&mut self, batches: &Bytes) -> Result<Appended, StorageError> {
+        self.append(Input { bytes: batches, shared: Some(batches), origin: Origin::Leader })
     }
 
     /// Appends a leader's batches unchanged. The caller has verified their CRCs. There may be gaps before and between
     /// them, where compaction has removed batches from the leader's log.
     pub fn append_as_follower(&mut self, batches: &[u8]) -> Result<Appended, StorageError> {
-        self.append(batches, Origin::Follower)
+        self.append(Input { bytes: batches, shared: None, origin: Origin::Follower })
     }
 
-    fn append(&mut self, bytes: &[u8], origin: Origin) -> Result<Appended, StorageError> {
-        let headers = self.check_append(bytes, origin)?;
+    /// Like [`Log::append_as_follower`], but keeps a large append without a copy. A small one is copied, because it
+    /// would keep its whole network buffer in memory.
+    pub fn append_shared_as_follower(&mut self, batches: &Bytes) -> Result<Appended, StorageError> {
+        const MIN_SHARED_BYTES: usize = 128 << 10;
+        let shared = (batches.len() >= MIN_SHARED_BYTES).then_some(batches);
+        self.append(Input { bytes: batches, shared, origin: Origin::Follower })
+    }
+
+    fn append(&mut self, input: Input<'_>) -> Result<Appended, StorageError> {
+        let headers = self.check_append(input.bytes, input.origin)?;
         let (first, last) = (&headers[0].0, &headers[headers.len() - 1].0);
         let appended = Appended {
             base_offset: first.base_offset,
@@ -62,7 +93,7 @@ impl Log {
         let mut run_bytes = 0;
         for (i, (header, _)) in headers.iter().enumerate() {
             if self.must_roll(header, run_bytes, run_start < i) {
-                self.append_run(bytes, &headers[run_start..i])?;
+                self.append_run(input, &headers[run_start..i])?;
                 block_in_place(|| self.roll(self.base_offset_for(header)))?;
                 rolled = true;
                 run_start = i;
@@ -70,14 +101,14 @@ impl Log {
             }
             run_bytes += header.size() as u64;
         }
-        self.append_run(bytes, &headers[run_start..])?;
+        self.append_run(input, &headers[run_start..])?;
         Ok(Appended { rolled, ..appended })
     }
 
     /// Validates the batches, and returns their headers and positions.
-    fn check_append(&self, bytes: &[u8], origin: Origin) -> Result<Vec<(BatchHeader, usize)>, StorageError> {
+    fn check_append(&self, bytes: &[u8], origin: Origin) -> Result<Headers, StorageError> {
         let refuse = |reason: String| Err(StorageError::InvalidAppend { log_end_offset: self.log_end_offset, reason });
-        let mut headers = Vec::with_capacity(1);
+        let mut headers = Headers::new();
         let mut next_offset = self.log_end_offset;
         let mut epoch = self.epochs.epoch_of(next_offset.plus(-1)).unwrap_or(LeaderEpoch::NONE);
         for batch in batches(bytes) {
@@ -111,43 +142,78 @@ impl Log {
     }
 
     /// Appends batches that fit into the active segment. If the disk is full, none of them is appended.
-    fn append_run(&mut self, bytes: &[u8], headers: &[(BatchHeader, usize)]) -> Result<(), StorageError> {
+    fn append_run(&mut self, input: Input<'_>, headers: &[(BatchHeader, usize)]) -> Result<(), StorageError> {
         let (Some((_, start)), Some((last, last_position))) = (headers.first(), headers.last()) else {
             return Ok(());
         };
         let active = Arc::clone(self.active_segment());
-        // Open all files first: a rollback must not fail for lack of a file descriptor.
-        let _open = active.handles()?;
-        let segment_position = active.size();
+        let (bytes, segment_position) = (input.bytes, active.size());
         let run = &bytes[*start..last_position + last.size()];
-        let end = active.end();
-        let mut bytes_since_index_entry = self.active.bytes_since_index_entry;
-        let written = active.write(run).and_then(|()| {
-            headers.iter().try_for_each(|(header, position)| {
-                let position = segment_position + (position - start) as u64;
-                let interval = self.config.index_interval_bytes;
-                active.index_batch(position, header, &mut bytes_since_index_entry, interval)
-            })
-        });
-        if let Err(error) = written {
-            // Until the segment is synced, a crash can bring back the bytes that are removed here.
-            self.journal_tail.reset();
-            return Err(roll_back(&active, &end, error));
+        let mode = self.journal_tail.write_mode(run.len());
+        match mode {
+            WriteMode::Buffered => {
+                active.time_index.prepare_append()?;
+                self.index_run(&active, mode, headers).expect("buffered index entries need no I/O");
+                active.checked().on_append(segment_position);
+            }
+            // The buffer is full, so the disk is probably slow.
+            WriteMode::Now if self.journal_tail.is_buffering() => {
+                block_in_place(|| self.write_run(&active, run, headers))?
+            }
+            WriteMode::Now => self.write_run(&active, run, headers)?,
         }
         // From here on nothing fails.
         self.is_closed_cleanly = false;
-        self.active.bytes_since_index_entry = bytes_since_index_entry;
         let mut end_offset = self.log_end_offset;
         for (header, position) in headers {
             self.active.first_timestamp.get_or_insert(header.max_timestamp.value());
             self.replay(end_offset, header, &bytes[*position..position + header.size()]);
             end_offset = header.next_offset();
         }
+        let is_cached = input.origin == Origin::Leader && input.shared.is_some();
+        if mode == WriteMode::Buffered || is_cached || self.journal_tail.takes(run.len()) {
+            let bytes = input.shared.map_or_else(|| Bytes::copy_from_slice(run), |shared| shared.slice_ref(run));
+            let chunk = Chunk { position: segment_position, offsets: self.log_end_offset..end_offset, bytes };
+            self.journal_tail.on_appended(&active, chunk, mode, is_cached);
+        } else {
+            self.journal_tail.clear();
+        }
         active.set_size(segment_position + run.len() as u64);
-        self.journal_tail.on_written(segment_position, self.log_end_offset..end_offset, run);
         self.log_end_offset = end_offset;
         self.epochs_version += u64::from(std::mem::take(&mut self.has_empty_epoch));
         self.checkpointed_last_epoch = None;
+        Ok(())
+    }
+
+    /// Writes batches and their index entries to the files, or rolls them back if the disk is full.
+    fn write_run(
+        &mut self,
+        active: &Segment,
+        run: &[u8],
+        headers: &[(BatchHeader, usize)],
+    ) -> Result<(), StorageError> {
+        // Open all files first: a rollback must not fail for lack of a file descriptor.
+        let _open = active.handles()?;
+        let end = active.end();
+        active.write(run).and_then(|()| self.index_run(active, WriteMode::Now, headers)).map_err(|error| {
+            // Until the segment is synced, a crash can bring back the bytes that are removed here.
+            self.journal_tail.reset();
+            roll_back(active, &end, error)
+        })
+    }
+
+    fn index_run(
+        &mut self,
+        active: &Segment,
+        mode: WriteMode,
+        headers: &[(BatchHeader, usize)],
+    ) -> Result<(), StorageError> {
+        let (mut position, mut bytes_since_entry) = (active.size(), self.active.bytes_since_index_entry);
+        for (header, _) in headers {
+            active.index_batch(mode, position, header, &mut bytes_since_entry, self.config.index_interval_bytes)?;
+            position += header.size() as u64;
+        }
+        self.active.bytes_since_index_entry = bytes_since_entry;
         Ok(())
     }
 

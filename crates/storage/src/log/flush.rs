@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use vltava_types::Offset;
 
 use super::{Log, ignore_if_full};
@@ -60,7 +61,7 @@ impl Log {
         if !has_new_data && !has_new_entries && !has_new_epochs && self.unflushed.is_empty() {
             return None;
         }
-        let mut files: Vec<_> = self.unflushed.iter().map(|unflushed| Arc::clone(&unflushed.file)).collect();
+        let mut files: SmallVec<_> = self.unflushed.iter().map(|unflushed| Arc::clone(&unflushed.file)).collect();
         if has_new_data {
             files.push(Arc::clone(self.active_segment().file()));
         }
@@ -111,13 +112,14 @@ impl Log {
             return Ok(());
         }
         self.checkpointed_last_epoch = None;
-        // Both writes only speed up the next start, so they are skipped if the disk is full.
+        // These writes only speed up the next start, so they are skipped if the disk is full.
         ignore_if_full(self.take_snapshot())?;
         let active = Arc::clone(self.active_segment());
         ignore_if_full(active.complete_time_index())?;
         for index in active.indexes() {
-            index.sync_data()?;
+            ignore_if_full(index.sync_data())?;
         }
+        self.write_buffered()?;
         self.flush()?;
         self.is_closed_cleanly = true;
         Ok(())

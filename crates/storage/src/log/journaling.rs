@@ -1,14 +1,16 @@
-//! A log's side of the journal: keeps copies of the latest appends, and decides when committing them makes the log
+//! A log's side of the journal: keeps the latest appends in memory, and decides when committing them makes the log
 //! durable.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use vltava_types::Offset;
 
 use super::Log;
-use crate::journal::{Chunk, Journal, JournalAppend, MAX_LOG_BYTES};
-use crate::{PartitionName, StorageError};
+use crate::index::WriteMode;
+use crate::journal::{Journal, JournalAppend, MAX_LOG_BYTES};
+use crate::segment::Segment;
+use crate::tail::Chunk;
+use crate::{PartitionName, RecentRecords, StorageError};
 
 /// The appends of a log that wait for a commit.
 #[derive(Debug, Default)]
@@ -16,8 +18,9 @@ pub(crate) struct JournalTail {
     /// The journal of the log's directory, and the log's name in it.
     journal: Option<(Arc<Journal>, Arc<str>)>,
     is_enabled: bool,
-    /// Consecutive writes to the active segment, up to the log end.
-    chunks: Vec<Arc<Chunk>>,
+    /// Consecutive appends to the active segment, up to the log end. They share their bytes with the segment's tail.
+    chunks: Vec<Chunk>,
+    /// Their size, with which the journal has been charged.
     bytes: usize,
     /// The log survives a crash byte for byte up to this offset. The recovery point may be higher, because it skips
     /// deleted records.
@@ -27,17 +30,39 @@ pub(crate) struct JournalTail {
 }
 
 impl JournalTail {
-    /// Keeps a copy of a write at the end of the active segment. If a limit is reached, drops all copies, so that the
-    /// next flush syncs the segment.
-    pub fn on_written(&mut self, position: u64, offsets: Range<Offset>, bytes: &[u8]) {
-        let fits = self.is_enabled && self.bytes + bytes.len() <= MAX_LOG_BYTES;
-        let journal = self.journal.as_ref().filter(|_| fits);
-        match journal.and_then(|(journal, _)| journal.buffer(position, offsets, bytes)) {
-            Some(chunk) => {
-                self.bytes += bytes.len();
-                self.chunks.push(Arc::new(chunk));
-            }
-            None => self.clear(),
+    /// Whether appends are buffered while there is memory for them.
+    pub fn is_buffering(&self) -> bool {
+        self.enabled_journal().is_some_and(|journal| journal.write_behind.budget.has_reserve())
+    }
+
+    /// How to make an append of this size. A commit or a sync follows a buffered one before it is acknowledged.
+    pub fn write_mode(&self, bytes: usize) -> WriteMode {
+        let is_admitted = self.enabled_journal().is_some_and(|journal| journal.write_behind.budget.admits(bytes));
+        if is_admitted { WriteMode::Buffered } else { WriteMode::Now }
+    }
+
+    /// Whether an append of this size may wait for a commit.
+    pub fn takes(&self, bytes: usize) -> bool {
+        self.enabled_journal().is_some() && self.bytes + bytes <= MAX_LOG_BYTES
+    }
+
+    /// Adds an append to the segment's tail, and keeps it for the next commit. If a limit of the journal is reached,
+    /// the next flush syncs the segment instead.
+    pub fn on_appended(&mut self, segment: &Arc<Segment>, chunk: Chunk, mode: WriteMode, is_cached: bool) {
+        let Some((journal, _)) = &self.journal else { return };
+        let write_behind = &journal.write_behind;
+        match mode {
+            WriteMode::Buffered => segment.file().tail().push_unwritten(chunk.clone(), is_cached, &write_behind.budget),
+            WriteMode::Now if is_cached => segment.file().tail().push_written(chunk.clone(), &write_behind.budget),
+            WriteMode::Now => {}
+        }
+        write_behind.on_pushed(segment);
+        if self.takes(chunk.bytes.len()) && journal.try_charge(chunk.bytes.len()) {
+            write_behind.on_journaled(segment, &chunk);
+            self.bytes += chunk.bytes.len();
+            self.chunks.push(chunk);
+        } else {
+            self.clear();
         }
     }
 
@@ -46,8 +71,7 @@ impl JournalTail {
     pub fn on_flushed(&mut self, end_offset: Offset, resets: u64) {
         if resets == self.resets {
             self.durable_end = self.durable_end.max(Some(end_offset));
-            self.chunks.retain(|chunk| chunk.offsets.end > end_offset);
-            self.bytes = self.chunks.iter().map(|chunk| chunk.bytes.len()).sum();
+            self.drop_first(self.chunks.partition_point(|chunk| chunk.offsets.end <= end_offset));
         }
     }
 
@@ -73,14 +97,53 @@ impl JournalTail {
     }
 
     pub fn clear(&mut self) {
-        self.chunks.clear();
-        self.bytes = 0;
+        self.drop_first(self.chunks.len());
+    }
+
+    fn drop_first(&mut self, count: usize) {
+        /// More would let a burst leave every log with a long, empty list.
+        const MAX_IDLE_CAPACITY: usize = 16;
+        let bytes = self.chunks.drain(..count).map(|chunk| chunk.bytes.len()).sum();
+        if let Some((journal, _)) = self.journal.as_ref().filter(|_| bytes > 0) {
+            self.bytes -= bytes;
+            journal.refund(bytes);
+        }
+        if self.chunks.is_empty() {
+            self.chunks.shrink_to(MAX_IDLE_CAPACITY);
+        }
+    }
+
+    fn enabled_journal(&self) -> Option<&Journal> {
+        self.journal.as_ref().map(|(journal, _)| &**journal).filter(|journal| self.is_enabled && journal.is_enabled())
+    }
+}
+
+impl Drop for JournalTail {
+    fn drop(&mut self) {
+        self.clear();
     }
 }
 
 impl Log {
-    /// Whether small appends are kept in memory for the directory's [`Journal`]. Enable it only if a flush follows each
-    /// append.
+    /// Reads from memory the append that begins at `offset`, whatever its size, and those after it within `max_bytes`.
+    /// All end at or below `end_offset`. `None` if the active segment's tail has no such append.
+    #[must_use]
+    pub fn read_recent(&self, offset: Offset, end_offset: Offset, max_bytes: usize) -> Option<RecentRecords> {
+        self.active_segment().file().tail().read(offset, end_offset, max_bytes)
+    }
+
+    /// Lets the cache drop appends that no in-sync follower needs any more.
+    pub fn trim_recent(&self, high_watermark: Offset) {
+        self.active_segment().file().tail().on_high_watermark(high_watermark);
+    }
+
+    /// Writes the appends that are only in memory to the page cache, so that they survive the end of the process.
+    pub fn write_buffered(&self) -> Result<(), StorageError> {
+        self.active_segment().file().write_tail()
+    }
+
+    /// Whether appends are kept in memory for the directory's [`Journal`], and written to their segment later. Enable
+    /// it only if a flush follows each append. Earlier appends stay in memory until [`Log::write_buffered`] or a flush.
     pub fn set_journaled(&mut self, is_journaled: bool) {
         self.journal_tail.is_enabled = is_journaled;
         if !is_journaled {
@@ -113,7 +176,7 @@ impl Log {
             topic_id: self.topic_id,
             segment_base_offset: self.active_segment().base_offset,
             segment: Arc::clone(self.active_segment().file()),
-            chunks: tail.chunks.clone(),
+            chunks: tail.chunks.iter().cloned().collect(),
             releases_seen: journal.releases(),
         })
     }

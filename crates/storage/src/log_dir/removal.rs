@@ -50,6 +50,7 @@ impl LogDir {
 impl Removal<'_> {
     /// Adds a log as [`LogDir::delete`] deletes it. After an error the log stays, and the batch can go on.
     pub fn delete(&mut self, log: &Log, now: TimestampMs) -> Result<(), StorageError> {
+        log.active_segment().indexes().iter().for_each(|index| index.cancel_creation());
         Segment::keep_all_open(&log.segments)?;
         log.deletion_guard.mark_deleted();
         self.delete_directory(&log.directory, now)
@@ -58,6 +59,7 @@ impl Removal<'_> {
     /// Adds a log as [`LogDir::set_aside`] renames it, and returns the new path. Its checkpoint entries are removed
     /// too, so that the next start does not report it as lost.
     pub fn set_aside(&mut self, log: &Log) -> Result<PathBuf, StorageError> {
+        log.active_segment().files().into_iter().try_for_each(|file| file.write_tail())?;
         let renamed = self.rename(&log.directory, STRAY_SUFFIX)?;
         self.partitions.extend(name_of(&log.directory).parse().ok());
         Ok(renamed)

@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vltava_host::fs;
-use vltava_storage::{Commit, Depth, Flush, LoadedLog, Log, LogConfig, LogDir, PartitionName, inspect};
-use vltava_types::{BrokerEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use vltava_protocol::batch::BatchBuilder;
+use vltava_storage::{
+    Commit, Depth, Flush, LoadedLog, Log, LogConfig, LogDir, PartitionName, ReadLimits, WarmRead, inspect,
+};
+use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use crate::batch::{append, list, show};
 
@@ -51,6 +54,12 @@ fn commit(log_dir: &LogDir, log: &mut Log) -> Commit {
 fn append_and_commit(log_dir: &LogDir, log: &mut Log, count: i64, epoch: i32) {
     append(log, count, epoch);
     assert_eq!(commit(log_dir, log), Commit::Durable);
+}
+
+fn append_bytes(log: &mut Log, size: usize) {
+    let mut builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(LeaderEpoch(0));
+    builder.append(TimestampMs(log.log_end_offset().value() + 1), None, Some(&vec![7; size]), &[]);
+    log.append_as_leader(&builder.build()).expect("appended");
 }
 
 fn is_journaled(log: &Log) -> bool {
@@ -140,18 +149,18 @@ async fn only_small_appends_that_follow_durable_bytes_are_journaled() {
 }
 
 #[tokio::test]
-async fn a_full_journal_refuses_commits_until_it_is_recycled_and_then_is_larger() {
+async fn the_journal_grows_to_its_limit_and_then_refuses_commits_until_it_is_recycled() {
     let root = tempfile::tempdir().expect("a temporary directory");
     let (log_dir, mut log) = start(root.path()).await;
     let size = || fs::metadata(root.path().join("vltava-journal-0")).expect("it exists").len();
-    let overflows = (0..100).any(|_| {
-        append(&mut log, 10_000, 0);
+    assert_eq!(size(), 1 << 20);
+    let overflows = (0..1000).any(|_| {
+        append_bytes(&mut log, 250_000);
         commit(&log_dir, &mut log) == Commit::NoSpace
     });
     assert!(overflows);
-    assert_eq!(size(), 1 << 20);
+    assert_eq!(size(), 64 << 20);
     log_dir.journal().maintain().await.expect("there is space");
-    assert_eq!(size(), 8 << 20);
     assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
     let expected = show(&log);
     drop((log, log_dir));
@@ -195,4 +204,54 @@ async fn corrupt_entry_hides_no_cancel_entry_and_marks_the_logs_possibly_incompl
     let loaded = recover(root.path()).await;
     assert_eq!(show(&loaded.log), "");
     assert!(loaded.log_dir.is_possibly_incomplete(&name()));
+}
+
+#[tokio::test]
+async fn buffered_appends_are_readable_and_no_region_extends_past_the_file() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    let written = || fs::metadata(segment(root.path())).expect("it exists").len();
+    (0..20).for_each(|_| append_bytes(&mut log, 10_000));
+    assert_eq!((commit(&log_dir, &mut log), written()), (Commit::Durable, 0));
+    (0..2).for_each(|_| log_dir.journal().write_segments().expect("written"));
+    assert_eq!(written(), log.size_bytes());
+    (0..5).for_each(|_| append_bytes(&mut log, 10_000));
+
+    let limits = ReadLimits { max_bytes: 1 << 20, end_offset: Offset(25), at_least_one_batch: true };
+    let read = |offset| log.reader().read_warm(Offset(offset), limits, 1, usize::MAX).expect("read");
+    assert!(
+        matches!(read(0), WarmRead::Region(region) if (region.len() as u64, region.next_offset()) == (written(), Offset(20)))
+    );
+    let WarmRead::Bytes(across) = read(18) else { panic!("a short read is copied") };
+    let found = log.reader().offset_for_timestamp(TimestampMs(24), Offset(25)).expect("read");
+    assert_eq!(found.map(|found| found.offset), Some(Offset(23)));
+    log.flush().expect("flushed");
+    assert_eq!(across, fs::read(segment(root.path())).expect("it exists")[written() as usize / 25 * 18..]);
+}
+
+#[tokio::test]
+async fn a_log_of_a_batch_gets_its_files_when_it_needs_them_and_never_after_its_deletion() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, first) = start(root.path()).await;
+    let replace = |old: &Log| {
+        log_dir.delete(old, TimestampMs(0)).expect("deleted");
+        let new = log_dir.create_unsynced(&name(), TopicId::from_random([2; 16]), Arc::default()).expect("created");
+        let mut log = log_dir.sync_created(vec![new]).expect("synced").remove(0);
+        log.set_journaled(true);
+        log
+    };
+    let mut second = replace(&first);
+    (0..300).for_each(|_| append_bytes(&mut second, 5000));
+    let mut third = replace(&second);
+    (0..2).for_each(|_| log_dir.journal().write_segments().expect("written"));
+    assert_eq!(list(third.directory()), ["00000000000000000000.log", "partition.metadata"]);
+    assert_eq!(fs::read(segment(root.path())).expect("it exists"), b"");
+
+    (0..3).for_each(|_| append_bytes(&mut third, 5000));
+    third.close().expect("closed");
+    let length = |file: &str| fs::metadata(third.directory().join(file)).expect("it exists").len();
+    assert_eq!(
+        ["00000000000000000000.index", "00000000000000000000.timeindex", "leader-epoch-checkpoint"].map(length),
+        [16, 24, 8]
+    );
 }

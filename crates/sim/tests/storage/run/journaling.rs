@@ -18,6 +18,10 @@ impl Run {
             }
             30..36 => self.commit_late(index),
             36..40 => self.checkpoint_journal(self.logs[index].dir_index),
+            40..45 => {
+                self.note("write buffered appends");
+                self.log_dirs[self.logs[index].dir_index].journal().write_segments()
+            }
             _ => self.step(index),
         }
     }

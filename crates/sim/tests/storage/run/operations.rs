@@ -18,8 +18,12 @@ impl Run {
         test_log.in_progress = Some(Allowed { may_be_missing: true, ..Allowed::after(&test_log.model) });
         test_log.topics += 1;
         let topic_id = TopicId::from_random([test_log.topics; 16]);
-        test_log.log =
-            Some(self.log_dirs[test_log.dir_index].create(&test_log.name, topic_id, Arc::clone(&self.config))?);
+        let (log_dir, config) = (&self.log_dirs[test_log.dir_index], Arc::clone(&self.config));
+        test_log.log = if self.is_journaled && self.random.below(2) == 0 {
+            log_dir.sync_created(vec![log_dir.create_unsynced(&test_log.name, topic_id, config)?])?.pop()
+        } else {
+            Some(log_dir.create(&test_log.name, topic_id, config)?)
+        };
         Ok(())
     }
 

@@ -112,3 +112,55 @@ pub fn a_log_whose_deletion_is_interrupted_is_complete_or_gone() {
         }
     }
 }
+
+#[test]
+fn buffered_commits_reach_their_segment_although_another_process_fills_the_disk() {
+    for (seed, crashes) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (disk, log_dir, logs, end) = committed(seed);
+        let segment = logs[0].directory().join("00000000000000000000.log");
+        let (written, size) = (|| fs::metadata(&segment).expect("it exists").len(), logs[0].size_bytes());
+        assert!(written() < size, "disk {seed}");
+        let space = fs::space(Path::new(DIRECTORY)).expect("the disk works");
+        disk.set_capacity(space.total_bytes - space.available_bytes);
+        if crashes {
+            drop((logs, log_dir));
+            assert_eq!(load(&disk).1.log.log_end_offset(), end, "disk {seed}");
+        } else {
+            checkpoint_journal(&log_dir);
+        }
+        assert_eq!(written(), size, "disk {seed}");
+    }
+}
+
+#[test]
+fn buffered_commits_are_kept_and_served_while_not_even_the_reserve_makes_space() {
+    for seed in 0..SETUPS {
+        let (disk, log_dir, logs, end) = committed(seed);
+        disk.set_capacity(0);
+        log_dir.journal().request_checkpoint();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
+        assert!(runtime.block_on(log_dir.journal().maintain()).is_err_and(|error| error.is_full()));
+        let limits = ReadLimits { max_bytes: 1 << 20, end_offset: end, at_least_one_batch: true };
+        assert_eq!(logs[0].reader().read(end.plus(-1), limits).expect("read"), batch(end.value() - 1));
+        drop((logs, log_dir));
+        disk.set_capacity(1 << 30);
+        assert_eq!(end_after_power_loss(&disk), end, "disk {seed}");
+    }
+}
+
+#[test]
+pub fn a_log_of_a_batch_keeps_its_topic_id_even_if_the_process_ends_before_the_sync() {
+    let topic_id = TopicId::from_random([1; 16]);
+    for (seed, is_synced) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (disk, log_dir) = (mount(seed), open());
+        let new = log_dir.create_unsynced(&name(), topic_id, config()).expect("created");
+        let synced = is_synced.then(|| log_dir.sync_created(vec![new]).expect("synced").remove(0));
+        drop(log_dir);
+        let mut log = synced.unwrap_or_else(|| load(&disk).1.log);
+        append(&mut log).and_then(|()| log.flush()).expect("flushed");
+        drop(log);
+        disk.lose_power();
+        let log = load(&disk).1.log;
+        assert_eq!((log.topic_id(), log.log_end_offset()), (topic_id, Offset(1)), "disk {seed}");
+    }
+}

@@ -7,6 +7,7 @@ use vltava_protocol::batch::BatchHeader;
 use super::{CleaningError, PassLog};
 use crate::StorageError;
 use crate::error::AtPath;
+use crate::index::WriteMode;
 use crate::segment::Segment;
 
 /// Positions within a segment are 32-bit signed in Kafka's index files.
@@ -43,6 +44,7 @@ impl Output {
         self.segment.write(bytes)?;
         for (position, header) in headers {
             self.segment.index_batch(
+                WriteMode::Now,
                 start + position,
                 header,
                 &mut self.bytes_since_index_entry,
