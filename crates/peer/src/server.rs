@@ -8,12 +8,14 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -21,7 +23,7 @@ use tonic::transport::server::Connected;
 use tower::Service;
 use tower::util::BoxCloneSyncService;
 use vltava_host::net::{TcpListener, TcpStream};
-use vltava_host::task;
+use vltava_host::{data_threads, task};
 
 use crate::gate::Gate;
 pub use crate::transport::DATA_PREAMBLE;
@@ -90,17 +92,27 @@ impl Service<http::Request<Body>> for Routes {
 
 /// A running server of one plane. Dropping it stops taking connections and closes those it has.
 pub struct PlaneServer {
-    connections: mpsc::Sender<DetachedTransport>,
+    /// One for each thread that serves the plane. They take connections in turn.
+    connections: Vec<mpsc::Sender<DetachedTransport>>,
+    accepted: AtomicUsize,
     stop: watch::Sender<bool>,
 }
 
-/// Starts serving `routes` on the current runtime.
+/// Starts serving `routes`: the control plane on the current runtime, and the data plane on the data threads.
 #[must_use]
 pub fn serve(plane: Plane, routes: Routes) -> PlaneServer {
-    let (connections, incoming) = mpsc::channel(MAX_PENDING_CONNECTIONS);
     let (stop, stopped) = watch::channel(false);
-    task::spawn(task::critical("server for other nodes", run(plane, routes, incoming, stopped)));
-    PlaneServer { connections, stop }
+    let start_on = |runtime: Handle| {
+        let (connections, incoming) = mpsc::channel(MAX_PENDING_CONNECTIONS);
+        let _entered = runtime.enter();
+        task::spawn(task::critical("server for other nodes", run(plane, routes.clone(), incoming, stopped.clone())));
+        connections
+    };
+    let connections = match plane {
+        Plane::Control => vec![start_on(Handle::current())],
+        Plane::Data => (0..data_threads::count()).map(data_threads::runtime).map(start_on).collect(),
+    };
+    PlaneServer { connections, accepted: AtomicUsize::new(0), stop }
 }
 
 /// Routes connections to the servers of their planes. It does not authenticate them: see [`Gate`].
@@ -161,7 +173,10 @@ impl Acceptor {
         };
         let server = server.as_ref().ok_or_else(|| io::Error::other(format!("no {plane:?} server here")))?;
         let connection = connection.detach()?;
-        server.connections.try_send(connection).map_err(|_| io::Error::other("too many connections are waiting"))
+        let thread = server.accepted.fetch_add(1, Ordering::Relaxed) % server.connections.len();
+        server.connections[thread]
+            .try_send(connection)
+            .map_err(|_| io::Error::other("too many connections are waiting"))
     }
 
     fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {

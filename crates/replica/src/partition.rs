@@ -21,7 +21,6 @@ mod leader;
 mod lock;
 mod maintenance;
 mod read;
-mod recent;
 mod relocation;
 mod role;
 mod status;
@@ -129,22 +128,11 @@ struct State {
     end_of_data: Option<((LeaderEpoch, Offset), Offset)>,
     /// On a follower: the subscription to the leader, which carries acknowledgements.
     upstream: Option<StreamWaker>,
-    /// The records last read for a follower, which the other followers are about to need.
-    last_chunk: Option<leader::Chunk>,
-    /// On a leader: the batches appended last in this epoch.
-    recent: recent::RecentBatches,
     /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
 }
 
 impl State {
-    /// Reads recent batches from memory, but only those of the active segment. Compaction may have changed the other
-    /// segments.
-    fn read_recent(&self, offset: Offset, end_offset: Offset, max_bytes: usize) -> Option<recent::Run> {
-        let is_active = self.log.as_ref()?.active_base_offset() <= offset;
-        is_active.then(|| self.recent.read(offset, end_offset, max_bytes))?
-    }
-
     /// The log start offset that survives a crash.
     fn durable_log_start(&self) -> Offset {
         self.checkpointed_log_start.min(self.role.offsets().log_start_offset)
@@ -211,8 +199,6 @@ impl Partition {
             transactions: TransactionGate::default(),
             end_of_data: None,
             upstream: None,
-            last_chunk: None,
-            recent: recent::RecentBatches::default(),
             unflushed_since_ms: None,
         };
         let partition = Arc::new_cyclic(|weak_self| Self {

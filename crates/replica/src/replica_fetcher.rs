@@ -1,4 +1,5 @@
-//! The follower side of replica streams: one stream to each broker that leads a partition replicated here.
+//! The follower side of replica streams: for each shard, one stream to each broker that leads one of its partitions.
+//! A shard is a fixed share of the partitions, and its streams run on one data thread.
 //!
 //! A stream is opened when there is a partition to follow, and reopened after a backoff when it breaks. In a new stream
 //! every partition subscribes again from its log end offset, so no state is kept across streams.
@@ -12,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
+use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::Endpoint;
 use vltava_peer::replica::{
@@ -44,6 +46,9 @@ const REJECTION_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before a partition resubscribes when its disk is full or hangs.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
 
+/// Each stream has a connection and a credit of its own.
+const MAX_SHARDS: usize = 64;
+
 /// What fetchers need from their broker.
 pub(crate) trait FetcherContext: Send + Sync + 'static {
     fn node_id(&self) -> BrokerId;
@@ -54,12 +59,14 @@ pub(crate) trait FetcherContext: Send + Sync + 'static {
     fn peer(&self, broker: BrokerId) -> Option<Endpoint>;
     /// The most bytes of records that may be in flight in one stream.
     fn credit_bytes(&self) -> u64;
+    /// `num.replica.fetchers`.
+    fn min_shards(&self) -> usize;
 }
 
-/// The fetchers of one broker, one for each leader.
+/// The fetchers of one broker, one for each shard and leader.
 pub(crate) struct Fetchers {
     context: Arc<dyn FetcherContext>,
-    by_leader: Mutex<BTreeMap<BrokerId, Fetcher>>,
+    shards: Vec<Mutex<BTreeMap<BrokerId, Fetcher>>>,
     /// The number of streams opened so far. A leader uses a stream's number to recognize the latest one.
     streams: Arc<AtomicU64>,
 }
@@ -86,20 +93,34 @@ struct AssignedPartitions {
 
 impl Fetchers {
     pub(crate) fn new(context: Arc<dyn FetcherContext>) -> Self {
-        Self { context, by_leader: Mutex::default(), streams: Arc::default() }
+        let shards = context.min_shards().max(data_threads::count()).min(MAX_SHARDS);
+        Self { context, shards: (0..shards).map(|_| Mutex::default()).collect(), streams: Arc::default() }
+    }
+
+    /// A topic's partitions are hashed and not dealt out in turn: leaders are, so one leader's would share a shard. The
+    /// shard never changes, because a leader rejects a subscription in an older stream than the last one's.
+    fn shard_of(&self, partition: TopicPartition) -> usize {
+        /// 2^32 divided by the golden ratio, whose multiples are evenly spread.
+        const SPREAD: u32 = 0x9E37_79B9;
+        let topic = u128::from_be_bytes(partition.topic_id.0.0) as u32;
+        let hash = topic.wrapping_add_signed(partition.partition.value()).wrapping_mul(SPREAD);
+        ((u64::from(hash) * self.shards.len() as u64) >> u32::BITS) as usize
     }
 
     /// Assigns the partition to the fetcher for `leader`, and removes it from all others.
     pub(crate) fn follow(&self, leader: BrokerId, partition: &Arc<Partition>) {
-        let mut by_leader = self.by_leader.lock();
+        let shard = self.shard_of(partition.id());
+        let mut by_leader = self.shards[shard].lock();
         for (_, fetcher) in by_leader.iter().filter(|(other, _)| **other != leader) {
             fetcher.assignment.remove(partition.id());
         }
         let fetcher = by_leader.entry(leader).or_insert_with(|| {
             let assignment = Arc::<Assignment>::default();
             let (context, streams) = (Arc::clone(&self.context), Arc::clone(&self.streams));
-            let task =
-                task::spawn(task::critical("replica fetcher", run(context, leader, Arc::clone(&assignment), streams)));
+            let task = data_threads::spawn(
+                shard,
+                task::critical("replica fetcher", run(context, leader, Arc::clone(&assignment), streams)),
+            );
             Fetcher { assignment, task }
         });
         fetcher.assignment.add(partition);
@@ -107,28 +128,28 @@ impl Fetchers {
 
     /// Removes the partition from all fetchers.
     pub(crate) fn unfollow(&self, partition: TopicPartition) {
-        for fetcher in self.by_leader.lock().values() {
+        for fetcher in self.shards[self.shard_of(partition)].lock().values() {
             fetcher.assignment.remove(partition);
         }
     }
 
     /// Makes the partition subscribe again to its current leader, as after a log reset.
     pub(crate) fn recheck(&self, partition: TopicPartition) {
-        for fetcher in self.by_leader.lock().values() {
+        for fetcher in self.shards[self.shard_of(partition)].lock().values() {
             fetcher.assignment.recheck(partition);
         }
     }
 
     /// Reopens the streams with the broker epoch of a new registration.
     pub(crate) fn on_registered(&self) {
-        for fetcher in self.by_leader.lock().values() {
-            fetcher.assignment.changed.notify_one();
+        for shard in &self.shards {
+            shard.lock().values().for_each(|fetcher| fetcher.assignment.changed.notify_one());
         }
     }
 
     /// Ends all streams.
     pub(crate) fn stop(&self) {
-        for fetcher in std::mem::take(&mut *self.by_leader.lock()).into_values() {
+        for fetcher in self.shards.iter().flat_map(|shard| std::mem::take(&mut *shard.lock()).into_values()) {
             fetcher.task.abort();
         }
     }

@@ -12,6 +12,7 @@ use crate::settings;
 use crate::signals::Signals;
 use tokio::sync::watch;
 use vltava::node::Node;
+use vltava_host::data_threads;
 use vltava_storage::LoadProgress;
 
 /// The time allowed for closing the logs, in addition to the controlled shutdown timeout. The process then exits
@@ -32,6 +33,10 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     tracing::info!("the limit on open files and connections is {}", vltava_host::fs::raise_max_open_files());
     for warning in &read.warnings {
         tracing::warn!("{warning}");
+    }
+    if read.config.roles.broker {
+        data_threads::start(read.config.values().size("vltava.data.threads"))
+            .context("cannot start the data threads")?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("broker").enable_all().build()?;
     let outcome = runtime.block_on(serve(read.config));

@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use vltava_host::fs;
-use vltava_host::net::{TcpListener, TcpStream};
+use vltava_host::net::{Detached, TcpListener};
 use vltava_host::task::{self, JoinHandle};
+use vltava_host::{data_threads, fs};
 use vltava_peer::gate::Gate;
 use vltava_peer::listener::SecuredListener;
 use vltava_peer::server::Acceptor;
@@ -173,17 +173,20 @@ fn spawn_listener(
 async fn accept(listener: TcpListener, name: String, listener_security: ListenerSecurity, shared: Shared) {
     let mut connections = JoinSet::new();
     let mut stopping = shared.stopping.clone();
+    let mut thread = 0;
     loop {
         tokio::select! {
             biased;
             () = stopped(&mut stopping) => break,
             Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => match accepted {
+            accepted = listener.accept() => match accepted.and_then(|(stream, peer)| Ok((Detached::detach(stream)?, peer))) {
                 Ok((stream, peer)) => {
                     // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let info = ConnectionInfo { peer, listener: name.clone() };
-                    connections.spawn(admit(stream, info, listener_security.clone(), shared.clone()));
+                    let connection = admit(stream, info, listener_security.clone(), shared.clone());
+                    connections.spawn_on(connection, &data_threads::runtime(thread));
+                    thread = (thread + 1) % data_threads::count();
                 }
                 Err(error) => {
                     warn!(listener = name, "cannot accept a connection: {error}");
@@ -201,7 +204,7 @@ async fn accept(listener: TcpListener, name: String, listener_security: Listener
 }
 
 /// Serves one connection, if the connection limits allow it.
-async fn admit(stream: TcpStream, info: ConnectionInfo, listener_security: ListenerSecurity, mut shared: Shared) {
+async fn admit(stream: Detached, info: ConnectionInfo, listener_security: ListenerSecurity, mut shared: Shared) {
     let (accepted, _slot) = match receive(stream, &info, &listener_security, &shared).await {
         Ok(Some(received)) => received,
         Ok(None) => return,
@@ -221,11 +224,12 @@ async fn admit(stream: TcpStream, info: ConnectionInfo, listener_security: Liste
 /// Runs the TLS handshake and takes a connection slot. `None` if no slot is free, or if the connection is from another
 /// node.
 async fn receive(
-    stream: TcpStream,
+    stream: Detached,
     info: &ConnectionInfo,
     listener_security: &ListenerSecurity,
     shared: &Shared,
 ) -> io::Result<Option<(Accepted, Slot)>> {
+    let stream = stream.attach()?;
     let take_slot = || {
         let admitted = shared.admit(info.peer.ip());
         if admitted.is_err()

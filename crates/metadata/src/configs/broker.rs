@@ -24,7 +24,10 @@ pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
 });
 
 /// Dynamic in Kafka, but read only at start-up here.
-const NEED_RESTART: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.recovery.threads.per.data.dir"];
+const NEED_RESTART: [&str; 2] = ["listener.security.protocol.map", "listeners"];
+
+/// Like [`NEED_RESTART`], but only tuning, so that a dynamic value is stored and not rejected.
+const STATIC_TUNING: [&str; 2] = ["num.recovery.threads.per.data.dir", "num.replica.fetchers"];
 
 /// Dynamic in Kafka and not implemented here. These are not tuning: an operator who sets one relies on its effect.
 const NOT_TUNING: [&str; 5] = [
@@ -40,7 +43,7 @@ impl ConfigDef {
     /// value is stored and has no effect.
     #[must_use]
     pub fn is_ignored_tuning(&self) -> bool {
-        let is_ignored = !self.is_honoured || self.name == "num.recovery.threads.per.data.dir";
+        let is_ignored = !self.is_honoured || STATIC_TUNING.contains(&self.name);
         is_ignored && !self.is_security_setting() && !NOT_TUNING.contains(&self.name)
     }
 
@@ -53,7 +56,8 @@ impl ConfigDef {
     /// Whether a running broker applies a change of this broker config.
     #[must_use]
     pub fn applies_without_restart(&self) -> bool {
-        let needs_restart = NEED_RESTART.contains(&self.name) || self.is_security_setting();
+        let needs_restart =
+            NEED_RESTART.contains(&self.name) || STATIC_TUNING.contains(&self.name) || self.is_security_setting();
         self.is_honoured && self.dynamic != DynamicScope::ReadOnly && !needs_restart
     }
 }
@@ -419,7 +423,11 @@ const GENERAL: &[ConfigDef] = &[
         .honoured()
         .doc("How many logs of a directory are recovered at once."),
     unset_int("num.replica.alter.log.dirs.threads", High),
-    int("num.replica.fetchers", "1", High).at_least(1).cluster_wide(),
+    int("num.replica.fetchers", "1", High)
+        .at_least(1)
+        .cluster_wide()
+        .honoured()
+        .doc("The replica streams from each leader, if more than vltava.data.threads. At most 64 are used."),
     int("offset.metadata.max.bytes", "4096", High)
         .honoured()
         .doc("The maximum metadata size of one committed offset."),
@@ -572,6 +580,13 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .honoured()
         .doc("How long leadership may take to move away before the process ends anyway."),
+    int("vltava.data.threads", "0", Medium)
+        .between(0, 256)
+        .honoured()
+        .doc("The threads for client connections and replica streams. With 0, one less than the cores, from 1 to 16."),
+    boolean("vltava.io.uring.enable", "true", Low)
+        .honoured()
+        .doc("Whether a broker with one log directory commits its journal through io_uring, where that is available."),
     long("vltava.disk.reserve.bytes", "67108864", Medium)
         .at_least(0)
         .honoured()

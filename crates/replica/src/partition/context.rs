@@ -14,7 +14,6 @@ use vltava_replication::IsolatedBroker;
 use vltava_types::{BrokerId, mutation};
 
 use super::Partition;
-use super::recent::BatchCache;
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
@@ -24,7 +23,6 @@ pub struct PartitionContext {
     /// The ISR changes that wait to be sent to the controller.
     pub isr_proposals: IsrProposals,
     pub(super) validator: Validator,
-    pub(crate) batch_cache: BatchCache,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
     /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
@@ -53,7 +51,6 @@ impl PartitionContext {
             node_id,
             isr_proposals: IsrProposals::default(),
             validator: Validator::default(),
-            batch_cache: BatchCache::default(),
             log_starts_moved: Notify::new(),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),

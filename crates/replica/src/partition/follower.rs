@@ -252,7 +252,7 @@ impl Partition {
         }
         let config = Arc::clone(&state.config);
         let log = state.log.as_mut().ok_or(ReplicaOffline)?;
-        let appended = log.append_as_follower(records).inspect_err(|error| self.on_write_failed(error));
+        let appended = log.append_shared_as_follower(records).inspect_err(|error| self.on_write_failed(error));
         let log_end_offset = log.log_end_offset();
         let follower = following(state)?;
         if log_end_offset > follower.offsets().log_end_offset {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use vltava_peer::replica::Acknowledge;
-use vltava_protocol::batch::{BatchHeader, Origin, TimestampType, ValidatedBatch, ValidationRules, validate};
+use vltava_protocol::batch::{BatchHeader, Origin, TimestampType, ValidatedBatch, ValidationRules, batches, validate};
 use vltava_replication::{
     AckState, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrRejection, LeaderState,
     NotEnoughReplicas, ProducerBatch, SequenceCheck, TransactionError,
@@ -58,21 +58,6 @@ pub(crate) enum ReadSource {
 pub(crate) struct ThrottledSides {
     pub leader: bool,
     pub follower: bool,
-}
-
-/// Records that were read for one follower and are kept for the others, which need the same bytes at about the same
-/// time.
-#[derive(Clone)]
-pub(super) struct Chunk {
-    base_offset: Offset,
-    end_offset: Offset,
-    records: Bytes,
-}
-
-impl Chunk {
-    pub(super) const fn end_offset(&self) -> Offset {
-        self.end_offset
-    }
 }
 
 impl Partition {
@@ -296,7 +281,7 @@ impl Partition {
         source: ReadSource,
     ) -> Result<Option<FollowerRead>, ErrorCode> {
         loop {
-            let (reader, offsets, replicated_offset, awaits_flush, cached, recent) = {
+            let (reader, offsets, replicated_offset, awaits_flush, recent) = {
                 let state = self.state.lock();
                 if self.is_unusable() {
                     return Err(ErrorCode::KafkaStorageError);
@@ -308,26 +293,20 @@ impl Partition {
                     Role::Follower(_) => return Err(ErrorCode::NotLeaderOrFollower),
                 };
                 let offsets = state.role.offsets();
-                let cached = state.last_chunk.as_ref().filter(|chunk| chunk.base_offset == next_offset).cloned();
-                let is_missing = next_offset < offsets.log_end_offset && cached.is_none();
-                let recent = is_missing.then(|| state.read_recent(next_offset, offsets.log_end_offset, max_bytes));
-                let recent = recent.flatten();
+                let is_missing = next_offset < offsets.log_end_offset;
+                let recent =
+                    is_missing.then(|| log.read_recent(next_offset, offsets.log_end_offset, max_bytes)).flatten();
                 let reader = (is_missing && recent.is_none()).then(|| log.reader());
                 let awaits_flush = state.config.replication.durability == Durability::Flush;
-                (reader, offsets, replicated_offset, awaits_flush, cached, recent)
+                (reader, offsets, replicated_offset, awaits_flush, recent)
             };
             if next_offset < offsets.log_start_offset {
                 // Retention has passed the follower. It subscribes again and learns the log start offset.
                 return Err(ErrorCode::OffsetOutOfRange);
             }
-            let recent = recent.map(|run| Chunk {
-                base_offset: next_offset,
-                end_offset: run.next_offset,
-                records: run.into_records(),
-            });
-            let chunk = match (cached.or(recent), reader) {
-                (Some(chunk), _) => chunk,
-                (None, None) => Chunk { base_offset: next_offset, end_offset: next_offset, records: Bytes::new() },
+            let (end_offset, records) = match (recent, reader) {
+                (Some(recent), _) => (recent.next_offset(), recent.into_bytes()),
+                (None, None) => (next_offset, Bytes::new()),
                 (None, Some(reader)) => {
                     let limits = ReadLimits { max_bytes, end_offset: offsets.log_end_offset, at_least_one_batch: true };
                     let read = match source {
@@ -335,7 +314,10 @@ impl Partition {
                         ReadSource::Disk => reader.read(next_offset, limits).map(WarmRead::Bytes),
                     };
                     match read {
-                        Ok(WarmRead::Bytes(records)) => self.remember_chunk(leader_epoch, next_offset, records),
+                        Ok(WarmRead::Bytes(records)) => {
+                            let last = batches(&records).filter_map(Result::ok).last();
+                            (last.map_or(next_offset, |batch| batch.header.next_offset()), records)
+                        }
                         Ok(WarmRead::Cold | WarmRead::Region(_)) => return Ok(None),
                         Err(StorageError::Truncated) => continue,
                         Err(error) => return Err(self.on_read_error(&error)),
@@ -343,13 +325,13 @@ impl Partition {
                 }
             };
             return Ok(Some(FollowerRead {
-                next_offset: chunk.end_offset,
+                next_offset: end_offset,
                 high_watermark: offsets.high_watermark,
                 log_start_offset: offsets.log_start_offset,
                 replicated_offset,
                 awaits_flush,
-                has_more: chunk.end_offset < offsets.log_end_offset,
-                records: chunk.records,
+                has_more: end_offset < offsets.log_end_offset,
+                records,
             }));
         }
     }
@@ -433,8 +415,8 @@ impl Partition {
         let config = Arc::clone(&state.config);
         let log = state.log.as_mut().expect("an append was admitted");
         batch.stamp(log.log_end_offset(), leader_epoch);
-        let bytes = batch.to_bytes();
-        let appended = log.append_as_leader(&bytes).map_err(|error| {
+        let bytes = batch.to_bytes().freeze();
+        let appended = log.append_shared_as_leader(&bytes).map_err(|error| {
             self.disk.read().on_error(&error);
             if error.is_full() { AppendError::DiskFull } else { error.into() }
         })?;
@@ -442,8 +424,6 @@ impl Partition {
         let log_end_offset = log.log_end_offset();
         assert_eq!(log_end_offset, appended.last_offset.plus(1), "the log ends right after the appended batch");
         let now_ms = self.context.now_ms();
-        let cache = &self.context.batch_cache;
-        state.recent.push(cache, appended.base_offset..log_end_offset, bytes.freeze(), now_ms);
         let Role::Leader(leader) = &mut state.role else { unreachable!("an append was admitted") };
         let actions = leader.on_appended(log_end_offset, now_ms);
         let offsets = leader.offsets();
@@ -499,19 +479,6 @@ impl Partition {
             AckState::Committed => ControlFlow::Break(Ok(())),
             AckState::NotEnoughReplicas => ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend)),
         }
-    }
-
-    fn remember_chunk(&self, leader_epoch: LeaderEpoch, base_offset: Offset, records: Bytes) -> Chunk {
-        let last = vltava_protocol::batch::batches(&records).filter_map(Result::ok).last();
-        let end_offset = last.map_or(base_offset, |batch| batch.header.next_offset());
-        let chunk = Chunk { base_offset, end_offset, records };
-        let mut state = self.state.lock();
-        let is_same_epoch = matches!(&state.role, Role::Leader(leader) if leader.leader_epoch() == leader_epoch);
-        // Keep it until it is committed, when every in-sync follower has it.
-        if is_same_epoch && state.streams.len() > 1 && state.role.offsets().high_watermark < end_offset {
-            state.last_chunk = Some(chunk.clone());
-        }
-        chunk
     }
 }
 

@@ -142,7 +142,6 @@ impl Partition {
         // Stop serving, or a coordinator would keep answering from memory.
         self.transition(Event::LogClosed);
         let log = state.log.take();
-        state.last_chunk = None;
         self.wake_all(&state);
         log
     }

@@ -9,18 +9,19 @@ use vltava_replication::{
     ActiveProducer, EpochEndOffset, FencingError, FetchPosition, OffsetNotAvailable, check_leader_epoch, fetch_position,
 };
 use vltava_storage::{
-    AbortedTransaction, FileRegion, Log, LogReader, ReadLimits, StorageError, TimestampedOffset, WarmRead,
+    AbortedTransaction, FileRegion, Log, LogReader, ReadLimits, RecentRecords, StorageError, TimestampedOffset,
+    WarmRead,
 };
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TimestampMs, mutation};
 
-use super::recent::Run;
 use super::role::current_epoch;
 use super::{CorruptionResponse, Partition, Role, State};
 
 /// Shorter runs of records are copied into the response: a system call of their own would cost more.
 const MIN_REGION_BYTES: usize = 16 << 10;
 
-/// Up to this many bytes are copied from the recent batches, which is cheaper than finding them in the file.
+/// Up to this many bytes are copied from the recent batches, which is cheaper than finding them in the file. So are
+/// more, if the file does not have them yet.
 const MAX_RECENT_BYTES: usize = 64 << 10;
 
 /// The source of a read's records.
@@ -28,7 +29,7 @@ struct Readable {
     reader: LogReader,
     limits: ReadLimits,
     /// The records, if all of them are in memory and within the request's limits.
-    recent: Option<Run>,
+    recent: Option<RecentRecords>,
 }
 
 /// The isolation level of a read, which sets the offset where it ends.
@@ -136,7 +137,7 @@ impl Partition {
                 return Ok(Some(FetchResult { read, aborted: vec![] }));
             };
             let found = match recent {
-                Some(run) => Ok(WarmRead::Bytes(run.into_records())),
+                Some(recent) => Ok(WarmRead::Bytes(recent.into_bytes())),
                 None => reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes),
             };
             let read = match found {
@@ -224,9 +225,11 @@ impl Partition {
         let has_any = request.offset < end_offset && (max_bytes > 0 || at_least_one_batch);
         let limits = ReadLimits { max_bytes, end_offset, at_least_one_batch };
         let readable = has_any.then(|| {
-            let max_bytes = max_bytes.min(request.max_copied_bytes).min(MAX_RECENT_BYTES);
-            let recent = state.read_recent(request.offset, end_offset, max_bytes);
-            let recent = recent.filter(|run| run.next_offset == end_offset && run.size() <= max_bytes);
+            let max_bytes = max_bytes.min(request.max_copied_bytes);
+            let recent = log.read_recent(request.offset, end_offset, max_bytes).filter(|recent| {
+                let is_complete = recent.next_offset() == end_offset && recent.size() <= max_bytes;
+                is_complete && (recent.size() <= MAX_RECENT_BYTES || !recent.is_written())
+            });
             Readable { reader: log.reader(), limits, recent }
         });
         Ok((result, readable))

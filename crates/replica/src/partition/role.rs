@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
-use vltava_replication::{BrokerStatus, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment};
+use vltava_replication::{
+    BrokerStatus, Durability, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment,
+};
 use vltava_types::{BrokerId, LeaderEpoch, mutation};
 
-use super::recent::RecentBatches;
 use super::status::Event;
 use super::{Partition, State, StreamWaker};
 use crate::partition_config::PartitionConfig;
@@ -119,12 +120,20 @@ impl Partition {
     }
 
     /// Applies changed topic configs.
-    pub fn on_config(self: &Arc<Self>, config: Arc<PartitionConfig>) {
+    pub fn on_config(self: &Arc<Self>, mut config: Arc<PartitionConfig>) {
         let mut state = self.state.lock();
         // Remove the marker before the configs take effect, and under the lock, so that the log cannot move in between.
         // A move that completes later handles the marker of its target disk.
         Self::remove_flushed_marker_in_page_cache_mode(&config, &self.disk());
         if let Some(log) = &mut state.log {
+            // `page-cache` mode acknowledges the whole log at once, so none of it may be only in memory.
+            if config.replication.durability == Durability::PageCache
+                && let Err(error) = log.write_buffered()
+            {
+                tracing::warn!(partition = %self.name, %error, "staying in flush mode until the next config change or restart");
+                self.disk.read().on_error(&error);
+                Arc::make_mut(&mut config).replication.durability = Durability::Flush;
+            }
             config.configure(log);
         }
         let replication = config.replication;
@@ -200,8 +209,6 @@ impl Partition {
         // Followers subscribe again in the new epoch.
         state.streams.clear();
         state.upstream = None;
-        state.last_chunk = None;
-        state.recent = RecentBatches::default();
     }
 
     /// Executes the actions that [`LeaderState`] returned.
@@ -211,11 +218,8 @@ impl Partition {
                 LeaderAction::AdvanceHighWatermark(high_watermark) => {
                     if let Some(log) = &mut state.log {
                         log.producers_mut().on_high_watermark(high_watermark);
+                        log.trim_recent(high_watermark);
                     }
-                    if state.last_chunk.as_ref().is_some_and(|chunk| chunk.end_offset() <= high_watermark) {
-                        state.last_chunk = None;
-                    }
-                    state.recent.on_high_watermark(&self.context.batch_cache, high_watermark);
                     self.wake_all(state);
                 }
                 LeaderAction::ProposeIsr(proposal) => self.context.isr_proposals.add(self.id, proposal),

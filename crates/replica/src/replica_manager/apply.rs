@@ -23,9 +23,6 @@ use super::roles::RoleAssigner;
 /// The pause before a failed creation or deletion of a log is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How many logs are created before the task looks for a newer image. On a slow disk they take a second.
-const CREATE_BATCH: usize = 32;
-
 pub(super) struct ImageApplier {
     broker: Arc<LocalBroker>,
     roles: RoleAssigner,
@@ -136,7 +133,8 @@ impl ImageApplier {
 
     /// Takes one batch out of `missing` and opens it.
     async fn open_batch(&self, missing: &mut MissingLogs, image: &ClusterImage) {
-        let batch: MissingLogs = std::iter::from_fn(|| missing.pop_first()).take(CREATE_BATCH).collect();
+        let size = self.opener.batch_size(missing, image);
+        let batch: MissingLogs = std::iter::from_fn(|| missing.pop_first()).take(size).collect();
         self.open_logs(&batch, image).await;
     }
 

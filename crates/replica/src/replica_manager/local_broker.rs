@@ -82,6 +82,10 @@ impl FetcherContext for LocalBroker {
         self.committed_image().broker(broker).map(|registration| registration.peer.clone())
     }
 
+    fn min_shards(&self) -> usize {
+        self.config.values().size("num.replica.fetchers")
+    }
+
     fn credit_bytes(&self) -> u64 {
         self.config.replication.replica_fetch_response_max_bytes as u64
     }

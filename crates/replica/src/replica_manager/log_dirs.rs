@@ -186,6 +186,9 @@ fn open_disk(
             log_start_checkpoint: Mutex::default(),
         }
     });
+    if config.log_dirs.len() == 1 && config.values().boolean("vltava.io.uring.enable") {
+        disk.flusher.use_io_uring();
+    }
     disk.refresh_free_space();
     disk
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_host::task;
+use vltava_host::{fs, task};
 use vltava_metadata::{ClusterImage, TopicImage};
-use vltava_storage::{LoadedLog, Log, LogDir, PartitionName};
+use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError, UnsyncedLog};
 use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, mutation};
 
 use super::absent::{Absent, MissingLogAction, MissingLogCause, action_for};
@@ -26,6 +26,12 @@ use crate::partition_config::PartitionConfig;
 
 /// How many logs are created concurrently.
 const CREATE_THREADS: usize = 4;
+
+/// How many logs are opened before the applier looks for a newer image. On a slow disk they take a second.
+const BATCH: usize = if cfg!(vltava_sim) { 2 } else { 32 };
+
+/// A batch of more than [`BATCH`] new logs shares one sync, and may have this size.
+const SHARED_SYNC_BATCH: usize = 512;
 
 /// With this many logs, they are counted at most once per [`LOG_COUNT_INTERVAL`]. Creations in between are added.
 const MANY_LOGS: usize = 1000;
@@ -66,6 +72,18 @@ struct Replica {
     added_in: Option<LeaderEpoch>,
 }
 
+enum Opened {
+    Ready(Arc<Partition>),
+    Unsynced(Box<NewLog>),
+}
+
+/// A log that waits for the sync of its batch.
+struct NewLog {
+    replica: Replica,
+    log: UnsyncedLog,
+    log_dir: Arc<LogDir>,
+}
+
 impl LogOpener {
     pub fn new(
         broker: &Arc<LocalBroker>,
@@ -104,6 +122,18 @@ impl LogOpener {
         self.partitions.not_created().into_iter().map(|id| (id, false)).collect()
     }
 
+    /// How many of the first missing logs to pass to [`LogOpener::open_all`] at once.
+    pub fn batch_size(&self, missing: &MissingLogs, image: &ClusterImage) -> usize {
+        let is_new = |(id, may_have_existed): &(&TopicPartition, &bool)| {
+            let is_candidate = |assignment: &Arc<_>| self.broker.is_leader_candidate(assignment);
+            !**may_have_existed
+                && self.partitions.why_not_opened(**id).is_none()
+                && self.broker.assignment(**id, image).is_none_or(is_candidate)
+        };
+        let new = missing.iter().take(SHARED_SYNC_BATCH).take_while(is_new).count();
+        if new > BATCH && fs::is_file_system_sync_cheap() { new } else { BATCH }
+    }
+
     /// Opens or creates the logs that `image` still assigns here, and records each outcome in the hosted partitions.
     /// Returns whether there was any such log.
     pub async fn open_all(self: &Arc<Self>, missing: &MissingLogs, image: &ClusterImage) -> bool {
@@ -117,10 +147,40 @@ impl LogOpener {
         }
         self.refresh_log_counts();
         // Creating a log mostly waits for the disk, which can create several at a time.
-        let opener = Arc::clone(self);
-        let open = move |replica: Replica| opener.partitions.record(replica.id, opener.open_or_create(replica));
-        task::blocking_each(CREATE_THREADS, replicas, open).await;
+        let (opener, shares_sync) = (Arc::clone(self), replicas.len() > BATCH);
+        let open = move |replica: Replica| {
+            let id = replica.id;
+            match opener.open_or_create(replica, shares_sync) {
+                Ok(Opened::Unsynced(new)) => return Some(*new),
+                Ok(Opened::Ready(partition)) => opener.partitions.record(id, Ok(partition)),
+                Err(why) => opener.partitions.record(id, Err(why)),
+            }
+            None
+        };
+        // Without syncs, more threads would only contend for the directory's lock.
+        let threads = if shares_sync { 1 } else { CREATE_THREADS };
+        let unsynced: Vec<NewLog> = task::blocking_each(threads, replicas, open).await.into_iter().flatten().collect();
+        if !unsynced.is_empty() {
+            let opener = Arc::clone(self);
+            task::blocking(move || opener.sync_all(unsynced)).await;
+        }
         true
+    }
+
+    /// Makes new logs durable with one sync for each log directory, and records each outcome.
+    fn sync_all(&self, mut unsynced: Vec<NewLog>) {
+        while let Some(log_dir) = unsynced.first().map(|new| Arc::clone(&new.log_dir)) {
+            let here = unsynced.extract_if(.., |new| Arc::ptr_eq(&new.log_dir, &log_dir));
+            let (replicas, logs): (Vec<_>, Vec<_>) = here.map(|new| (new.replica, new.log)).unzip();
+            match log_dir.sync_created(logs) {
+                Ok(logs) => replicas.into_iter().zip(logs).for_each(|(replica, log)| {
+                    self.partitions.record(replica.id, self.new_partition(replica, log, Offset(0), &log_dir));
+                }),
+                Err(error) => replicas.iter().for_each(|replica| {
+                    self.partitions.record(replica.id, Err(self.on_creation_failed(replica, &log_dir, &error)));
+                }),
+            }
+        }
     }
 
     /// Passes the logs that the first image did not claim to the remover.
@@ -173,7 +233,7 @@ impl LogOpener {
     }
 
     /// Claims the log that start-up found, or creates one.
-    fn open_or_create(&self, replica: Replica) -> Result<Arc<Partition>, NotOpened> {
+    fn open_or_create(&self, replica: Replica, shares_sync: bool) -> Result<Opened, NotOpened> {
         let name = &replica.name;
         // The name may still be taken by an earlier log of this replica, or of a deleted topic.
         self.remover.remove_queued(name);
@@ -197,13 +257,16 @@ impl LogOpener {
             None => {
                 let is_reset = self.check_creation(&replica)? == MissingLogAction::Reset;
                 self.set_unreadable_log_aside(name)?;
-                let (log, log_dir) = self.create(&replica, is_reset)?;
-                (log, Offset(0), log_dir, is_reset)
+                let log_dir = self.choose_log_dir()?;
+                if shares_sync && !replica.starts_incomplete() {
+                    let created = log_dir.create_unsynced(name, replica.id.topic_id, Arc::clone(&replica.config.log));
+                    let log = created.map_err(|error| self.on_creation_failed(&replica, &log_dir, &error))?;
+                    return Ok(Opened::Unsynced(Box::new(NewLog { replica, log, log_dir })));
+                }
+                (self.create(&replica, &log_dir, is_reset)?, Offset(0), log_dir, is_reset)
             }
         };
-        let disk = Arc::clone(self.log_dirs.disk_of(&log_dir).ok_or(NotOpened::Unusable)?);
-        let Replica { id, name, config, .. } = replica;
-        let partition = Partition::new(id, name, log, high_watermark, config, disk, Arc::clone(&self.context));
+        let partition = self.new_partition(replica, log, high_watermark, &log_dir)?;
         partition.set_stale(is_stale);
         if is_reset {
             tracing::warn!(partition = %partition.name(), "the log is lost; fetching it again from the leader");
@@ -212,7 +275,19 @@ impl LogOpener {
         if let Some(corruption) = corruption {
             partition.on_corrupt(&corruption);
         }
-        Ok(partition)
+        Ok(Opened::Ready(partition))
+    }
+
+    fn new_partition(
+        &self,
+        replica: Replica,
+        log: Log,
+        high_watermark: Offset,
+        log_dir: &Arc<LogDir>,
+    ) -> Result<Arc<Partition>, NotOpened> {
+        let disk = Arc::clone(self.log_dirs.disk_of(log_dir).ok_or(NotOpened::Unusable)?);
+        let Replica { id, name, config, .. } = replica;
+        Ok(Partition::new(id, name, log, high_watermark, config, disk, Arc::clone(&self.context)))
     }
 
     /// Takes the logs of this name that start-up found: that of the topic, and those of deleted topics. Returns `None`
@@ -276,40 +351,40 @@ impl LogOpener {
         }
     }
 
-    /// Creates an empty log in the directory that has the fewest.
-    fn create(&self, replica: &Replica, is_reset: bool) -> Result<(Log, Arc<LogDir>), NotOpened> {
+    /// The directory with the fewest logs. The new log is counted there.
+    fn choose_log_dir(&self) -> Result<Arc<LogDir>, NotOpened> {
+        let log_counts = &mut self.log_counts.lock().by_directory;
+        let log_dir = self.log_dirs.for_new_log(log_counts).ok_or(NotOpened::Unusable)?;
+        *log_counts.entry(log_dir.directory_id()).or_default() += 1;
+        Ok(log_dir)
+    }
+
+    /// Creates an empty log, durably.
+    fn create(&self, replica: &Replica, log_dir: &Arc<LogDir>, is_reset: bool) -> Result<Log, NotOpened> {
         let Replica { id, name, config, .. } = replica;
-        let log_dir = {
-            let log_counts = &mut self.log_counts.lock().by_directory;
-            let log_dir = self.log_dirs.for_new_log(log_counts).ok_or(NotOpened::Unusable)?;
-            *log_counts.entry(log_dir.directory_id()).or_default() += 1;
-            log_dir
-        };
         let created = log_dir.create(name, id.topic_id, Arc::clone(&config.log)).and_then(|log| {
-            // The log counts as possibly incomplete if it may replace an earlier one, or if it must be copied from a
-            // single leader (see `RoleAssigner::mark_stale_replicas`).
-            if replica.may_have_existed || replica.must_copy_from_one_leader() {
+            if replica.starts_incomplete() {
                 log_dir.mark_reset(name)?;
             }
             Ok(log)
         });
-        let error = match created {
-            Ok(log) => return Ok((log, log_dir)),
-            Err(error) => error,
-        };
-        if let Some(disk) = self.log_dirs.disk_of(&log_dir) {
-            disk.on_error(&error);
-        }
-        let is_retry = matches!(self.partitions.why_not_opened(*id), Some(NotOpened::NotCreated { .. }));
-        if !is_retry {
-            tracing::error!(partition = %name, %error, "cannot create the log");
-        }
-        self.log_counts.lock().by_directory.entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
-        if is_reset {
+        if created.is_err() && is_reset {
             // The retry must reset the log too.
             self.absent.lock().insert(name.clone(), Absent::Lost);
         }
-        Err(replica.not_created())
+        created.map_err(|error| self.on_creation_failed(replica, log_dir, &error))
+    }
+
+    fn on_creation_failed(&self, replica: &Replica, log_dir: &Arc<LogDir>, error: &StorageError) -> NotOpened {
+        if let Some(disk) = self.log_dirs.disk_of(log_dir) {
+            disk.on_error(error);
+        }
+        let is_retry = matches!(self.partitions.why_not_opened(replica.id), Some(NotOpened::NotCreated { .. }));
+        if !is_retry {
+            tracing::error!(partition = %replica.name, %error, "cannot create the log");
+        }
+        self.log_counts.lock().by_directory.entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
+        replica.not_created()
     }
 
     /// Counting visits every partition and only serves to choose a directory, so it is skipped where possible.
@@ -337,6 +412,12 @@ impl LogOpener {
 impl Replica {
     const fn not_created(&self) -> NotOpened {
         NotOpened::NotCreated { may_have_existed: self.may_have_existed }
+    }
+
+    /// A new log counts as possibly incomplete if it may replace an earlier one, or if it must be copied from a single
+    /// leader (see `RoleAssigner::mark_stale_replicas`).
+    fn starts_incomplete(&self) -> bool {
+        self.may_have_existed || self.must_copy_from_one_leader()
     }
 
     fn must_copy_from_one_leader(&self) -> bool {

@@ -49,7 +49,6 @@ impl Maintenance {
     /// logs. Idle partitions are skipped.
     pub fn tick(&self) {
         let image = self.assigned.borrow().clone();
-        self.context.batch_cache.expire(self.context.now_ms());
         for partition in self.context.take_scheduled() {
             partition.on_tick();
             self.repairer.recheck_last_copy(&image, &partition);

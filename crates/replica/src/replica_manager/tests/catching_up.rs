@@ -33,8 +33,9 @@ fn a_cold_read_for_one_partition_does_not_block_the_others_in_the_stream() {
         // The files of an idle log are closed, and opening them may block on the disk.
         until("the log is flushed", || leader_of_missed.with_log(|log, _| log.begin_flush().is_none()) == Some(true))
             .await;
+        let is_cached = || leader_of_missed.with_log(|log, _| log.read_recent(Offset(0), Offset(1), 0).is_some());
+        until("the batch has left the cache", || is_cached() == Some(false)).await;
         (0..2).for_each(|_| leader_of_missed.close_unused_files());
-        cluster.broker(1).manager.context.batch_cache.expire(i64::MAX);
 
         // The only blocking thread is occupied until `disk` is dropped.
         let (disk, hangs) = mpsc::channel::<()>();

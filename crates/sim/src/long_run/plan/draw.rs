@@ -59,6 +59,7 @@ fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)
         ("offsets.topic.segment.bytes", draw.choose(&[1_048_576, 104_857_600]).to_string()),
         ("group.initial.rebalance.delay.ms", "500".to_owned()),
         ("replica.lag.time.max.ms", millis(draw, &[1_000, 1_500, 5_000, 30_000])),
+        ("num.replica.fetchers", "2".to_owned()),
         ("vltava.disk.reserve.bytes", "65536".to_owned()),
         ("vltava.metadata.reserve.bytes", "262144".to_owned()),
         ("vltava.metadata.snapshot.interval.entries", draw.choose(&[5, 20, 100, 5_000]).to_string()),
