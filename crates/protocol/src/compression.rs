@@ -1,6 +1,6 @@
 //! The codecs of record batches, each framed as Kafka frames it. Output is bounded, whatever the input claims.
 
-mod lz4;
+pub(crate) mod lz4;
 
 use std::io::{self, BufReader, Read, Write};
 

@@ -21,7 +21,8 @@ pub use header::{
 pub use records::{ControlKind, Record, RecordError, RecordHeader, Records, records};
 pub use validate::{
     CompressionPolicy, InvalidBatch, MAX_BUFFERED_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES, Origin, Rejection,
-    ValidatedBatch, ValidationRules, validate, validate_if_cheap, validate_produce_format,
+    ValidatedBatch, ValidationRules, validate, validate_and_measure_if_cheap, validate_if_cheap,
+    validate_produce_format,
 };
 
 #[allow(deprecated, reason = "keeps the alias at its released path")]

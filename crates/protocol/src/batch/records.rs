@@ -192,6 +192,7 @@ pub(super) fn get_varlong(buffer: &mut Bytes) -> Option<i64> {
 }
 
 /// Seven bits a byte, lowest first. `None` if the bytes end, are too many, or carry more than 64 bits.
+#[inline(always)]
 fn read_unsigned(max_bytes: u32, mut next: impl FnMut() -> Option<u8>) -> Option<u64> {
     let mut value = 0u64;
     for i in 0..max_bytes {
@@ -224,6 +225,45 @@ pub(super) struct RecordShape {
     pub(super) has_key: bool,
 }
 
+impl RecordShape {
+    /// The first record of `bytes` and its size, if it is complete and valid.
+    #[inline]
+    fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
+        let mut rest = Fields(bytes);
+        let mut fields = Fields(rest.nullable()??.get(1..)?);
+        let timestamp_delta = zigzag_64(fields.unsigned(10)?);
+        let offset_delta = fields.varint()?;
+        let has_key = fields.nullable()?.is_some();
+        let _value = fields.nullable()?;
+        for _ in 0..u32::try_from(fields.varint()?).ok()? {
+            let _key = fields.nullable()??;
+            let _value = fields.nullable()?;
+        }
+        fields.0.is_empty().then_some((Self { offset_delta, timestamp_delta, has_key }, bytes.len() - rest.0.len()))
+    }
+}
+
+/// The unread fields of a record in memory. Each method returns `None` if its field is incomplete or invalid.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    #[inline(always)]
+    fn unsigned(&mut self, max_bytes: u32) -> Option<u64> {
+        read_unsigned(max_bytes, || self.0.split_off_first().copied())
+    }
+
+    #[inline(always)]
+    fn varint(&mut self) -> Option<i32> {
+        u32::try_from(self.unsigned(5)?).ok().map(zigzag_32)
+    }
+
+    #[inline(always)]
+    fn nullable(&mut self) -> Option<Option<&'a [u8]>> {
+        let Ok(length) = usize::try_from(self.varint()?) else { return Some(None) };
+        self.0.split_off(..length).map(Some)
+    }
+}
+
 /// Reads only the [`RecordShape`] of each record, in constant memory. A decompressed batch may be too large to hold.
 pub(super) struct ShapeReader<R> {
     reader: R,
@@ -238,9 +278,24 @@ impl<R: BufRead> ShapeReader<R> {
         Self { reader, taken: 0, limit, index: 0 }
     }
 
+    #[inline]
     pub(super) fn next(&mut self) -> Result<RecordShape, RecordError> {
         let index = self.index;
         self.index += 1;
+        let buffered = self.reader.fill_buf().map_err(|_| RecordError::Truncated { index })?;
+        match RecordShape::parse(buffered) {
+            Some((shape, size)) if self.taken + size as u64 <= self.limit => {
+                self.reader.consume(size);
+                self.taken += size as u64;
+                Ok(shape)
+            }
+            _ => self.next_by_bytes(index),
+        }
+    }
+
+    /// Reads a record that crosses the end of the reader's buffer, or finds out why it is invalid.
+    #[cold]
+    fn next_by_bytes(&mut self, index: usize) -> Result<RecordShape, RecordError> {
         let malformed = |what| RecordError::Malformed { index, what };
         let length = self.varint().map_err(|_| RecordError::Truncated { index })?;
         let length = u64::try_from(length).map_err(|_| malformed("negative length"))?;
@@ -254,10 +309,10 @@ impl<R: BufRead> ShapeReader<R> {
         })
     }
 
-    /// After the last record, nothing may follow.
-    pub(super) fn finish(mut self, count: i32) -> Result<(), RecordError> {
+    /// After the last record, nothing may follow. Returns the size of all records.
+    pub(super) fn finish(mut self, count: i32) -> Result<u64, RecordError> {
         match self.reader.fill_buf() {
-            Ok([]) => Ok(()),
+            Ok([]) => Ok(self.taken),
             Ok(_) | Err(_) => Err(RecordError::TrailingBytes { count }),
         }
     }
@@ -333,5 +388,27 @@ impl<R: BufRead> ShapeReader<R> {
 
     fn varlong(&mut self) -> io::Result<i64> {
         self.unsigned(10).map(zigzag_64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RecordShape, ShapeReader};
+
+    #[test]
+    fn both_parsers_agree_on_every_changed_byte_and_truncation() {
+        // A key, a value and one header with a null value, then the start of another record.
+        let valid = [26, 0, 0x82, 1, 4, 2, b'k', 4, b'v', b'v', 2, 2, b'h', 1, 0, 0];
+        let shape = RecordShape { offset_delta: 2, timestamp_delta: 65, has_key: true };
+        assert_eq!(RecordShape::parse(&valid), Some((shape, 14)));
+        for (position, byte) in (0..valid.len()).flat_map(|position| (0..=255).map(move |byte| (position, byte))) {
+            let mut changed = valid;
+            changed[position] = byte;
+            for bytes in (0..=changed.len()).map(|length| &changed[..length]) {
+                let mut reader = ShapeReader::new(bytes, u64::MAX);
+                let expected = reader.next_by_bytes(0).ok().map(|shape| (shape, reader.taken as usize));
+                assert_eq!(RecordShape::parse(bytes), expected, "{bytes:?}");
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::header::{ATTRIBUTES_AT, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType, batches};
 use super::records::{RecordError, ShapeReader, known_compression};
-use crate::compression::{Compression, Framing};
+use crate::compression::{Compression, Framing, lz4};
 
 /// The largest decompressed size of a produced batch, unless `max.message.bytes` is larger.
 pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
@@ -39,7 +39,9 @@ pub struct ValidationRules {
 }
 
 impl ValidationRules {
-    fn recompresses(&self, header: &BatchHeader) -> bool {
+    /// Whether the topic requires another codec than the batch has.
+    #[must_use]
+    pub fn recompresses(&self, header: &BatchHeader) -> bool {
         matches!(self.compression, CompressionPolicy::Codec { codec, .. } if header.compression() != Some(codec))
     }
 
@@ -215,14 +217,22 @@ pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch
     } else {
         MAX_DECOMPRESSED_BYTES.max(rules.max_message_bytes)
     };
-    validate_within(batch, header, rules, max_decompressed_bytes)
+    validate_within(batch, header, rules, max_decompressed_bytes).map(|(validated, _)| validated)
 }
 
 /// As [`validate`], but returns `None` if the codecs need more time than a request thread can spare.
 pub fn validate_if_cheap(batch: &Bytes, rules: &ValidationRules) -> Result<Option<ValidatedBatch>, InvalidBatch> {
+    Ok(validate_and_measure_if_cheap(batch, rules)?.map(|(validated, _)| validated))
+}
+
+/// As [`validate_if_cheap`], and also returns how many bytes the records have without compression.
+pub fn validate_and_measure_if_cheap(
+    batch: &Bytes,
+    rules: &ValidationRules,
+) -> Result<Option<(ValidatedBatch, usize)>, InvalidBatch> {
     let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
     if !rules.needs_codec(&header) {
-        return validate(batch, rules).map(Some);
+        return validate(batch, rules).map(|validated| Some((validated, header.size() - HEADER_SIZE)));
     }
     let budget = if rules.recompresses(&header) { CHEAP_COMPRESSION_BYTES } else { CHEAP_DECOMPRESSION_BYTES };
     if header.size() > budget {
@@ -239,7 +249,7 @@ fn validate_within(
     header: BatchHeader,
     rules: &ValidationRules,
     max_decompressed_bytes: usize,
-) -> Result<ValidatedBatch, InvalidBatch> {
+) -> Result<(ValidatedBatch, usize), InvalidBatch> {
     let size = header.size();
     if batch.len() < size {
         let error = BatchError::Incomplete { needed: size, available: batch.len() };
@@ -261,8 +271,11 @@ fn validate_within(
     let body = batch.slice(HEADER_SIZE..);
     let compression = known_compression(&header).map_err(InvalidBatch::InvalidRecord)?;
     let framing = compression.check_framing(&body).map_err(|error| InvalidBatch::InvalidRecord(error.into()))?;
-    let newest = match compression {
+    let (newest, record_bytes) = match compression {
         Compression::None => check_records(&header, rules, &body[..], max_decompressed_bytes),
+        Compression::Lz4 if let Some(reader) = lz4::Reader::new(&body) => {
+            reader.with_spare_buffer(|reader| check_records(&header, rules, reader, max_decompressed_bytes))
+        }
         codec => match codec.reader(&body) {
             Ok(reader) => check_records(&header, rules, reader, max_decompressed_bytes),
             Err(_) => Err(InvalidBatch::InvalidRecord(RecordError::Truncated { index: 0 })),
@@ -306,7 +319,7 @@ fn validate_within(
     if changed {
         validated.seal();
     }
-    Ok(validated)
+    Ok((validated, record_bytes))
 }
 
 fn validate_header(header: &BatchHeader, rules: &ValidationRules) -> Result<(), InvalidBatch> {
@@ -337,12 +350,13 @@ struct Newest {
     offset_delta: i32,
 }
 
+/// Returns the record with the largest timestamp, and the size of all records.
 fn check_records(
     header: &BatchHeader,
     rules: &ValidationRules,
     reader: impl std::io::BufRead,
     max_bytes: usize,
-) -> Result<Newest, InvalidBatch> {
+) -> Result<(Newest, usize), InvalidBatch> {
     let mut shapes = ShapeReader::new(reader, max_bytes as u64);
     let mut newest = Newest { timestamp: TimestampMs::NONE, offset_delta: 0 };
     let mut without_key = Vec::new();
@@ -370,14 +384,14 @@ fn check_records(
             reject(&mut out_of_time, index, message);
         }
     }
-    shapes.finish(header.record_count).map_err(InvalidBatch::InvalidRecord)?;
+    let record_bytes = shapes.finish(header.record_count).map_err(InvalidBatch::InvalidRecord)?;
     if !out_of_time.is_empty() {
         return Err(InvalidBatch::InvalidTimestamps { records: out_of_time });
     }
     if !without_key.is_empty() {
         return Err(InvalidBatch::InvalidRecords { records: without_key });
     }
-    Ok(newest)
+    Ok((newest, record_bytes as usize))
 }
 
 fn reject(records: &mut Vec<Rejection>, batch_index: i32, message: String) {
@@ -386,6 +400,7 @@ fn reject(records: &mut Vec<Rejection>, batch_index: i32, message: String) {
     }
 }
 
+#[inline]
 fn check_timestamp(header: &BatchHeader, rules: &ValidationRules, timestamp: TimestampMs) -> Result<(), String> {
     if rules.timestamp_type == TimestampType::CreateTime && timestamp != TimestampMs::NONE {
         let earliest = rules.now.0.saturating_sub(rules.timestamp_before_max_ms);

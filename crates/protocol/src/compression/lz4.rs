@@ -3,8 +3,9 @@
 //! The library's frame decoder clears as much memory as the frame allows a block to have. Go clients allow 4 MiB, however
 //! small the batch.
 
+use std::cell::Cell;
 use std::hash::Hasher as _;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
 use lz4_flex::block::{DecompressError, decompress_into};
 use twox_hash::XxHash32;
@@ -20,7 +21,16 @@ const VERSION_1: u8 = 0x40;
 /// A block's buffer starts at this multiple of its compressed size, and grows by this factor until the block fits.
 const GROWTH: usize = 4;
 
-pub(super) struct Reader<'a> {
+/// The largest buffer that a thread keeps between frames. It holds a batch of the default maximum size.
+const MAX_SPARE_BYTES: usize = 1 << 20;
+
+thread_local! {
+    /// Saves allocating and clearing a buffer for each frame. A block can refer only to its own output, so it cannot
+    /// read what an earlier frame left here.
+    static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+pub(crate) struct Reader<'a> {
     input: &'a [u8],
     flags: u8,
     max_block_bytes: usize,
@@ -34,7 +44,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// `None` unless the header is valid, the blocks are independent and no dictionary is needed.
-    pub(super) fn new(frame: &'a [u8]) -> Option<Self> {
+    pub(crate) fn new(frame: &'a [u8]) -> Option<Self> {
         let descriptor = frame.strip_prefix(&MAGIC)?;
         let &[flags, block_size] = descriptor.first_chunk()?;
         let (descriptor, rest) = descriptor.split_at_checked(if flags & CONTENT_SIZE == 0 { 2 } else { 10 })?;
@@ -55,6 +65,24 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Calls `read` with this reader, which uses the thread's spare buffer.
+    pub(crate) fn with_spare_buffer<T>(mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        self.buffer = SPARE_BUFFER.take();
+        let outcome = read(&mut self);
+        if self.buffer.capacity() <= MAX_SPARE_BYTES {
+            SPARE_BUFFER.set(self.buffer);
+        }
+        outcome
+    }
+
+    /// The start of the buffer, with arbitrary contents.
+    fn output(&mut self, size: usize) -> &mut [u8] {
+        if self.buffer.len() < size {
+            self.buffer = vec![0; size.next_power_of_two()];
+        }
+        &mut self.buffer[..size]
+    }
+
     fn next_block(&mut self) -> io::Result<()> {
         let header = self.take_u32()?;
         if header == 0 {
@@ -69,7 +97,7 @@ impl<'a> Reader<'a> {
         let length = if header <= BLOCK_LENGTH_MASK {
             self.decompress(block)?
         } else {
-            block.clone_into(&mut self.buffer);
+            self.output(length).copy_from_slice(block);
             length
         };
         if self.flags & CONTENT_CHECKSUM != 0 {
@@ -81,10 +109,9 @@ impl<'a> Reader<'a> {
     }
 
     fn decompress(&mut self, block: &[u8]) -> io::Result<usize> {
-        let mut size = (block.len() * GROWTH).max(self.buffer.len());
+        let mut size = (block.len() * GROWTH).min(MAX_SPARE_BYTES).max(self.buffer.len());
         loop {
-            self.buffer.resize(size.min(self.max_block_bytes), 0);
-            match decompress_into(block, &mut self.buffer) {
+            match decompress_into(block, self.output(size.min(self.max_block_bytes))) {
                 Err(DecompressError::OutputTooSmall { .. }) if size < self.max_block_bytes => size *= GROWTH,
                 outcome => return outcome.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
             }
@@ -107,13 +134,25 @@ impl<'a> Reader<'a> {
     }
 }
 
-impl Read for Reader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+impl BufRead for Reader<'_> {
+    #[inline]
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.unread.is_empty() && !self.has_ended {
             self.next_block()?;
         }
-        let count = self.buffer.get(self.unread.clone()).unwrap_or_default().read(buffer)?;
+        Ok(&self.buffer[self.unread.clone()])
+    }
+
+    #[inline]
+    fn consume(&mut self, count: usize) {
         self.unread.start += count;
+    }
+}
+
+impl Read for Reader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
         Ok(count)
     }
 }
@@ -168,6 +207,30 @@ mod tests {
                     assert_eq!(read(FrameDecoder::new(&corrupt[..])), Some(data), "options {options}, bit {bit}");
                 }
             }
+        }
+    }
+
+    fn read_with_spare(frame: &[u8]) -> Option<Vec<u8>> {
+        Reader::new(frame).expect("a valid header").with_spare_buffer(|reader| read(reader))
+    }
+
+    #[test]
+    fn spare_buffer_is_kept_only_up_to_its_limit() {
+        for (length, is_kept) in [(100_000, true), (MAX_SPARE_BYTES + 1, false)] {
+            assert!(read_with_spare(&frame(&vec![7; length], BlockSize::Max4MB, 0)) == Some(vec![7; length]));
+            assert_eq!(SPARE_BUFFER.take().is_empty(), !is_kept);
+        }
+    }
+
+    #[test]
+    fn earlier_contents_of_the_spare_buffer_change_no_outcome() {
+        let valid = frame(&b"abcdefgh".repeat(40), BlockSize::Max64KB, 0);
+        // The header has seven bytes.
+        for bit in 7 * 8..valid.len() * 8 {
+            let mut corrupt = valid.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            SPARE_BUFFER.set(vec![0xee; 100_000]);
+            assert_eq!(read_with_spare(&corrupt), Reader::new(&corrupt).and_then(read), "bit {bit}");
         }
     }
 }
