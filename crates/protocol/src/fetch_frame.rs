@@ -2,7 +2,7 @@
 //!
 //! The generated codec writes a response as one buffer that includes all records. Here it encodes only the enclosing
 //! structures: the response without topics, each topic without partitions, and each partition without records. Each is
-//! split at its omitted field, which is followed only by tagged fields, and the parts are joined in order.
+//! split at its omitted field, which is followed only by tagged fields. All parts of a frame share one buffer.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_wire::{ResponseHeader, fetch_response::FetchableTopicResponse};
@@ -33,10 +33,12 @@ pub fn encode_fetch_response(
     let mut header = ResponseHeader::default();
     header.correlation_id = correlation_id;
     let version = ApiVersion::new(version);
-    let mut frame = Frame { parts: Vec::new(), open: BytesMut::new(), bytes: 0, record_lengths, is_flexible };
+    let structures: usize = response.responses.iter().map(|topic| 1 + topic.partitions.len()).sum();
+    let buffer = BytesMut::with_capacity((1 + structures) * TYPICAL_STRUCTURE_BYTES);
+    let mut frame = Frame { buffer, gaps: Vec::with_capacity(record_lengths.len()), record_lengths, is_flexible };
 
-    frame.open.put_i32(0);
-    header.encode_into(&mut frame.open, header_version)?;
+    frame.buffer.put_i32(0);
+    header.encode_into(&mut frame.buffer, header_version)?;
     let mut outer = FetchResponse::default();
     outer.throttle_time_ms = response.throttle_time_ms;
     outer.error_code = response.error_code;
@@ -48,19 +50,21 @@ pub fn encode_fetch_response(
     for topic in &response.responses {
         frame.topic(topic, version)?;
     }
-    frame.open.put(rest);
+    frame.buffer.put(rest);
     frame.finish()
 }
 
 /// Throttle time, error code and session id.
 const FLEXIBLE_BYTES_BEFORE_TOPICS: usize = 4 + 2 + 4;
 
+/// Enough for a topic with an id, or for a partition without aborted transactions.
+const TYPICAL_STRUCTURE_BYTES: usize = 48;
+
 struct Frame<'a> {
-    parts: Vec<Part>,
-    open: BytesMut,
-    /// The total size of `parts`, including external records.
-    bytes: usize,
-    /// The lengths of the external records that are not yet placed.
+    /// The frame without its external records.
+    buffer: BytesMut,
+    /// The positions in `buffer` where external records belong.
+    gaps: Vec<usize>,
     record_lengths: &'a [usize],
     is_flexible: bool,
 }
@@ -72,14 +76,14 @@ impl Frame<'_> {
         outer.topic_id = topic.topic_id;
         let rest = self.begin_array(&outer, version, None, topic.partitions.len())?;
         for partition in &topic.partitions {
-            let start = self.open.len();
-            partition.encode_into(&mut self.open, version)?;
+            let start = self.buffer.len();
+            partition.encode_into(&mut self.buffer, version)?;
             if partition.records.is_none() {
                 assert!(partition.unknown_tagged_fields.is_empty(), "a response has no unknown tagged fields");
                 self.records(start)?;
             }
         }
-        self.open.put(rest);
+        self.buffer.put(rest);
         Ok(())
     }
 
@@ -92,33 +96,31 @@ impl Frame<'_> {
         position: Option<usize>,
         count: usize,
     ) -> Result<Bytes, EncodeError> {
-        let start = self.open.len();
-        outer.encode_into(&mut self.open, version)?;
+        let start = self.buffer.len();
+        outer.encode_into(&mut self.buffer, version)?;
         // An empty array, as the codec writes it.
-        let (width, after) = if self.is_flexible { (1, 1) } else { (4, 0) };
-        let position = position.map_or(self.open.len() - width - after, |position| start + position);
-        let mut rest = self.open.split_off(position);
-        assert_eq!(rest.split_to(width), if self.is_flexible { &[1][..] } else { &[0, 0, 0, 0] }, "an empty array");
+        let (empty, after) = if self.is_flexible { (&[1][..], 1) } else { (&[0; 4][..], 0) };
+        let position = position.map_or(self.buffer.len() - empty.len() - after, |position| start + position);
+        let rest = match self.buffer[position..].strip_prefix(empty).expect("an empty array") {
+            [0] => Bytes::from_static(&[0]),
+            tagged_fields => Bytes::copy_from_slice(tagged_fields),
+        };
+        self.buffer.truncate(position);
         self.length("array", count)?;
-        Ok(rest.freeze())
+        Ok(rest)
     }
 
     /// Replaces the null records of the partition that was encoded at `start` with external records.
     fn records(&mut self, start: usize) -> Result<(), EncodeError> {
-        let number = self.parts.iter().filter(|part| matches!(part, Part::Records(_))).count();
-        let (&length, left) = self.record_lengths.split_first().expect("a length for each partition without records");
-        self.record_lengths = left;
-        let (width, null) = if self.is_flexible { (1, &[0][..]) } else { (4, &[0xff; 4][..]) };
-        let after = usize::from(self.is_flexible);
-        let mut rest = self.open.split_off(self.open.len() - width - after);
-        assert!(self.open.len() > start, "a partition has fields before its records");
-        assert_eq!(rest.split_to(width), null, "null records");
-        assert!(rest.iter().all(|byte| *byte == 0), "a partition with records has no tagged fields");
+        let length = *self.record_lengths.get(self.gaps.len()).expect("a length for each partition without records");
+        let (null, no_tags): (&[u8], &[u8]) = if self.is_flexible { (&[0], &[0]) } else { (&[0xff; 4], &[]) };
+        let fields = self.buffer.strip_suffix(no_tags).expect("a partition with records has no tagged fields");
+        let position = fields.strip_suffix(null).expect("null records").len();
+        assert!(position > start, "a partition has fields before its records");
+        self.buffer.truncate(position);
         self.length("bytes", length)?;
-        self.close();
-        self.parts.push(Part::Records(number));
-        self.bytes += length;
-        self.open.put(rest);
+        self.gaps.push(self.buffer.len());
+        self.buffer.put(no_tags);
         Ok(())
     }
 
@@ -126,34 +128,32 @@ impl Frame<'_> {
         let maximum = i32::MAX as usize;
         let wire = i32::try_from(length).map_err(|_| EncodeError::LengthOverflow { kind, length, maximum })?;
         if !self.is_flexible {
-            self.open.put_i32(wire);
+            self.buffer.put_i32(wire);
             return Ok(());
         }
         let mut rest = wire.unsigned_abs() + 1;
         while rest >= 0x80 {
-            self.open.put_u8(rest as u8 | 0x80);
+            self.buffer.put_u8(rest as u8 | 0x80);
             rest >>= 7;
         }
-        self.open.put_u8(rest as u8);
+        self.buffer.put_u8(rest as u8);
         Ok(())
     }
 
-    fn close(&mut self) {
-        let bytes = self.open.split().freeze();
-        self.bytes += bytes.len();
-        self.parts.push(Part::Bytes(bytes));
-    }
-
     fn finish(mut self) -> Result<Vec<Part>, EncodeError> {
-        assert!(self.record_lengths.is_empty(), "a partition without records for each length");
-        self.close();
-        let length = self.bytes - 4;
+        assert_eq!(self.gaps.len(), self.record_lengths.len(), "a partition without records for each length");
+        let length = self.buffer.len() - 4 + self.record_lengths.iter().sum::<usize>();
         let prefix = i32::try_from(length).map_err(|_| EncodeError::FrameTooLarge { bytes: length })?;
-        let Some(Part::Bytes(first)) = self.parts.first_mut() else { unreachable!("a frame begins with its header") };
-        let mut patched = BytesMut::from(&first[..]);
-        patched[..4].copy_from_slice(&prefix.to_be_bytes());
-        *first = patched.freeze();
-        Ok(self.parts)
+        self.buffer[..4].copy_from_slice(&prefix.to_be_bytes());
+        let buffer = self.buffer.freeze();
+        let mut parts = Vec::with_capacity(2 * self.gaps.len() + 1);
+        let mut start = 0;
+        for (number, gap) in self.gaps.into_iter().enumerate() {
+            parts.extend([Part::Bytes(buffer.slice(start..gap)), Part::Records(number)]);
+            start = gap;
+        }
+        parts.push(Part::Bytes(buffer.slice(start..)));
+        Ok(parts)
     }
 }
 
