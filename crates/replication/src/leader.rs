@@ -710,9 +710,9 @@ impl LeaderState {
                 None => progress.end_offset_sample = Some((log_end_offset, now_ms)),
             }
         }
-        let mut actions = self.propose_expansion_or_removal(Some(follower), now_ms);
-        actions.extend(self.advance_high_watermark(now_ms));
-        actions
+        let proposals = self.propose_expansion_or_removal(Some(follower), now_ms);
+        let advances = self.advance_high_watermark(now_ms);
+        if proposals.is_empty() { advances } else { proposals.into_iter().chain(advances).collect() }
     }
 
     fn after_isr_change(&mut self, now_ms: i64) -> Vec<LeaderAction> {
@@ -813,10 +813,10 @@ impl LeaderState {
                 .get(id)
                 .is_none_or(|follower| follower.is_caught_up(&self.config, self.offsets.log_end_offset, now_ms))
         };
-        let staying: BTreeSet<BrokerId> = self.isr.iter().copied().filter(stays).collect();
-        if staying.len() == self.isr.len() {
+        if self.isr.iter().all(stays) {
             return vec![];
         }
+        let staying = self.isr.iter().copied().filter(stays).collect();
         self.propose(staying)
     }
 
