@@ -41,7 +41,10 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 
 /// The largest HTTP/2 frame, in bytes. Only a complete frame resets the keep-alive timer of [`client`], so even a slow
 /// link must carry a few frames in one keep-alive interval.
-pub(crate) const MAX_FRAME_BYTES: u32 = 64 * 1024;
+///
+/// Each frame is one write. With its header it fits the 64 KiB that TCP passes down the network stack as one packet; a
+/// full 64 KiB would be followed by a second, nearly empty packet.
+pub(crate) const MAX_FRAME_BYTES: u32 = 62 * 1024;
 
 /// Which of a node's two servers a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

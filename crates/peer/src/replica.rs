@@ -3,16 +3,24 @@
 //! Streams run on the data plane. Only they report a follower's progress to the leader; a client's Fetch cannot move
 //! the high watermark.
 
+mod body;
+
+use std::convert::Infallible;
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
+use tonic::body::Body;
+use tonic::codec::BufferSettings;
+use tonic::server::NamedService;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Status, Streaming};
+use tonic_prost::ProstDecoder;
 use vltava_host::task;
 use vltava_replication::{EpochEndOffset, FollowerSubscription};
 use vltava_types::{
@@ -130,17 +138,13 @@ pub fn add_routes<H: ReplicaHandler>(routes: Routes, handler: Arc<H>) -> Routes 
         let handler = Arc::clone(&handler);
         task::spawn(async move { handler.follow(hello, frames, updates).await });
     };
-    add_service(routes, Service { follow: Box::new(follow) })
+    add_service(routes, Service { follow: Arc::new(follow) })
 }
 
 /// Not generic, so that the stream's codec is compiled and optimized with this crate.
 #[inline(never)]
 fn add_service(routes: Routes, service: Service) -> Routes {
-    routes.with(
-        messages::replica_server::ReplicaServer::new(service)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_LEADER_FRAME_BYTES),
-    )
+    routes.with(service)
 }
 
 /// Opens a stream to the leader behind a data-plane channel.
@@ -207,20 +211,39 @@ pub(crate) fn read_frame(follower: BrokerId, frame: messages::FollowerFrame) -> 
     })
 }
 
+/// Takes the place of the generated server, whose encoder copies every record.
+#[derive(Clone)]
 struct Service {
     /// Starts the task that serves a stream.
-    follow: Box<dyn Fn(Hello, FollowerFrames, mpsc::Sender<LeaderFrame>) + Send + Sync>,
+    follow: Arc<dyn Fn(Hello, FollowerFrames, mpsc::Sender<LeaderFrame>) + Send + Sync>,
 }
 
-#[tonic::async_trait]
-impl messages::replica_server::Replica for Service {
-    type FollowStream = Pin<Box<dyn Stream<Item = Result<messages::LeaderFrame, Status>> + Send>>;
+impl NamedService for Service {
+    const NAME: &'static str = messages::replica_server::SERVICE_NAME;
+}
 
-    async fn follow(
-        &self,
-        request: Request<Streaming<messages::FollowerFrame>>,
-    ) -> Result<Response<Self::FollowStream>, Status> {
-        let mut frames = request.into_inner();
+impl tower::Service<http::Request<Body>> for Service {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move { Ok(service.open(request).await.unwrap_or_else(Status::into_http)) })
+    }
+}
+
+impl Service {
+    async fn open(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+        if request.uri().path() != "/vltava.replica.Replica/Follow" {
+            return Err(Status::unimplemented("no such method"));
+        }
+        let decoder = ProstDecoder::<messages::FollowerFrame>::new(BufferSettings::default());
+        let mut frames = Streaming::new_request(decoder, request.into_body(), None, Some(MAX_MESSAGE_BYTES));
         let first = tokio::time::timeout(HELLO_TIMEOUT, frames.next())
             .await
             .map_err(|_| Status::deadline_exceeded("timed out waiting for the hello"))?
@@ -229,11 +252,9 @@ impl messages::replica_server::Replica for Service {
         let (updates, outgoing) = mpsc::channel(MAX_WAITING_FRAMES);
         let frames = FollowerFrames { follower: hello.follower, frames };
         (self.follow)(hello, frames, updates);
-        let outgoing = stream::unfold(outgoing, |mut outgoing| async move {
-            let frame = outgoing.recv().await?;
-            Some((Ok(messages::LeaderFrame::from(frame)), outgoing))
-        });
-        Ok(Response::new(Box::pin(outgoing)))
+        let mut response = http::Response::new(body::encode(outgoing));
+        response.headers_mut().insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+        Ok(response)
     }
 }
 
