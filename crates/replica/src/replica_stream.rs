@@ -311,6 +311,8 @@ struct Sender<'a> {
     backlog: BTreeSet<SubscriptionId>,
     /// Where the last frame stopped. The next frame starts there, so that subscriptions are served round-robin.
     cursor: SubscriptionId,
+    /// The subscriptions to check for the current frame. Empty between frames; kept for its capacity.
+    candidates: Vec<SubscriptionId>,
     sent_bytes: u64,
     throttle: Throttle<'a>,
     /// The throttled subscriptions, and the shortest of their pauses.
@@ -338,6 +340,7 @@ impl<'a> Sender<'a> {
             stream,
             backlog: BTreeSet::new(),
             cursor: 0,
+            candidates: Vec::new(),
             sent_bytes: 0,
             throttle,
             throttled: BTreeSet::new(),
@@ -359,13 +362,14 @@ impl<'a> Sender<'a> {
 
     /// `None` if there is nothing to send, or no credit to send it with.
     fn next_frame(&mut self) -> Option<LeaderFrame> {
-        self.backlog.append(&mut self.stream.dirty.take());
-        self.backlog.append(&mut self.throttled);
+        self.backlog.extend(self.stream.dirty.take());
+        self.backlog.extend(std::mem::take(&mut self.throttled));
         self.pause = THROTTLE_PAUSE;
         let mut updates = std::mem::take(&mut *self.stream.ends.lock());
         let frame_end = self.sent_bytes + FRAME_BYTES as u64;
         let from_cursor = self.backlog.range(self.cursor..).chain(self.backlog.range(..self.cursor));
-        let ids: Vec<SubscriptionId> = from_cursor.filter(|id| !self.reading.contains(id)).copied().collect();
+        let mut ids = std::mem::take(&mut self.candidates);
+        ids.extend(from_cursor.filter(|id| !self.reading.contains(id)));
         while self.frame_has_space(frame_end, &updates)
             && let Ok(ReadFromDisk { id, sides, read }) = self.from_disk.try_recv()
         {
@@ -374,20 +378,23 @@ impl<'a> Sender<'a> {
             self.stream.dirty.mark(id);
             updates.extend(read.transpose().and_then(|read| self.update(id, sides, read)));
         }
-        for id in ids {
+        for id in ids.drain(..) {
             if !self.frame_has_space(frame_end, &updates) {
                 self.cursor = id;
                 break;
             }
             updates.extend(self.next_update(id));
         }
+        self.candidates = ids;
         let is_due = self.held.len() >= FRAME_UPDATES || self.held_until.is_some_and(|until| until <= Instant::now());
         if is_due || !updates.is_empty() {
             // A subscription's later update replaces the held one.
             for update in &updates {
                 self.held.remove(&update.id);
             }
-            updates.extend(std::mem::take(&mut self.held).into_values());
+            updates.reserve(self.held.len());
+            // Unlike taking the map, this keeps its root node allocated.
+            updates.extend(std::iter::from_fn(|| self.held.pop_first()).map(|(_, update)| update));
             self.held_until = None;
         }
         (!updates.is_empty()).then_some(LeaderFrame { updates })
