@@ -47,6 +47,10 @@ const MAX_COMPARED_ENTRIES: usize = 100;
 /// After a request of this size its connection yields, so that pipelined requests do not add up to a long stall.
 const YIELD_BYTES: usize = 256 << 10;
 
+/// A smaller request takes one unit of Tokio's cooperative budget for this much memory. One read from the socket can
+/// bring thousands of requests, and those with `acks=0` wait for nothing else.
+const BYTES_PER_UNIT: usize = 8 << 10;
+
 /// How long a request waits for shared memory. Clients give up after 30 s by default, and would miss a later refusal.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -125,10 +129,18 @@ async fn run<T>(budget: &Budget<'_>, mut handler: Pin<&mut impl Future<Output = 
         if budget.is_blocking() { task::block_in_place(|| for_large_request(poll)) } else { poll() }
     });
     let outcome = outcome.await;
-    if budget.used() >= YIELD_BYTES {
-        tokio::task::yield_now().await;
-    }
+    share_thread(budget.used()).await;
     outcome
+}
+
+/// Lets other tasks run after one large request or several small ones.
+async fn share_thread(request_bytes: usize) {
+    if request_bytes >= YIELD_BYTES {
+        return tokio::task::yield_now().await;
+    }
+    for _ in 0..=request_bytes / BYTES_PER_UNIT {
+        tokio::task::coop::consume_budget().await;
+    }
 }
 
 /// An upper bound on a request's memory, from its shape alone.
@@ -267,7 +279,7 @@ async fn refuse(
 
 #[cfg(test)]
 mod tests {
-    use super::{ApiKey, Cause, ErrorCode};
+    use super::{ApiKey, Cause, ErrorCode, YIELD_BYTES, share_thread, task};
 
     #[test]
     fn a_busy_pool_gives_consumers_codes_that_they_retry() {
@@ -281,6 +293,17 @@ mod tests {
             (ApiKey::Metadata, 12, ErrorCode::LeaderNotAvailable),
         ] {
             assert_eq!(Cause::Busy.code(api, version), code, "{} v{version}", api.name());
+        }
+    }
+
+    #[tokio::test]
+    async fn requests_that_never_wait_let_other_tasks_run() {
+        for (request_bytes, requests) in [(0, 200), (YIELD_BYTES / 2, 10), (YIELD_BYTES, 1)] {
+            let other = task::spawn(async {});
+            for _ in 0..requests {
+                share_thread(request_bytes).await;
+            }
+            assert!(other.is_finished(), "{requests} requests of {request_bytes} bytes");
         }
     }
 }
