@@ -2,13 +2,14 @@
 //!
 //! A request waits for all its partitions concurrently, with one deadline.
 
+mod join;
 mod transactional;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::join_all;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::{ClusterImage, TopicImage};
@@ -32,6 +33,7 @@ use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
 use crate::quotas::Meter;
 use crate::topic_creation::is_internal;
+use join::join;
 use transactional::Verification;
 
 /// The client id that Kafka lets write to internal topics.
@@ -53,7 +55,7 @@ pub async fn begin(
     let acks = acks(request.acks);
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let topics = append_all(context, acks, &request).await;
-    let pending = PendingProduce {
+    let mut pending = PendingProduce {
         broker: Arc::clone(context.broker),
         listener: context.connection.listener.clone(),
         version: context.version,
@@ -97,8 +99,10 @@ struct PendingProduce {
     listener: String,
     version: i16,
     deadline: Instant,
-    topics: Vec<PendingTopic>,
+    topics: PendingTopics,
 }
+
+type PendingTopics = SmallVec<[PendingTopic; 1]>;
 
 struct PendingTopic {
     name: StrBytes,
@@ -110,15 +114,13 @@ struct PendingTopic {
 struct Written {
     partition: Arc<Partition>,
     appended: Appended,
+    is_acknowledged: bool,
 }
 
 impl Written {
     /// As in Kafka, the request's timeout bounds the wait for followers, not the leader's own write.
-    async fn wait(&self, acks: Acks, deadline: Instant) -> Result<(), ErrorCode> {
+    async fn wait_past_deadline(&self, acks: Acks) -> Result<(), ErrorCode> {
         let wait = |acks| self.partition.wait_for_acks(acks, &self.appended);
-        if let Ok(outcome) = tokio::time::timeout_at(deadline, wait(acks)).await {
-            return outcome;
-        }
         let timed_out = Err(ErrorCode::RequestTimedOut);
         tokio::time::timeout(LEADER_FLUSH_TIMEOUT, wait(Acks::Leader)).await.unwrap_or(timed_out)?;
         wait(acks).now_or_never().unwrap_or(timed_out)
@@ -185,13 +187,13 @@ async fn append_all(
     context: &AccessContext<'_>,
     acks: Result<Acks, ErrorCode>,
     request: &ProduceRequest,
-) -> Vec<PendingTopic> {
+) -> PendingTopics {
     let id_allowed = transactional::authorize(context, request);
     let verification = match &request.transactional_id {
         Some(id) if acks.is_ok() && id_allowed.is_ok() => Some(Box::pin(Verification::run(context, request, id)).await),
         _ => None,
     };
-    let mut topics = Vec::with_capacity(request.topic_data.len());
+    let mut topics = PendingTopics::with_capacity(request.topic_data.len());
     for data in request.topic_data.iter().filter(|data| !data.partition_data.is_empty()) {
         let authorize = |name: &str| context.authorize(Operation::Write, Resource::topic(name));
         let topic = id_allowed.and_then(|()| find_topic(context, data, authorize));
@@ -286,7 +288,7 @@ async fn append(
     let options = AppendOptions { origin: Origin::Client, acks, leader_epoch: None };
     let appended =
         partition.append_from_client(&records, &options).await.map_err(|error| Failure::from(error).at(&partition))?;
-    Ok(Written { partition, appended })
+    Ok(Written { partition, appended, is_acknowledged: false })
 }
 
 impl PendingProduce {
@@ -300,16 +302,16 @@ impl PendingProduce {
         })
     }
 
-    async fn finish(mut self, acks: Acks) -> ProduceResponse {
+    async fn finish(&mut self, acks: Acks) -> ProduceResponse {
         self.wait(acks).await;
         let mut hints = LeaderHints::default();
         let mut responses = Vec::with_capacity(self.topics.len());
-        for topic in &self.topics {
+        for topic in std::mem::take(&mut self.topics) {
             let partitions = topic.partitions.iter();
             let partition_responses =
-                partitions.map(|(index, written)| self.describe(topic, *index, written, &mut hints)).collect();
+                partitions.map(|(index, written)| self.describe(&topic, *index, written, &mut hints)).collect();
             responses.push(make!(TopicProduceResponse {
-                name: topic.name.clone(),
+                name: topic.name,
                 topic_id: topic.wire_id,
                 partition_responses,
             }));
@@ -336,15 +338,14 @@ impl PendingProduce {
     /// Waits for all partitions concurrently. A partition that is not acknowledged by the deadline fails with
     /// REQUEST_TIMED_OUT, although its records may still be committed.
     async fn wait(&mut self, acks: Acks) {
-        let deadline = self.deadline;
-        let partitions = self.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        let waits = partitions.map(|(_, result)| async move {
-            let Ok(written) = result else { return };
-            if let Err(code) = written.wait(acks, deadline).await {
-                *result = Err(code.into());
-            }
-        });
-        join_all(waits).await;
+        if tokio::time::timeout_at(self.deadline, self.settle_all(acks, Phase::BeforeDeadline)).await.is_err() {
+            self.settle_all(acks, Phase::PastDeadline).await;
+        }
+    }
+
+    fn settle_all(&mut self, acks: Acks, phase: Phase) -> impl Future<Output = ()> + Send {
+        let topics = self.topics.iter_mut();
+        join(topics.map(|topic| join(topic.partitions.iter_mut().map(|(_, result)| settle(result, acks, phase)))))
     }
 
     fn describe(
@@ -387,6 +388,25 @@ impl PendingProduce {
             }
         }
         response
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    BeforeDeadline,
+    PastDeadline,
+}
+
+/// Records a partition's outcome as soon as it is known, so that a later change of leader cannot fail committed records.
+async fn settle(result: &mut Result<Written, Failure>, acks: Acks, phase: Phase) {
+    let Ok(written @ Written { is_acknowledged: false, .. }) = result else { return };
+    let outcome = match phase {
+        Phase::BeforeDeadline => written.partition.wait_for_acks(acks, &written.appended).await,
+        Phase::PastDeadline => Box::pin(written.wait_past_deadline(acks)).await,
+    };
+    match outcome {
+        Ok(()) => written.is_acknowledged = true,
+        Err(code) => *result = Err(code.into()),
     }
 }
 
