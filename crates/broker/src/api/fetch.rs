@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::bytes::Bytes;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
@@ -40,6 +41,9 @@ const FUTURE_REPLICA: i32 = -3;
 /// The memory of one partition of a waiting request, excluding its topic name.
 const WAITING_PARTITION_BYTES: usize = 512;
 
+/// A list that needs no allocation for a request with few partitions.
+type PerPartition<T> = SmallVec<[T; 8]>;
+
 /// Every request of a session authorizes all of the session's partitions again.
 pub const ACCESS: Access<FetchRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
@@ -53,7 +57,7 @@ pub async fn answer(
     let Fetched { mut response, records } = handle(context, request, meter.fetch_allowance()).await;
     response.throttle_time_ms = meter.throttle_time_ms();
     context.broker.counters.on_response(header.api, &response);
-    let lengths: Vec<usize> = records.iter().map(Piece::len).collect();
+    let lengths: PerPartition<usize> = records.iter().map(Piece::len).collect();
     let parts = encode_fetch_response(header.version, header.correlation_id, &response, &lengths)?;
     let mut records = records.into_iter();
     let pieces = parts.into_iter().map(|part| match part {
@@ -226,11 +230,12 @@ fn session_request(principal: &Principal, version: i16, request: FetchRequest) -
     // Copy the names, so that a session does not keep the request's buffer alive.
     let uses_topic_ids = version >= 13;
     let key = |name: &str, id| {
-        if uses_topic_ids { TopicKey::Id(TopicId::from_wire(id)) } else { TopicKey::Name(name.to_owned()) }
+        if uses_topic_ids { TopicKey::Id(TopicId::from_wire(id)) } else { TopicKey::Name(name.into()) }
     };
     let partitions = request.topics.iter().flat_map(|topic| {
+        let topic_key = key(&topic.topic, topic.topic_id);
         topic.partitions.iter().map(move |p| {
-            let key = PartitionKey { topic: key(&topic.topic, topic.topic_id), partition: p.partition };
+            let key = PartitionKey { topic: topic_key.clone(), partition: p.partition };
             let position = Position {
                 fetch_offset: p.fetch_offset,
                 max_bytes: p.partition_max_bytes,
@@ -391,8 +396,8 @@ async fn read_until(
     let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, context.budget.contended()));
     let changed = Arc::new(Notify::new());
     // Subscribe before checking again, so that no change is missed.
-    let partitions: Vec<Arc<Partition>> = targets.iter().filter_map(|target| target.partition.clone()).collect();
-    let _subscriptions: Vec<_> = partitions.iter().map(|partition| partition.subscribe(&changed)).collect();
+    let _subscriptions: PerPartition<_> =
+        targets.iter().map(|target| target.partition.as_ref().map(|partition| partition.subscribe(&changed))).collect();
     loop {
         read_all(broker, targets, limits, Target::has_changed).await;
         if is_enough(broker, targets, limits) {
@@ -448,7 +453,7 @@ fn is_enough(broker: &Broker, targets: &[Target], limits: &Limits) -> bool {
 }
 
 fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: &[Target]) -> Fetched {
-    let updates: Vec<PartitionUpdate> = targets.iter().map(partition_update).collect();
+    let updates: PerPartition<PartitionUpdate> = targets.iter().map(partition_update).collect();
     let finished = context.broker.fetch_sessions.lock().finish(plan, &updates, clock::now(), random::u64);
     let outcome = match finished {
         Ok(outcome) => outcome,
@@ -463,7 +468,7 @@ fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: 
             last_topic = Some(&key.topic);
             responses.push(match &key.topic {
                 TopicKey::Id(id) => make!(FetchableTopicResponse { topic_id: id.to_wire() }),
-                TopicKey::Name(name) => make!(FetchableTopicResponse { topic: name.as_str().into() }),
+                TopicKey::Name(name) => make!(FetchableTopicResponse { topic: name[..].into() }),
             });
         }
         let topic = responses.last_mut().expect("one was pushed for this partition's topic");

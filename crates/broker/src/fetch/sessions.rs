@@ -7,6 +7,7 @@
 //! still served, with full responses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use vltava_security::Principal;
 use vltava_types::{ErrorCode, Offset, TimestampMs, TopicId};
@@ -29,7 +30,7 @@ const FINAL_EPOCH: i32 = -1;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKey {
     Id(TopicId),
-    Name(String),
+    Name(Arc<str>),
 }
 
 /// A partition as the client names it.
@@ -219,9 +220,7 @@ impl FetchSessions {
                     // A later request has advanced the session's epoch.
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
                 }
-                let keys = plan.partitions.iter().map(|(key, _)| key);
-                let included = keys.zip(updates).map(|(key, update)| session.record_update(key, update)).collect();
-                Ok(Outcome { session_id, included })
+                Ok(Outcome { session_id, included: session.record_updates(plan, updates) })
             }
         }
     }
@@ -333,15 +332,25 @@ impl Session {
         }
     }
 
+    /// Records `updates` as sent. Returns whether the response must include each partition of `plan`.
+    fn record_updates(&mut self, plan: &Plan, updates: &[PartitionUpdate]) -> Vec<bool> {
+        let planned = || plan.partitions.iter().map(|(key, _)| key).zip(updates);
+        // The plan has the session's order, so the unchanged partitions need no lookup.
+        let mut cached = self.partitions.values();
+        let mut included: Vec<bool> = planned()
+            .map(|(key, update)| cached.next().is_none_or(|cached| cached.key != *key || cached.is_changed_by(update)))
+            .collect();
+        for ((key, update), included) in planned().zip(&mut included) {
+            *included = *included && self.record_update(key, update);
+        }
+        included
+    }
+
     /// Records `update` as sent. Returns whether the response must include the partition.
     fn record_update(&mut self, key: &PartitionKey, update: &PartitionUpdate) -> bool {
         let Some(order) = self.order_of.get_mut(key) else { return false };
         let partition = self.partitions.get_mut(order).expect("both maps have the same partitions");
-        let has_changed = update.has_records
-            || update.must_report
-            || update.is_error
-            || partition.high_watermark != update.high_watermark
-            || partition.log_start_offset != update.log_start_offset;
+        let has_changed = partition.is_changed_by(update);
         // After an error the next response must include the partition, even if its offsets have not changed.
         partition.high_watermark = if update.is_error { NOT_SENT } else { update.high_watermark };
         partition.log_start_offset = update.log_start_offset;
@@ -352,6 +361,16 @@ impl Session {
             self.next_order += 1;
         }
         has_changed
+    }
+}
+
+impl CachedPartition {
+    fn is_changed_by(&self, update: &PartitionUpdate) -> bool {
+        update.has_records
+            || update.must_report
+            || update.is_error
+            || self.high_watermark != update.high_watermark
+            || self.log_start_offset != update.log_start_offset
     }
 }
 

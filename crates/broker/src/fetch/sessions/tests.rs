@@ -71,7 +71,7 @@ fn request(text: &str) -> SessionRequest {
     let session_epoch = words.next().expect("an epoch").parse().expect("a number");
     let uses_topic_ids = words.next_if_eq(&"ids").is_some();
     let principal = Principal::user(words.next_if_eq(&"mallory").unwrap_or("alice"));
-    let key = |name: &str| PartitionKey { topic: TopicKey::Name(name.to_owned()), partition: 0 };
+    let key = |name: &str| PartitionKey { topic: TopicKey::Name(name.into()), partition: 0 };
     let mut request =
         SessionRequest { principal, session_id, session_epoch, uses_topic_ids, partitions: vec![], forgotten: vec![] };
     for word in words {
