@@ -4,13 +4,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// The most bytes of later requests to read ahead.
+/// The buffer's usual size, and the space for later requests that is added when it grows.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
+
+/// The most bytes of later requests to read into an enlarged buffer. They may have to be moved to its start.
+const MAX_READ_AHEAD_BYTES: usize = 64 * 1024;
 
 /// The buffer grows by this multiple of the bytes received so far, and by at most [`MAX_GROWTH_BYTES`] at a time.
 const GROWTH: usize = 8;
@@ -134,17 +137,16 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     return Ok(Some(Frame { bytes, permits: self.reservation.take().map(|(permits, _)| permits) }));
                 }
                 Some(length) => LENGTH_BYTES + length - self.buffer.len(),
-                None => READ_AHEAD_BYTES,
+                None => READ_AHEAD_BYTES - self.buffer.len(),
             };
             if let Some(length) = length.filter(|length| *length > self.large_frames.threshold_bytes)
                 && self.reservation.is_none()
             {
                 self.reservation = Some(self.large_frames.admit(length).await);
             }
-            // Grow with the bytes received, so that a false length costs little. Each step copies the buffer.
-            let affordable = (self.buffer.len() * GROWTH).clamp(READ_AHEAD_BYTES, MAX_GROWTH_BYTES);
-            self.buffer.reserve(wanted.clamp(READ_AHEAD_BYTES, affordable));
-            let read = self.stream.read_buf(&mut self.buffer);
+            self.make_space(wanted);
+            let mut space = (&mut self.buffer).limit(wanted + MAX_READ_AHEAD_BYTES);
+            let read = self.stream.read_buf(&mut space);
             let read = match &self.reservation {
                 None if self.has_grown && length.is_none() => match tokio::time::timeout(GROWN_BUFFER_KEPT, read).await
                 {
@@ -165,6 +167,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(ReadError::Truncated) };
             }
         }
+    }
+
+    /// Makes space for some of the next `wanted` bytes, and for all of them if the buffer is large enough already.
+    fn make_space(&mut self, wanted: usize) {
+        let (received, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        // Asking for more than is left returns to the start of the buffer, which is likely to be in the CPU's cache.
+        if received == 0 && self.buffer.try_reclaim(wanted.max(spare + 1)) || self.buffer.try_reclaim(wanted) {
+            return;
+        }
+        // Grow with the bytes received, so that a false length costs little. Each step may copy the buffer.
+        let affordable = (received * GROWTH).clamp(READ_AHEAD_BYTES, MAX_GROWTH_BYTES);
+        self.buffer.reserve((wanted + READ_AHEAD_BYTES).min(affordable));
     }
 
     fn frame_length(&self) -> Result<Option<usize>, ReadError> {
@@ -295,5 +309,23 @@ mod tests {
         drop(first);
         assert!(tokio::time::timeout(minute, second.next()).await.is_err(), "now waits for bytes");
         assert!(second.reservation.is_some());
+    }
+
+    #[tokio::test]
+    async fn successive_frames_use_the_same_memory() {
+        for length in [100, 300_000] {
+            let (mut client, stream) = tokio::io::duplex(64 * 1024);
+            let mut reader = FrameReader::new(stream, BytesMut::new(), length, LargeFrames::new(length));
+            let mut addresses = Vec::new();
+            for byte in 0..4 {
+                let sent = [&(length as i32).to_be_bytes()[..], &vec![byte; length]].concat();
+                let (written, frame) = tokio::join!(client.write_all(&sent), reader.next());
+                written.expect("the reader reads");
+                let frame = frame.expect("no error").expect("a frame").bytes;
+                assert!(frame[..] == sent[4..]);
+                addresses.push(frame.as_ptr());
+            }
+            assert_eq!(addresses, [addresses[0]; 4]);
+        }
     }
 }

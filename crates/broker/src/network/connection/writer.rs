@@ -1,7 +1,9 @@
 //! Writes responses in request order, batching those that are ready into one system call.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,8 +18,8 @@ use vltava_host::net::FileSink;
 use crate::api::admission::{Lease, READ_TIMEOUT};
 use crate::api::{Answer, Piece, Refusal};
 
-/// The most buffers in one vectored write.
-const MAX_SLICES: usize = 64;
+/// The most buffers in one vectored write. A Fetch response has two for each partition with records.
+const MAX_SLICES: usize = 256;
 
 /// How often a blocked write checks whether other requests need the memory of its responses.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -267,14 +269,18 @@ async fn write_some<W: FileSink>(stream: &mut W, ready: &Ready) -> io::Result<us
         // Check again: the bytes just sent may have been written after a truncation.
         return if region.is_intact() { Ok(sent) } else { Err(truncated()) };
     }
-    let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-    let mut count = 0;
-    for (slice, ready) in slices.iter_mut().zip(&ready.pieces) {
-        let Piece::Bytes(bytes) = &ready.piece else { break };
-        *slice = IoSlice::new(bytes);
-        count += 1;
-    }
-    stream.write_vectored(&slices[..count]).await
+    // The slices are built for each poll, so that they take no memory in the task of an idle connection.
+    poll_fn(|context| {
+        let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+        let mut count = 0;
+        for (slice, ready) in slices.iter_mut().zip(&ready.pieces) {
+            let Piece::Bytes(bytes) = &ready.piece else { break };
+            *slice = IoSlice::new(bytes);
+            count += 1;
+        }
+        Pin::new(&mut *stream).poll_write_vectored(context, &slices[..count])
+    })
+    .await
 }
 
 #[cfg(test)]
