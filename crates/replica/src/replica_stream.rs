@@ -65,8 +65,8 @@ pub(crate) struct Rates {
 pub(crate) struct Throttle<'a> {
     /// Shared by all streams of this broker.
     pub leader: &'a Quota,
-    /// For this stream only. A follower of several leaders receives the full rate from each.
-    pub follower: Quota,
+    /// Shared by the streams of this follower. A follower of several leaders receives the full rate from each.
+    pub follower: &'a Quota,
     pub rates: &'a (dyn Fn() -> Rates + Sync),
 }
 
@@ -78,7 +78,7 @@ impl Throttle<'_> {
         }
         let rates = (self.rates)();
         let of = |counts: bool, quota: &Quota, rate| if counts { quota.pause(rate) } else { Duration::ZERO };
-        of(sides.leader, self.leader, rates.leader).max(of(sides.follower, &self.follower, rates.follower))
+        of(sides.leader, self.leader, rates.leader).max(of(sides.follower, self.follower, rates.follower))
     }
 
     fn record(&self, sides: ThrottledSides, bytes: u64) {

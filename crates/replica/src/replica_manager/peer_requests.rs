@@ -1,8 +1,10 @@
 //! Serves other brokers' requests to the partitions that this broker leads: replica streams and consumer lag queries.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use vltava_config::ReplicaSelector;
 use vltava_host::task;
@@ -24,6 +26,8 @@ pub(super) struct PeerRequests {
     partitions: Arc<HostedPartitions>,
     /// Limits what all streams together send to replicas that are not in sync.
     leader_quota: Quota,
+    /// The same for the streams of each follower.
+    follower_quotas: Mutex<BTreeMap<BrokerId, Arc<Quota>>>,
 }
 
 impl PeerRequests {
@@ -33,6 +37,7 @@ impl PeerRequests {
             config: config.clone(),
             partitions: Arc::clone(partitions),
             leader_quota: Quota::default(),
+            follower_quotas: Mutex::default(),
         }
     }
 
@@ -47,7 +52,8 @@ impl PeerRequests {
             leader: self.config.rate("leader.replication.throttled.rate"),
             follower: self.config.rate_of(hello.follower, "follower.replication.throttled.rate"),
         };
-        let throttle = Throttle { leader: &self.leader_quota, follower: Quota::default(), rates: &rates };
+        let follower_quota = self.quota_of(hello.follower);
+        let throttle = Throttle { leader: &self.leader_quota, follower: &follower_quota, rates: &rates };
         let has_follower_reads = self.broker.config.replication.replica_selector == ReplicaSelector::RackAware;
         let delay = if has_follower_reads { Duration::ZERO } else { replica_stream::HIGH_WATERMARK_DELAY };
         replica_stream::serve(&hello, frames, updates, &|id| self.partitions.get(id), throttle, delay).await;
@@ -68,6 +74,12 @@ impl PeerRequests {
             partition.lag_info(position.offset, position.with_timestamp)
         };
         Ok(task::blocking(move || lookups.into_iter().map(look_up).collect()).await)
+    }
+
+    fn quota_of(&self, follower: BrokerId) -> Arc<Quota> {
+        let mut quotas = self.follower_quotas.lock();
+        quotas.retain(|_, quota| Arc::strong_count(quota) > 1);
+        Arc::clone(quotas.entry(follower).or_default())
     }
 
     fn is_recipient(&self, broker_id: BrokerId, cluster_id: &str) -> bool {
