@@ -35,7 +35,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_future_delays_no_other() {
-        for count in [0, 1, 2, 30, 31, 1000] {
+        for count in [0_usize, 1, 2, 30, 31, 1000] {
             for (limit_seconds, unfinished) in [(2, count.min(1)), (4, 0)] {
                 let mut finished = vec![false; count];
                 let futures = finished.iter_mut().enumerate().map(|(index, finished)| async move {
