@@ -12,6 +12,7 @@ from conftest import create_topic
 from harness import wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
+from harness.loop_disk import file_system, frozen
 from harness.processes import Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
 
@@ -86,6 +87,25 @@ def test_acknowledged_appends_reach_their_segments_when_another_process_fills_th
     finally:
         cluster.destroy()
         disk.unmount()
+
+
+def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path):
+    with file_system(tmp_path / "disk.img", 256, []) as disk:
+        cluster = Cluster(tmp_path / "cluster", 3, vltava_durability="page-cache")
+        blocked, other = cluster.broker(1), cluster.broker(2)
+        blocked.settings |= {"log.dirs": str(disk / "data"), "metadata.log.dir": str(tmp_path / "metadata")}
+        try:
+            create_topic(cluster.start(), TOPIC, 3)
+            led = next(index for index, state in cluster.topic(TOPIC).items() if state["leader"] == 1)
+            batch = wire.record_batch([b"value"])
+            with blocked.connect() as connection:
+                wait_for("a first record", lambda: wire.produce(connection, TOPIC, led, batch)[0] == "NONE")
+                with frozen(disk):
+                    connection.send(0, 3, wire.produce_body(TOPIC, led, batch))
+                    wait_for("another leader", lambda: cluster.topic_as_known_by(other, TOPIC)[led]["leader"] > 1)
+            cluster.wait_in_sync(TOPIC)
+        finally:
+            cluster.destroy()
 
 
 def test_the_streams_of_a_follower_share_its_throttle(make_cluster):

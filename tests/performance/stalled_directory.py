@@ -7,12 +7,12 @@ Needs root, Go, mkfs.ext4 and fsfreeze:
 
 import argparse
 import statistics
-import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
+
+from harness.loop_disk import file_system, frozen
 
 from .cluster import client, programs
 from .cluster.brokers import Brokers
@@ -24,29 +24,6 @@ STALLED = Load("stalled", "in the stalled directory", rate=200)
 
 #: Below `replica.lag.time.max.ms`, so that no replica leaves an ISR and no leader steps down.
 SECONDS = 5
-
-
-@contextmanager
-def file_system(image: Path, mebibytes: int, options: list[str]) -> Iterator[Path]:
-    mount_point = image.with_suffix("")
-    mount_point.mkdir()
-    with image.open("wb") as file:
-        file.truncate(mebibytes << 20)
-    subprocess.run(["mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", *options, image], check=True)
-    subprocess.run(["mount", "-o", "loop", image, mount_point], check=True)
-    try:
-        yield mount_point
-    finally:
-        subprocess.run(["umount", "--lazy", mount_point], check=True)
-
-
-@contextmanager
-def frozen(mount_point: Path) -> Iterator[None]:
-    subprocess.run(["fsfreeze", "--freeze", mount_point], check=True)
-    try:
-        yield
-    finally:
-        subprocess.run(["fsfreeze", "--unfreeze", mount_point], check=True)
 
 
 def create_topics(brokers: Brokers, second_directory: Path) -> dict[Load, str]:

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::controller::{
     ControllerError, ControllerRequest, ControllerResponse, Heartbeat, HeartbeatReply, LogEnd, RegisterBroker,
@@ -351,16 +352,20 @@ impl<R: Replicas> Session<R> {
 
     fn heartbeat(&mut self, broker_epoch: BrokerEpoch, want_shutdown: bool) -> Heartbeat {
         let broker_id = self.registration.broker_id;
-        let want_fence = self.is_stuck();
-        if want_fence && self.is_serving {
+        let is_stuck = self.is_stuck();
+        if is_stuck && self.is_serving {
             tracing::warn!("this broker has not applied the latest metadata within its lease; asking to be fenced");
+        }
+        let is_blocked = data_threads::stalled_for() > self.settings.session_timeout;
+        if is_blocked && self.is_serving {
+            tracing::warn!("a data thread is blocked, probably by a log directory's disk; asking to be fenced");
         }
         self.heartbeats += 1;
         Heartbeat {
             broker_id,
             broker_epoch,
             applied: self.replicas.applied(),
-            want_fence,
+            want_fence: is_stuck || is_blocked,
             want_shutdown,
             offline_log_dirs: self.replicas.offline_log_dirs(),
             offline_partitions: self.replicas.offline_partitions(),

@@ -7,7 +7,8 @@
 
 use std::cell::Cell;
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -16,7 +17,13 @@ use crate::task::{self, JoinHandle};
 /// Each thread has a stream to every leader, so more of them make frames smaller and connections more numerous.
 const MAX_DEFAULT_COUNT: usize = 16;
 
-static RUNTIMES: OnceLock<Vec<Runtime>> = OnceLock::new();
+static THREADS: OnceLock<Vec<DataThread>> = OnceLock::new();
+
+struct DataThread {
+    runtime: Runtime,
+    /// When [`stalled_for`] sent the probe that the thread has not run yet.
+    probed_at: Mutex<Option<Instant>>,
+}
 
 thread_local! {
     static CURRENT: Cell<usize> = const { Cell::new(0) };
@@ -25,7 +32,7 @@ thread_local! {
 /// Starts `count` threads, which run until the process ends. With 0, starts one for each core but one, which is left
 /// for segment writes and the quorum. Later calls do nothing.
 pub fn start(count: usize) -> io::Result<()> {
-    if RUNTIMES.get().is_some() {
+    if THREADS.get().is_some() {
         return Ok(());
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -37,16 +44,17 @@ pub fn start(count: usize) -> io::Result<()> {
             .on_thread_start(move || CURRENT.set(index))
             .enable_all()
             .build()
+            .map(|runtime| DataThread { runtime, probed_at: Mutex::default() })
     };
-    let runtimes = (0..count).map(build).collect::<io::Result<_>>()?;
-    RUNTIMES.get_or_init(|| runtimes);
+    let threads = (0..count).map(build).collect::<io::Result<_>>()?;
+    THREADS.get_or_init(|| threads);
     Ok(())
 }
 
 /// The number of data threads, at least 1.
 #[must_use]
 pub fn count() -> usize {
-    RUNTIMES.get().map_or(1, Vec::len)
+    THREADS.get().map_or(1, Vec::len)
 }
 
 /// The index of the calling data thread, or 0 on any other thread.
@@ -58,7 +66,7 @@ pub fn current() -> usize {
 /// The runtime of the thread with this index, modulo [`count`].
 #[must_use]
 pub fn runtime(index: usize) -> Handle {
-    RUNTIMES.get().map_or_else(Handle::current, |runtimes| runtimes[index % runtimes.len()].handle().clone())
+    THREADS.get().map_or_else(Handle::current, |threads| threads[index % threads.len()].runtime.handle().clone())
 }
 
 /// Runs a task on the thread with this index, modulo [`count`]. The tasks that it spawns run there too.
@@ -70,4 +78,24 @@ where
     let runtime = runtime(index);
     let _entered = runtime.enter();
     task::spawn(task)
+}
+
+/// The longest time for which a thread has not run the probe of an earlier call. Call it periodically.
+#[must_use]
+pub fn stalled_for() -> Duration {
+    THREADS.get().into_iter().flatten().map(DataThread::probe).max().unwrap_or_default()
+}
+
+impl DataThread {
+    fn probe(&'static self) -> Duration {
+        let send = || {
+            self.runtime.spawn(async { *self.probed_at() = None });
+            Instant::now()
+        };
+        self.probed_at().get_or_insert_with(send).elapsed()
+    }
+
+    fn probed_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.probed_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

@@ -8,9 +8,9 @@ mod linux;
 mod unsupported;
 
 #[cfg(all(target_os = "linux", not(feature = "portable"), not(vltava_sim)))]
-pub use linux::{Ring, open};
+pub use linux::{Ring, RingObserver, open};
 #[cfg(any(not(target_os = "linux"), feature = "portable", vltava_sim))]
-pub use unsupported::{Ring, open};
+pub use unsupported::{Ring, RingObserver, open};
 
 /// The position, the length and the memory address of a direct write are multiples of this.
 pub const BLOCK_BYTES: usize = if cfg!(vltava_sim) { 512 } else { 4096 };

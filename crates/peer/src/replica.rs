@@ -1,4 +1,4 @@
-//! Replica streams: a leader pushes records to a follower over one long-lived stream per pair of brokers.
+//! Replica streams: a leader pushes records to a follower over long-lived streams, one for each of its shards.
 //!
 //! Streams run on the data plane. Only they report a follower's progress to the leader; a client's Fetch cannot move
 //! the high watermark.

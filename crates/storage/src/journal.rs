@@ -22,7 +22,7 @@
 //!    cancelled or invalidated.
 //! 2. **Every live entry equals the bytes of its segment.** Before a segment is truncated, replaced or renamed,
 //!    [`Journal::release`] cancels the entries of its log. A commit that was prepared before a release is rejected as
-//!    [`Commit::Stale`].
+//!    [`Commit::Stale`]. Only a deletion on a full disk leaves entries behind, and replay finds no file for them.
 //!
 //! By the first invariant, replay restores every acknowledged byte. By the second, it overwrites nothing newer, so it
 //! is idempotent and the order of the two files does not matter. A crash during a checkpoint, a release or a replay
@@ -263,6 +263,24 @@ impl Journal {
         self.files.iter().try_for_each(|file| file.release(log, last_base_offset))
     }
 
+    /// Like [`Journal::release`] before the deletion of the log's oldest segment, and works on a full disk. The tail of a
+    /// later segment cannot be written then, so the entries stay. Replay skips those of a segment that is gone.
+    pub(crate) fn release_oldest(&self, log: &str, base_offset: Offset) -> Result<(), StorageError> {
+        match self.release(log, base_offset) {
+            Err(StorageError::Full { .. }) => {
+                self.files.iter().try_for_each(|file| file.forget_segment(log, base_offset))
+            }
+            released => released,
+        }
+    }
+
+    /// Closes the segments of a log that was durably renamed for deletion although [`Journal::release`] lacked space.
+    /// Replay skips its entries, and the release before the name is used again cancels them.
+    pub(crate) fn forget_deleted(&self, log: &str) {
+        self.releases.fetch_add(1, Ordering::SeqCst);
+        self.files.iter().for_each(|file| file.forget_log(log));
+    }
+
     /// Syncs all journaled segments and removes the journal. If a crash undoes the removal, the replay changes nothing.
     pub(crate) fn close(&self) -> Result<(), StorageError> {
         let _maintenance = self.maintenance.lock();
@@ -291,4 +309,37 @@ fn sync_together(log_dir: &Path, files: usize) -> Result<bool, StorageError> {
     /// The simulator's directories are small, and both ways must be tested.
     const FEW: usize = if cfg!(vltava_sim) { 1 } else { 100 };
     if files <= FEW { Ok(false) } else { fs::sync_file_system(log_dir).at(log_dir) }
+}
+
+#[cfg(all(test, not(vltava_sim)))]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use vltava_protocol::batch::BatchBuilder;
+    use vltava_types::{PartitionIndex, TimestampMs};
+
+    use super::*;
+    use crate::{LogDir, PartitionName};
+
+    #[tokio::test]
+    async fn a_truncation_does_not_wait_for_the_task_that_commits_through_io_uring() {
+        let Ok(mut ring) = Ring::new() else { return eprintln!("not tested: io_uring is not available") };
+        let root = tempfile::tempdir().unwrap();
+        let log_dir = LogDir::open(root.path()).unwrap();
+        log_dir.journal().enable(0);
+        log_dir.journal().maintain().await.unwrap();
+        let name = PartitionName::new("orders", PartitionIndex(0));
+        let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), Arc::default()).unwrap();
+        log.set_journaled(true);
+        let mut batch = BatchBuilder::new();
+        batch.append(TimestampMs(1), None, Some(b"value"), &[]);
+        log.append_as_leader(&batch.build()).unwrap();
+        let mut flushes = [log.begin_flush().unwrap()];
+        let mut commit = Box::pin(log_dir.journal().commit_on(&mut ring, &mut flushes));
+        let is_pending = commit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending();
+
+        assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0));
+        assert!(!is_pending || commit.await.unwrap() == Some(Commit::Durable));
+        assert_eq!(JournalContents::read(root.path()).unwrap().missing_from_segments("orders-0").unwrap(), None);
+    }
 }

@@ -63,6 +63,8 @@ enum Existence {
     Exists,
     /// It is created when it is first opened.
     Deferred,
+    /// It was deferred and has been created, but its directory is not synced yet.
+    Created,
     /// It was never created, and its log was deleted. Its path may belong to another log now.
     Cancelled,
 }
@@ -87,13 +89,15 @@ impl LazyFile {
         lazy
     }
 
-    /// Makes sure that a deferred file is never created. Its bytes stay in its tail.
+    /// Call it before the log's directory is renamed for deletion. A deferred file is then never created, and its bytes
+    /// stay in its tail.
     pub fn cancel_creation(&self) {
         let _writing = self.writing.lock();
         let existence = &mut self.descriptor.lock().existence;
-        if *existence == Existence::Deferred {
-            *existence = Existence::Cancelled;
-        }
+        *existence = match *existence {
+            Existence::Deferred | Existence::Cancelled => Existence::Cancelled,
+            Existence::Created | Existence::Exists => Existence::Exists,
+        };
     }
 
     /// Creates the file if it is missing. Returns its length too.
@@ -141,11 +145,12 @@ impl LazyFile {
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn sync_data(&self) -> Result<(), StorageError> {
         // The descriptor that wrote the tail is sure to get its write-back errors.
-        let _open = (self.existence() == Existence::Exists).then(|| self.descriptor()).transpose()?;
+        let _open = self.exists().then(|| self.descriptor()).transpose()?;
         self.write_tail()?;
-        if self.existence() != Existence::Exists {
+        if !self.exists() {
             return Ok(());
         }
+        self.sync_name()?;
         let file = self.descriptor()?;
         let mut has_failed = self.has_failed_a_sync.lock();
         let synced = if *has_failed { Err(earlier_sync_failed()) } else { file.sync_data() };
@@ -192,17 +197,27 @@ impl LazyFile {
 
     fn open(&self, existence: &mut Existence) -> Result<File, StorageError> {
         match existence {
-            Existence::Exists => open(&self.path, false).at(&self.path),
+            Existence::Exists | Existence::Created => open(&self.path, false).at(&self.path),
             Existence::Cancelled => Err(StorageError::Truncated),
             Existence::Deferred => {
-                let directory = self.path.parent().expect("the file is in a log's directory");
-                let opened = fs::Directory::open(directory).at(directory)?;
-                let file = open(&self.path, true).at_or_full(&self.path)?;
-                opened.sync().at(directory)?;
-                *existence = Existence::Exists;
-                Ok(file)
+                open(&self.path, true).at_or_full(&self.path).inspect(|_| *existence = Existence::Created)
             }
         }
+    }
+
+    fn exists(&self) -> bool {
+        matches!(self.existence(), Existence::Exists | Existence::Created)
+    }
+
+    /// Makes the name of a file that was deferred durable.
+    fn sync_name(&self) -> Result<(), StorageError> {
+        let _writing = self.writing.lock();
+        if self.existence() == Existence::Created {
+            let directory = self.path.parent().expect("the file is in a log's directory");
+            fs::sync_dir(directory).at(directory)?;
+            self.descriptor.lock().existence = Existence::Exists;
+        }
+        Ok(())
     }
 
     fn open_and_hold(&self, ignore_limit: bool) -> Result<Arc<File>, StorageError> {

@@ -69,7 +69,7 @@ impl Log {
                 outcome => outcome?,
             }
         }
-        match self.journal_tail.release(self.segments[0].base_offset) {
+        match self.journal_tail.release_oldest(self.segments[0].base_offset) {
             Err(error) if error.is_full() => return Ok(None),
             released => released?,
         }

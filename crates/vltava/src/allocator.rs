@@ -14,7 +14,7 @@ const TRIM_THRESHOLD_BYTES: c_int = 16 << 20;
 ///
 /// The default is eight arenas per core. Work moves between threads that wait for disks, and each arena keeps the most
 /// memory that its threads ever used, so a busy broker would grow to more than twice its working set.
-pub fn limit_arenas() {
+pub fn configure() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let arenas = c_int::try_from(cores.max(2)).unwrap_or(c_int::MAX);
     let tunables = std::env::var("GLIBC_TUNABLES").unwrap_or_default();

@@ -21,7 +21,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    crate::allocator::limit_arenas();
+    crate::allocator::configure();
     logging::init(arguments.log_file.clone().map(|path| LogFile { path, rotation: arguments.rotation }))?;
     if let Some(parent) = arguments.parent {
         exit_with_parent(parent)?;
@@ -36,7 +36,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     }
     if read.config.roles.broker {
         data_threads::start(read.config.values().size("vltava.data.threads"))
-            .context("cannot start the data threads")?;
+            .context("cannot start the data threads (vltava.data.threads); each needs a few open files")?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("broker").enable_all().build()?;
     let outcome = runtime.block_on(serve(read.config));

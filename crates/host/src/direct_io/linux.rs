@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use io_uring::{IoUring, opcode, types};
@@ -26,6 +27,7 @@ pub fn open(path: &Path) -> io::Result<File> {
 /// Lets a task wait for one direct write at a time, without a thread.
 pub struct Ring {
     ring: AsyncFd<IoUring>,
+    observer: RingObserver,
     /// A write has not completed. If it was abandoned, its completion must not be taken for that of another.
     is_busy: bool,
 }
@@ -39,10 +41,19 @@ impl Ring {
         }
         // A sandbox may allow the creation of a ring but not its use.
         ring.submit()?;
+        // SAFETY: The ring keeps its descriptor open while it is duplicated.
+        #[allow(unsafe_code, reason = "the ring lends only its raw descriptor")]
+        let descriptor = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) };
+        let observer = RingObserver(Arc::new(descriptor.try_clone_to_owned()?));
         // SAFETY: The ring owns its descriptor, and is never replaced.
         #[allow(unsafe_code, reason = "Tokio cannot check that the descriptor stays open")]
         let ring = unsafe { AsyncFd::register_with_interest(ring, Interest::READABLE) }?;
-        Ok(Self { ring, is_busy: false })
+        Ok(Self { ring, observer, is_busy: false })
+    }
+
+    #[must_use]
+    pub fn observer(&self) -> RingObserver {
+        self.observer.clone()
     }
 
     /// Writes `blocks` to a file from [`open`]. Returns false if the kernel did not write all of them for a reason other
@@ -95,5 +106,21 @@ impl Ring {
                 Err(_) => std::future::pending().await,
             }
         }
+    }
+}
+
+/// Another thread's view of a [`Ring`].
+#[derive(Clone, Debug)]
+pub struct RingObserver(Arc<OwnedFd>);
+
+impl RingObserver {
+    /// Whether the kernel has finished a write whose task has not resumed yet.
+    #[must_use]
+    pub fn has_completion(&self) -> bool {
+        let mut ring = libc::pollfd { fd: self.0.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        // SAFETY: The pointer is to one initialized `pollfd`, which outlives the call.
+        #[allow(unsafe_code, reason = "the standard library does not wrap poll")]
+        let ready = unsafe { libc::poll(&raw mut ring, 1, 0) };
+        ready == 1 && ring.revents & libc::POLLIN != 0
     }
 }

@@ -20,7 +20,23 @@ impl Ring {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    #[must_use]
+    pub const fn observer(&self) -> RingObserver {
+        match *self {}
+    }
+
     pub async fn write(&mut self, _file: &File, _blocks: &mut Blocks, _position: u64) -> io::Result<bool> {
         match *self {}
+    }
+}
+
+/// Observes no ring.
+#[derive(Clone, Debug)]
+pub struct RingObserver(());
+
+impl RingObserver {
+    #[must_use]
+    pub const fn has_completion(&self) -> bool {
+        false
     }
 }

@@ -366,7 +366,7 @@ async fn a_late_subscription_from_an_older_stream_does_not_replace_the_current_o
     leader.on_follower_unsubscribed(BrokerId(2), &earlier, 1);
     last.take();
     append(&leader, Acks::Leader, &batch(&["b"])).expect("the replica is the leader");
-    assert!(last.take().contains(&1), "the current stream is notified of the record");
+    assert!(last.take().any(|id| id == 1), "the current stream is notified of the record");
 }
 
 #[tokio::test(flavor = "multi_thread")]

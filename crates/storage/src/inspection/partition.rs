@@ -99,7 +99,10 @@ fn check_epochs(
 ) -> Result<(), StorageError> {
     let path = directory.join(epoch_checkpoint::FILE_NAME);
     let Some(checkpointed) = EpochCheckpoint::new(directory).read()? else {
-        inspection.note(&path, "the file is missing or malformed; the next start reads the epochs from all batches");
+        if !epochs.is_empty() {
+            inspection
+                .note(&path, "the file is missing or malformed; the next start reads the epochs from all batches");
+        }
         return Ok(());
     };
     for (epoch, first_offset) in epochs {

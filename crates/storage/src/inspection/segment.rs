@@ -162,6 +162,8 @@ impl Indexes {
                     }
                     Some(path)
                 }
+                // A new log gets its indexes when it needs them.
+                Err(_) if segment_bytes == 0 => None,
                 Err(_) => {
                     inspection.note(&path, "the index is missing, and will be rebuilt");
                     None

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use vltava_host::direct_io::Ring;
+use vltava_host::direct_io::{Ring, RingObserver};
 use vltava_host::fs;
 use vltava_host::task::block_in_place;
 use vltava_types::Offset;
@@ -23,8 +24,11 @@ const MAX_BYTES: u64 = if cfg!(vltava_sim) { 16 << 10 } else { 64 << 20 };
 /// A file grows only if the usable space at its last recycling was this many times its new size.
 const FREE_SPACE_FACTOR: u64 = 32;
 
-/// The segments of one log that have live entries, by base offset.
-type Segments = BTreeMap<Offset, Arc<LazyFile>>;
+/// How often a thread that waits for a [`RingWrite`] asks the kernel whether it has ended.
+const RING_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The segments of one log that have live entries, by base offset. `None` for one that needs no further sync.
+type Segments = BTreeMap<Offset, Option<Arc<LazyFile>>>;
 
 #[derive(Debug)]
 pub(super) struct JournalFile {
@@ -47,8 +51,8 @@ struct OpenFile {
     /// Space for a cancel entry of each log, so that a full file or disk never prevents a deletion.
     reserved_bytes: u64,
     max_size: u64,
-    /// A [`RingWrite`] has the file, although the lock is free.
-    is_writing: bool,
+    /// Set while a [`RingWrite`] has the file, although the lock is free.
+    ring: Option<RingObserver>,
 }
 
 /// Keeps others from the file while a task awaits a write.
@@ -107,21 +111,24 @@ impl JournalFile {
         let (file, mut write) = {
             let mut open = self.open.try_lock();
             let Some(Some(open)) = open.as_deref_mut() else { return Ok(None) };
-            let is_free = !open.is_writing && self.waiters.load(Ordering::Relaxed) == 0;
+            let is_free = open.ring.is_none() && self.waiters.load(Ordering::Relaxed) == 0;
             let is_ready = is_free && self.takes_commits() && open.size_for(flushes) <= open.writer.size;
             let Some(file) = open.writer.direct.clone().filter(|_| is_ready) else { return Ok(None) };
             open.writer.check_no_write_failed()?;
             let Some(write) = self.prepare(open, flushes, releases) else { return Ok(Some(Commit::Stale)) };
-            open.is_writing = true;
+            open.ring = Some(ring.observer());
             (file, write)
         };
         let mut ring_write = RingWrite { file: self, has_completed: false };
         let written = ring.write(&file, &mut write.blocks, write.position).await;
         ring_write.has_completed = true;
         let mut open = self.open.lock();
-        let writer = &mut open.as_mut().expect("the file is not removed during a write").writer;
+        // The file is removed only after its segments are synced, which the caller may as well repeat.
+        let Some(OpenFile { writer, ring, .. }) = open.as_mut() else { return Ok(Some(Commit::NoSpace)) };
         let written = match written {
-            Ok(false) => block_in_place(|| writer.write_durably(write)),
+            Ok(false) if ring.is_some() => block_in_place(|| writer.write_durably(write)),
+            // Another thread has used the file since, and a second attempt could overwrite its bytes.
+            Ok(false) => Err(self.full()),
             written => writer.on_written(write, written.map(drop)),
         };
         self.outcome_of(written).map(Some)
@@ -141,7 +148,7 @@ impl JournalFile {
                 open.reserved_bytes += format::cancel_bytes(&append.log);
                 Segments::new()
             });
-            segments.entry(append.segment_base_offset).or_insert_with(|| Arc::clone(&append.segment));
+            segments.entry(append.segment_base_offset).or_default().get_or_insert_with(|| Arc::clone(&append.segment));
         }
         drop(logs);
         Some(open.writer.encode(appends(flushes), appends(flushes).map(format::append_bytes).sum::<u64>() as usize))
@@ -166,7 +173,7 @@ impl JournalFile {
         if segments.range(..=last_base_offset).next().is_none() {
             return Ok(());
         }
-        for segment in segments.values() {
+        for segment in segments.values().flatten() {
             segment.sync_data()?;
         }
         let mut open = self.lock();
@@ -176,6 +183,25 @@ impl JournalFile {
         open.reserved_bytes -= format::cancel_bytes(log);
         self.logs.lock().remove(log);
         Ok(())
+    }
+
+    /// Syncs one segment and stops tracking it. Its entries stay live.
+    pub fn forget_segment(&self, log: &str, base_offset: Offset) -> Result<(), StorageError> {
+        let segment = self.logs.lock().get(log).and_then(|segments| segments.get(&base_offset)?.clone());
+        let Some(segment) = segment else { return Ok(()) };
+        segment.sync_data()?;
+        let _open = self.lock();
+        // The key stays, so that a later release still cancels the entries.
+        if let Some(tracked) = self.logs.lock().get_mut(log).and_then(|segments| segments.get_mut(&base_offset)) {
+            *tracked = None;
+        }
+        Ok(())
+    }
+
+    /// Stops tracking all segments of a log, without a sync. Its entries stay live.
+    pub fn forget_log(&self, log: &str) {
+        let _open = self.lock();
+        self.logs.lock().get_mut(log).into_iter().flat_map(Segments::values_mut).for_each(|segment| *segment = None);
     }
 
     /// Seals the file if it has entries. Returns whether it has.
@@ -190,7 +216,7 @@ impl JournalFile {
     pub fn seal(&self) -> Vec<Arc<LazyFile>> {
         let _open = self.lock();
         self.is_sealed.store(true, Ordering::Release);
-        self.logs.lock().values().flat_map(Segments::values).cloned().collect()
+        self.logs.lock().values().flat_map(Segments::values).flatten().cloned().collect()
     }
 
     /// The segments to sync before [`JournalFile::recycle`], each with its log.
@@ -199,7 +225,7 @@ impl JournalFile {
             return None;
         }
         let logs = self.logs.lock();
-        let segments = logs.iter().flat_map(|(log, segments)| segments.values().map(move |file| (log, file)));
+        let segments = logs.iter().flat_map(|(log, segments)| segments.values().flatten().map(move |file| (log, file)));
         Some(segments.map(|(log, file)| (Arc::clone(log), Arc::clone(file))).collect())
     }
 
@@ -219,7 +245,7 @@ impl JournalFile {
                 let _ = fs::remove_file(&self.path);
             })?,
         };
-        *open = Some(OpenFile { max_size: max_size.max(writer.size), writer, reserved_bytes: 0, is_writing: false });
+        *open = Some(OpenFile { max_size: max_size.max(writer.size), writer, reserved_bytes: 0, ring: None });
         self.is_sealed.store(false, Ordering::Release);
         Ok(())
     }
@@ -235,14 +261,17 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Locks the file once no write is in progress.
+    /// Locks the file once the kernel has no write to it. That must not depend on the writing task: the caller may hold
+    /// a partition's lock, for which all threads of that task's runtime wait.
     fn lock(&self) -> MutexGuard<'_, Option<OpenFile>> {
         let mut open = self.open.lock();
-        if open.as_ref().is_some_and(|open| open.is_writing) {
+        if open.as_ref().is_some_and(|open| open.ring.is_some()) {
             self.waiters.fetch_add(1, Ordering::Relaxed);
-            // The writing task may belong to this thread.
-            let is_writing = |open: &mut Option<OpenFile>| open.as_ref().is_some_and(|open| open.is_writing);
-            block_in_place(|| self.write_ended.wait_while(&mut open, is_writing));
+            block_in_place(|| {
+                while open.as_mut().is_some_and(OpenFile::is_being_written) {
+                    self.write_ended.wait_for(&mut open, RING_POLL_INTERVAL);
+                }
+            });
             self.waiters.fetch_sub(1, Ordering::Relaxed);
         }
         open
@@ -254,6 +283,11 @@ impl JournalFile {
 }
 
 impl OpenFile {
+    fn is_being_written(&mut self) -> bool {
+        self.ring.take_if(|ring| ring.has_completion());
+        self.ring.is_some()
+    }
+
     /// The size that the file needs for these appends, if all their logs are new to it.
     fn size_for(&self, flushes: &[Flush]) -> u64 {
         let bytes = |append: &JournalAppend| format::append_bytes(append) + format::cancel_bytes(&append.log);
@@ -264,7 +298,7 @@ impl OpenFile {
 impl Drop for RingWrite<'_> {
     fn drop(&mut self) {
         if let Some(open) = self.file.open.lock().as_mut() {
-            open.is_writing = false;
+            open.ring = None;
             if !self.has_completed {
                 // The abandoned write could still overwrite a later cancel entry or header.
                 open.writer.fail();

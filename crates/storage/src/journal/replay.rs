@@ -48,7 +48,7 @@ pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
         for run in contents.runs_of(log)? {
             // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the
             // disk does not.
-            if run.write()? {
+            if run.write().inspect_err(|error| explain_if_full(log_dir, error))? {
                 segments.push(run.segment);
             }
         }
@@ -69,6 +69,16 @@ pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
         fs::remove_file(path).at(path)?;
     }
     Ok(contents.corrupt_files.is_empty())
+}
+
+fn explain_if_full(log_dir: &Path, error: &StorageError) {
+    if matches!(error, StorageError::Full { .. }) {
+        tracing::error!(
+            log_dir = %log_dir.display(),
+            "the disk is too full to restore records from the journal; free 128 MiB and start again. Do not delete \
+             vltava-journal-0 or vltava-journal-1: they may hold the only copy of acknowledged records"
+        );
+    }
 }
 
 impl JournalContents {

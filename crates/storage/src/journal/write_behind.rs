@@ -133,6 +133,9 @@ impl WriteBehind {
     /// Writes the due segments and `files`. One that lacks space or a file descriptor is left for a later pass.
     pub fn write(&self, files: &[Arc<LazyFile>]) -> Result<(), StorageError> {
         let is_running = || !self.is_stopped.load(Ordering::Acquire);
+        if is_running() {
+            self.budget.release_reserve_if_space_is_low()?;
+        }
         let due = std::mem::take(&mut self.queues.lock().due);
         for segment in due.iter().filter_map(Weak::upgrade).take_while(|_| is_running()) {
             segment.is_due.store(false, Ordering::Release);

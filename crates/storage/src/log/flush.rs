@@ -115,6 +115,7 @@ impl Log {
         // These writes only speed up the next start, so they are skipped if the disk is full.
         ignore_if_full(self.take_snapshot())?;
         let active = Arc::clone(self.active_segment());
+        ignore_if_full(active.handles().map(drop))?;
         ignore_if_full(active.complete_time_index())?;
         for index in active.indexes() {
             ignore_if_full(index.sync_data())?;

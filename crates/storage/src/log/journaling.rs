@@ -96,6 +96,11 @@ impl JournalTail {
         self.journal.as_ref().map_or(Ok(()), |(journal, name)| journal.release(name, last_base_offset))
     }
 
+    /// See [`Journal::release_oldest`].
+    pub fn release_oldest(&self, base_offset: Offset) -> Result<(), StorageError> {
+        self.journal.as_ref().map_or(Ok(()), |(journal, name)| journal.release_oldest(name, base_offset))
+    }
+
     pub fn clear(&mut self) {
         self.drop_first(self.chunks.len());
     }

@@ -29,6 +29,8 @@ pub struct Removal<'a> {
     deleted: Vec<(TimestampMs, PathBuf)>,
     /// The partitions whose checkpoint entries are to be removed.
     partitions: BTreeSet<PartitionName>,
+    /// The deleted logs whose journal entries could not be cancelled, because the disk is full.
+    still_journaled: Vec<String>,
 }
 
 impl LogDir {
@@ -43,14 +45,20 @@ impl LogDir {
             Err(error) if error.is_full() => {}
             outcome => outcome?,
         }
-        Ok(Removal { log_dir: self, has_renamed: false, deleted: Vec::new(), partitions: BTreeSet::new() })
+        Ok(Removal {
+            log_dir: self,
+            has_renamed: false,
+            deleted: Vec::new(),
+            partitions: BTreeSet::new(),
+            still_journaled: Vec::new(),
+        })
     }
 }
 
 impl Removal<'_> {
     /// Adds a log as [`LogDir::delete`] deletes it. After an error the log stays, and the batch can go on.
     pub fn delete(&mut self, log: &Log, now: TimestampMs) -> Result<(), StorageError> {
-        log.active_segment().indexes().iter().for_each(|index| index.cancel_creation());
+        log.segments[0].indexes().iter().for_each(|index| index.cancel_creation());
         Segment::keep_all_open(&log.segments)?;
         log.deletion_guard.mark_deleted();
         self.delete_directory(&log.directory, now)
@@ -72,6 +80,7 @@ impl Removal<'_> {
             return Ok(());
         }
         self.log_dir.sync()?;
+        self.still_journaled.iter().for_each(|log| self.log_dir.journal.forget_deleted(log));
         self.log_dir.deleted.lock().extend(self.deleted);
         match self.log_dir.forget_all(&self.partitions) {
             Err(error) if error.is_full() => Ok(()),
@@ -88,8 +97,13 @@ impl Removal<'_> {
 
     pub(super) fn rename(&mut self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
         let renamed = self.log_dir.path.join(unique_name(name_of(directory), suffix));
-        self.log_dir.release_from_journal(directory)?;
+        let is_still_journaled = match self.log_dir.release_from_journal(directory) {
+            // The deletion must go on, since it may be what frees the disk.
+            Err(StorageError::Full { .. }) if suffix == DELETE_SUFFIX => true,
+            released => released.map(|()| false)?,
+        };
         fs::rename(directory, &renamed).at_or_full(directory)?;
+        self.still_journaled.extend(is_still_journaled.then(|| name_of(directory).to_owned()));
         self.has_renamed = true;
         Ok(renamed)
     }

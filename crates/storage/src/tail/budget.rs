@@ -107,6 +107,14 @@ impl Budget {
         }
     }
 
+    /// Stops buffering well before the disk is full. Freeing the reserve does not help if a privileged process has
+    /// filled the disk further than the broker may.
+    pub fn release_reserve_if_space_is_low(&self) -> Result<(), StorageError> {
+        let is_low = |space: fs::Space| space.available_bytes < RESERVE_BYTES * FREE_SPACE_FACTOR / 2;
+        let is_low = self.has_reserve() && fs::space(&self.reserve.lock()).is_ok_and(is_low);
+        if is_low { self.release_reserve() } else { Ok(()) }
+    }
+
     /// Stops buffering, and frees the reserved space for the unwritten bytes.
     pub fn release_reserve(&self) -> Result<(), StorageError> {
         let path = self.reserve.lock();

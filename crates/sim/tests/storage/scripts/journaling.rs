@@ -164,3 +164,28 @@ pub fn a_log_of_a_batch_keeps_its_topic_id_even_if_the_process_ends_before_the_s
         assert_eq!((log.topic_id(), log.log_end_offset()), (topic_id, Offset(1)), "disk {seed}");
     }
 }
+
+#[test]
+fn deletion_and_retention_work_while_buffered_commits_cannot_be_written() {
+    for (seed, deletes_log) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let (disk, log_dir, mut logs, _) = committed(seed);
+        while logs[0].segments().len() == 1 {
+            append(&mut logs[0]).and_then(|()| logs[0].flush()).expect("flushed");
+        }
+        commit(&log_dir, &mut logs[..1]);
+        let (mut log, now) = (logs.remove(0), TimestampMs(0));
+        let mut end = log.log_end_offset();
+        disk.set_capacity(0);
+        if deletes_log {
+            log_dir.delete(log, now).and_then(|()| log_dir.remove_deleted(now, 0)).expect("deleted");
+            disk.set_capacity(1 << 30);
+            (log, end) = (create(&log_dir), Offset(0));
+        } else {
+            log.advance_log_start_offset(log.active_base_offset()).expect("within the log");
+            assert!(log.delete_oldest_segment(now, end).expect("the disk works").is_some(), "disk {seed}");
+            disk.set_capacity(1 << 30);
+        }
+        drop((log, logs, log_dir));
+        assert_eq!(end_after_power_loss(&disk), end, "disk {seed}");
+    }
+}
