@@ -983,7 +983,7 @@ async fn a_reset_replica_fetches_from_the_current_leader() {
 
 /// Flips a bit in the partition's first segment.
 fn corrupt(partition: &crate::partition::Partition, position: usize) {
-    let path = partition.disk().log_dir.path().join("t-0/00000000000000000000.log");
+    let path = disks::directory_of(partition).join("00000000000000000000.log");
     let mut bytes = vltava_host::fs::read(&path).expect("the segment");
     bytes[position] ^= 1;
     vltava_host::fs::write(&path, bytes).expect("the segment");

@@ -78,7 +78,7 @@ async fn records_evicted_from_the_page_cache_are_read_only_by_a_read_that_may_bl
         read.map(|read| read.next_offset)
     };
     assert_eq!(read(ReadSource::PageCache), Some(Offset(1)));
-    let directory = cluster.broker(1).manager.log_dirs.disks()[0].log_dir.path().join("t-0");
+    let directory = super::disks::directory_of(&leader);
     let file =
         fs::OpenOptions::new().read(true).open(directory.join("00000000000000000000.log")).expect("the segment exists");
     let length = file.metadata().expect("the file is open").len();

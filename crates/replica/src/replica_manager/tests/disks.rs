@@ -25,7 +25,9 @@ use crate::partition_config::PartitionConfig;
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
+/// The log's directory, with all appends so far in its segment files.
 pub(super) fn directory_of(partition: &Partition) -> PathBuf {
+    partition.with_log(|log, _| log.write_buffered().expect("the disk works"));
     partition.disk().log_dir.path().join(partition.name().to_string())
 }
 
