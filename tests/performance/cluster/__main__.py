@@ -1,6 +1,6 @@
 """One broker and three replicated brokers under load, beside Apache Kafka. docs/performance.md describes the method.
 
-The full run measures for at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 20 GB of disk:
+The full run measures for at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 40 GB of disk:
 
     just bench-cluster
 

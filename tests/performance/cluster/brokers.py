@@ -19,8 +19,14 @@ CREATE_TOPICS, DELETE_TOPICS = 19, 20
 #: A deleted topic must leave the disk before the next load starts. Vltava removes it at a retention check.
 PROMPT_DELETION = {"log_segment_delete_delay_ms": "200", "log_retention_check_interval_ms": "1000"}
 
+#: The kernel sizes Kafka's socket buffers, as it does Vltava's. Kafka's defaults are fixed and at most 100 KiB.
+AUTOTUNED_SOCKETS = {"socket_send_buffer_bytes": "-1", "socket_receive_buffer_bytes": "-1",
+                     "replica_socket_receive_buffer_bytes": "-1"}
+
+LOG_WARNINGS = ("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.showDateTime=true")
+
 #: A compiler thread that ended would take its CPU time out of the compilers' share.
-JVM_OPTIONS = (*PRODUCTION_JVM, "-XX:-UseDynamicNumberOfCompilerThreads")
+JVM_OPTIONS = (*PRODUCTION_JVM, *LOG_WARNINGS, "-XX:-UseDynamicNumberOfCompilerThreads")
 
 
 class Brokers:
@@ -36,7 +42,8 @@ class Brokers:
         settings = PROMPT_DELETION if deletes_topics else {}
         self.cluster: Cluster
         if system == KAFKA:
-            self.cluster = KafkaCluster(directory, size, JVM_OPTIONS, log_initial_task_delay_ms="200", **settings)
+            self.cluster = KafkaCluster(directory, size, JVM_OPTIONS, log_initial_task_delay_ms="200",
+                                        **AUTOTUNED_SOCKETS, **settings)
         else:
             self.cluster = Cluster(directory, size, False, None, None, "human", vltava_durability=system, **settings)
             for broker in self.cluster.brokers:
@@ -59,6 +66,19 @@ class Brokers:
             broker.resume()
         self.cluster.start(self.timeout(120))
 
+    def exits(self) -> str:
+        """Describes the brokers whose process has ended since `start`. Empty if there are none."""
+        return ", ".join(f"broker {broker.node_id} ended with status {broker.process.returncode}"
+                         for broker in self.cluster.brokers if broker.process and not broker.runs())
+
+    def require_healthy(self, topic: str) -> None:
+        """A cluster that has lost a process or an in-sync replica does less work for each record."""
+        assert not self.exits(), self.exits()
+        partitions = self.cluster.topic(topic).values()
+        assert partitions, f"{topic} has no metadata"
+        shrunk = sum(len(partition["isr"]) < self.size for partition in partitions)
+        assert not shrunk, f"{shrunk} partitions of {topic} have an incomplete ISR"
+
     def create_topic(self, load: Load, replicas: Sequence[list[int]] = ()) -> str:
         """`replicas` has the node ids for each partition, with the leader first. By default the controller chooses."""
         name = f"{load.name}.{next(self.topic_numbers)}"
@@ -79,7 +99,7 @@ class Brokers:
 
     def delete_topic(self, name: str) -> None:
         self.change_topic(DELETE_TOPICS, 1, wire.string(name))
-        wait_for(f"the files of {name} to be deleted", lambda: not self.partition_directories(name), self.timeout(20))
+        wait_for(f"the files of {name} to be deleted", lambda: not self.partition_directories(name), self.timeout(60))
 
     @contextmanager
     def topic(self, load: Load) -> Iterator[str]:

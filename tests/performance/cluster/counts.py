@@ -61,7 +61,9 @@ def count_events(brokers: Brokers, topic: str, load: Load, window: Window,
         counter.start()
         running.expect("end")
         rates = counter.stop()
-        return running.expect("result"), rates
+        streamed = running.expect("result")
+    brokers.require_healthy(topic)
+    return streamed, rates
 
 
 def preload_allocation_counter(brokers: Brokers) -> None:

@@ -24,6 +24,8 @@ class Goal:
     compiling: bool = False
     #: "the client" or "the disk", if the evidence shows that it limited the throughput.
     limited_by: str | None = None
+    #: The figure is a ratio, and at least one side of it was measured only once.
+    single_round: bool = False
 
     @property
     def met(self) -> bool:
@@ -40,7 +42,8 @@ def goals(results: Results, size: int) -> Iterator[Goal]:
         if results.falls_behind(other, load.name):
             title += ", which falls behind"
         return Goal(title, value, bound, at_least, results.falls_behind(FLUSH, load.name),
-                    is_compiling(results.of(other, load.name)))
+                    is_compiling(results.of(other, load.name)),
+                    single_round=results.has_single_round([FLUSH, other], load.name, figure))
 
     def absolute(load: Load, figure: str, what: str, bound: float) -> Goal:
         return Goal(f"{load.title}: {what}", results.median(FLUSH, load.name, figure), bound)
@@ -61,12 +64,13 @@ def goals(results: Results, size: int) -> Iterator[Goal]:
     yield absolute(lone, "switches_per_record", "voluntary thread switches", 12)
     floor = results.median(FLUSH, lone.name, "floor_ms")
     for figure, what in [("ack_p50_ms", "acknowledgement"), ("p50_ms", "end-to-end")]:
-        yield Goal(f"{lone.title}: {what} p50 ÷ the floor", ratio(results.median(FLUSH, lone.name, figure), floor), 3)
+        yield Goal(f"{lone.title}: {what} p50 ÷ the floor", ratio(results.median(FLUSH, lone.name, figure), floor), 3,
+                   single_round=True)
     yield absolute(loads.FILE_WRITES, "writes_per_batch", "file writes per batch and replica", 0.2)
     yield relative(loads.THOUSAND_PARTITIONS, "p99_ms", "p99", PAGE_CACHE, 2)
     for load, baseline in BASELINE_ALLOCATIONS.items():
         yield absolute(loads.ALLOCATIONS, f"{load.name}_per_batch", load.title, baseline / 4)
-    yield absolute(loads.FIRST_SECONDS, "first_to_steady", "first p99 ÷ steady p99", 2)
+    yield replace(absolute(loads.FIRST_SECONDS, "first_to_steady", "first p99 ÷ steady p99", 2), single_round=True)
     for figure, what, bound in MANY_PARTITIONS_FIGURES:
         yield absolute(loads.MANY_PARTITIONS, figure, what, bound)
 

@@ -8,6 +8,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle
 from pathlib import Path
 
 from .results import Figures
@@ -45,13 +46,21 @@ def latency_floor_ms(directory: Path, pause_seconds: float) -> float:
 
 
 def small_sync_ms(directory: Path, pause_seconds: float = 0) -> float:
-    """The median time to append 1 KiB and sync it."""
+    """The median time to overwrite 1 KiB and sync it. An append would also sync the file's metadata."""
+    record = os.urandom(1024)
     with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
-        def append() -> None:
-            file.write(bytes(1024))
+        # Small writes keep the page cache from using large folios, which a sync could write whole.
+        offsets = range(0, 1 << 20, 1024)
+        for offset in offsets:
+            os.pwrite(file.fileno(), record, offset)
+        os.fsync(file)
+        positions = cycle(offsets)
+
+        def overwrite() -> None:
+            os.pwrite(file.fileno(), record, next(positions))
             os.fdatasync(file)
 
-        return median_ms(append, pause_seconds)
+        return median_ms(overwrite, pause_seconds)
 
 
 def three_round_trips_ms(pause_seconds: float) -> float:

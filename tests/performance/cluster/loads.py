@@ -27,8 +27,11 @@ SMALL_RECORDS = Load("100b", "100 B records, lz4", record_bytes=100, lz4=True)
 THROUGHPUT = [LARGE_BATCHES, SMALL_BATCHES, SMALL_RECORDS]
 
 RETENTION_BYTES = 128 << 20
+#: Kafka can halt if it removes a segment that its background flush is still syncing.
+FILE_DELETE_DELAY_MS = 8000
 SUSTAINED = Load("sustained", "1 MB batches, sustained",
-                 topic_configs=(("retention.bytes", RETENTION_BYTES), ("segment.bytes", RETENTION_BYTES)))
+                 topic_configs=(("retention.bytes", RETENTION_BYTES), ("segment.bytes", RETENTION_BYTES),
+                                ("file.delete.delay.ms", FILE_DELETE_DELAY_MS)))
 FULL_SPEED = [*THROUGHPUT, SUSTAINED]
 
 LOW_RATE = Load("1k", "1,000/s", rate=1000)
@@ -56,13 +59,13 @@ VLTAVA_ONLY = [FILE_WRITES, ALLOCATIONS, FIRST_SECONDS, THREADS]
 OWN_CLUSTER = [*VLTAVA_ONLY, MANY_PARTITIONS]
 
 #: In the order of a run. SIGKILL is the last load on the shared cluster, because a restarted JVM is cold.
-ALL = [HUNDRED_PARTITIONS, HIGH_RATE, LOW_RATE, LONE_RECORDS, SMALL_BATCHES, SMALL_RECORDS, LARGE_BATCHES, SUSTAINED,
-       CATCH_UP, THOUSAND_PARTITIONS, SIGSTOP, SIGKILL, *OWN_CLUSTER]
+ALL = [HUNDRED_PARTITIONS, HIGH_RATE, LOW_RATE, LONE_RECORDS, SMALL_BATCHES, SMALL_RECORDS, LARGE_BATCHES, CATCH_UP,
+       THOUSAND_PARTITIONS, SUSTAINED, SIGSTOP, SIGKILL, *OWN_CLUSTER]
 ON_ONE_BROKER = [*FULL_SPEED, *FIXED_RATES]
 #: These have several rounds.
 REPEATED = [*THROUGHPUT, *FIXED_RATES, CATCH_UP]
-#: These store little, so their rounds use the same topic.
-SHARED_TOPIC = [LOW_RATE, HUNDRED_PARTITIONS, THOUSAND_PARTITIONS]
+#: The rounds of each of these use one topic, so that no creation or deletion between them disturbs the latency.
+SHARED_TOPIC = FIXED_RATES
 #: What replaces a load that is slow to set up in the mixed part of Kafka's warm-up.
 WARMED_BY = {THOUSAND_PARTITIONS: HUNDRED_PARTITIONS, SUSTAINED: LARGE_BATCHES, CATCH_UP: HIGH_RATE,
              LONE_RECORDS: LOW_RATE, SIGSTOP: LOW_RATE, SIGKILL: LOW_RATE}

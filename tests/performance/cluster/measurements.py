@@ -17,8 +17,10 @@ from .loads import Load
 from .results import Figures
 
 BACKLOG_BYTES = 512 << 20
-#: The most that a topic may take on all brokers together.
+#: The most that the topic of a short round may take on all brokers together.
 MAX_STORED_BYTES = 12 << 30
+#: The same for the sustained load, including the deleted segments that wait for removal.
+MAX_SUSTAINED_BYTES = 30 << 30
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,7 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, watch: Call
         if perf:
             perf.send_signal(signal.SIGINT)
         figures = running.expect("result")
+    brokers.require_healthy(topic)
     figures |= {name: (total - machine_before[name]) / figures["seconds"] for name, total in machine.items()}
     figures["idle_percent"] = figures["idle_cores"] / (os.cpu_count() or 1) * 100
     stored = figures["batches"] * figures["mean_batch_bytes"] * brokers.size
@@ -86,19 +89,22 @@ def stream_on_new_topic(brokers: Brokers, load: Load, window: Window) -> Figures
 def sustained(brokers: Brokers, window: Window, seconds: float) -> Figures:
     """Full speed while retention deletes. Fails unless every replica has deleted its first segment."""
     stored = [0]
-    with brokers.topic(loads.SUSTAINED) as topic:
+    with brokers.topic(loads.SUSTAINED) as topic, ExitStack() as before_deletion:
+        # Deleting the topic closes its segments, so Kafka's background flushes must end first.
+        before_deletion.callback(os.sync)
+
         def watch_disk() -> None:
             end = time.monotonic() + seconds - 1.5
             while time.monotonic() < end:
                 time.sleep(0.5)
                 stored.append(brokers.stored_bytes(topic))
-                assert stored[-1] < MAX_STORED_BYTES, f"retention fell behind: {stored[-1] / 1e9:.1f} GB are stored"
+                assert stored[-1] < MAX_SUSTAINED_BYTES, f"retention fell behind: {stored[-1] / 1e9:.1f} GB are stored"
 
         # The warm-up is short because nothing watches the disk during it.
         figures = stream(brokers, topic, loads.SUSTAINED, replace(window, warm_up_seconds=1, seconds=seconds),
                          watch_disk, max_bytes=1 << 40, max_lag_bytes=loads.RETENTION_BYTES * 3 // 4)
         replicas = brokers.partition_directories(topic)
-        kept = sum(any(replica.glob(f"{0:020}.log*")) for replica in replicas)
+        kept = sum(any(replica.glob(f"{0:020}.log")) for replica in replicas)
     assert replicas and not kept, f"retention deleted nothing in {kept} of {len(replicas)} replicas"
     return figures | {"highest_stored_gb": max(stored) / 1e9,
                       "written_gb": figures["stored_mb_per_second"] * figures["seconds"] / 1000}

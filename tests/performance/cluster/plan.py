@@ -12,8 +12,8 @@ FIXED_SECONDS = {
 }
 #: Expected seconds for each broker, as (Vltava, Kafka), to prepare and to delete the topic that the rounds share.
 PREPARATION_SECONDS = {loads.THOUSAND_PARTITIONS: (3, 10), loads.CATCH_UP: (2, 3)}
-#: Warm-up leaves this much time for measurements that take longer than expected.
-MARGIN_SECONDS = 20
+#: Warm-up leaves this much time for measurements that take longer than expected, by the number of brokers.
+MARGIN_SECONDS = {1: 30, 3: 75}
 
 
 @dataclass(frozen=True)
@@ -34,8 +34,8 @@ class Part:
 
     @property
     def spare_time_weight(self) -> float:
-        """Kafka spends spare time on its warm-up. Vltava needs it only if a load is slower than expected."""
-        return self.seconds * (1.25 if self.system == KAFKA else 0.5)
+        """Kafka spends spare time on warming each JVM. Vltava needs it only if a load is slower than expected."""
+        return self.seconds * self.size * (1.25 if self.system == KAFKA else 0.5)
 
     def seconds_after(self, load: Load) -> float:
         """The expected time of the loads that follow this one."""
@@ -45,7 +45,7 @@ class Part:
 def expected_seconds(system: str, size: int, load: Load, rounds: int, round_seconds: float,
                      sustained_seconds: float) -> float:
     if load is loads.SUSTAINED:
-        return sustained_seconds + 8
+        return sustained_seconds + 15
     if load in FIXED_SECONDS:
         return FIXED_SECONDS[load][system == KAFKA]
     return rounds * (round_seconds + 1) + size * PREPARATION_SECONDS.get(load, (0, 0))[system == KAFKA]
@@ -64,7 +64,7 @@ def describe(parts: list[Part], seconds_left: float, warm_up_limit_seconds: floa
     lines = []
     for index, part in enumerate(parts):
         limit = time_limit(parts[index:], seconds_left)
-        spare = max(0, limit - part.seconds - MARGIN_SECONDS)
+        spare = max(0, limit - part.seconds - MARGIN_SECONDS[part.size])
         warm_up = min(warm_up_limit_seconds, spare) if part.system == KAFKA else 0
         extra = f" and up to {warm_up:.0f} s of warm-up" if part.system == KAFKA else ""
         names = " ".join(load.name for load in part.steps)

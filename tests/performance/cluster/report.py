@@ -53,7 +53,7 @@ EVIDENCE = {"consumed_per_second": "consumed/s", "broker_cores": "broker cores",
 
 LIMIT_FIGURES = [
     ("disk_three_copies_mb_per_second", "disk: three files appended and synced at once, MB/s each"),
-    ("disk_sync_ms", "disk: append 1 KiB and sync, ms"),
+    ("disk_sync_ms", "disk: overwrite 1 KiB and sync, ms"),
     ("loopback_mb_per_second", "loopback: one TCP connection, MB/s"),
 ]
 
@@ -125,6 +125,8 @@ def ratio_cell(results: Results, load: Load, figure: str) -> str:
         text += " ≈"
     if is_compiling(results.of(KAFKA, load.name)):
         text += " †"
+    if results.has_single_round([FLUSH, KAFKA], load.name, figure):
+        text += ", 1 round"
     behind = [f"{NAMES[system]} falls behind" for system in (KAFKA, FLUSH) if results.falls_behind(system, load.name)]
     return ", ".join([text, *behind])
 
@@ -155,6 +157,7 @@ def goal_rows(results: Results, size: int) -> Iterator[list[str]]:
             if goal.met and goal.compiling:
                 verdict = "not shown: Kafka was not warm"
             measured = number(goal.value) + (" †" if goal.compiling else "")
+            measured += ", 1 round" if goal.single_round else ""
             yield [goal.title, measured, f"{'≥' if goal.at_least else '≤'} {goal.bound:g}", verdict]
 
 

@@ -84,6 +84,10 @@ class Results:
         values = self.values(system, load, figure)
         return statistics.median(values) if values else None
 
+    def has_single_round(self, systems: list[str], load: str, figure: str) -> bool:
+        """Whether any of the systems has only one value of the figure, so that its spread is unknown."""
+        return any(len(self.values(system, load, figure)) == 1 for system in systems)
+
     def falls_behind(self, system: str, load: str) -> bool:
         """Whether the system fell behind the rate in at least half of the rounds."""
         return bool(self.median(system, load, "falls_behind"))

@@ -85,11 +85,13 @@ class Run:
 
     def warm_up_seconds_left(self, brokers: Brokers, needed_seconds: float) -> float:
         """Warm-up never takes the time that the remaining measurements are expected to need."""
-        spare = brokers.deadline - time.monotonic() - needed_seconds - MARGIN_SECONDS
+        spare = brokers.deadline - time.monotonic() - needed_seconds - MARGIN_SECONDS[brokers.size]
         return max(0, min(spare, self.kafka_warm_up_seconds - self.results.on(brokers.size).warm_up_seconds()))
 
     def measure_load(self, part: Part, brokers: Brokers, load: Load) -> None:
         is_last = [each for each in part.steps if each not in loads.OWN_CLUSTER][-1:] == [load]
+        # The deletion of the previous topic must reach the disk before this load starts.
+        os.sync()
         with ExitStack() as stack:
             measurement = self.measurement(brokers, load, None if is_last else stack)
             if load in loads.REPEATED:
@@ -163,6 +165,9 @@ class Run:
             brokers.start()
             return measurement()
 
+        if exits := brokers.exits():
+            # A failure of its own, so that the report shows it even during warm-up, and this round is not lost.
+            self.record(Sample(brokers.system, f"restart before {load.name}", error=exits, brokers=brokers.size), dict)
         return self.record(Sample(brokers.system, load.name, brokers=brokers.size, warm_up=warm_up), on_live_brokers)
 
     def record(self, sample: Sample, measurement: Measurement) -> Sample:
