@@ -185,6 +185,8 @@ impl Journal {
     /// Makes the next [`Journal::maintain`] sync the journaled segments and empty the journal. Does nothing while the
     /// other file cannot take commits.
     pub fn request_checkpoint(&self) {
+        // For an idle directory. If the removal fails, so will the next write.
+        let _ = self.write_behind.budget.release_reserve_if_space_is_low();
         let active = self.active.load(Ordering::Relaxed);
         if self.files[1 - active].takes_commits() && self.files[active].seal_unless_empty() {
             self.needs_maintenance.notify_one();

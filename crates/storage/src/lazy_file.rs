@@ -89,7 +89,7 @@ impl LazyFile {
         lazy
     }
 
-    /// Call it before the log's directory is renamed for deletion. A deferred file is then never created, and its bytes
+    /// Call it before the log's directory is renamed. A deferred file is then never created, and its bytes
     /// stay in its tail.
     pub fn cancel_creation(&self) {
         let _writing = self.writing.lock();

@@ -61,6 +61,8 @@ pub(crate) struct Segment {
     /// Whether the segment is in each of the two queues of its directory's write-behind job.
     pub is_listed: AtomicBool,
     pub is_due: AtomicBool,
+    /// Shifts that job's steps, so that logs which grow at the same rate do not reach the disk in one burst.
+    pub write_phase: u32,
 }
 
 /// Where a segment and its indexes ended before an append.
@@ -118,6 +120,7 @@ impl Segment {
     fn new(base_offset: Offset, file: LazyFile, size: u64, offset_index: OffsetIndex, time_index: TimeIndex) -> Self {
         Self {
             base_offset,
+            write_phase: crc32c::crc32c(file.path().as_os_str().as_encoded_bytes()),
             file: Arc::new(file),
             size: AtomicU64::new(size),
             largest_timestamp: Mutex::new(None),

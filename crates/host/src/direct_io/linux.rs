@@ -70,7 +70,7 @@ impl Ring {
         // submitted while `file` is borrowed or never, and the kernel then holds its own reference to the file.
         #[allow(unsafe_code, reason = "the kernel reads the buffer after the call returns")]
         unsafe { self.ring.get_mut().submission().push(&write) }.expect("the queue is empty between writes");
-        self.submit().await?;
+        self.submit()?;
         let result = self.completion().await;
         *blocks = ManuallyDrop::into_inner(lent);
         self.is_busy = false;
@@ -82,14 +82,15 @@ impl Ring {
         }
     }
 
-    async fn submit(&mut self) -> io::Result<()> {
+    /// Does not yield, so that a [`RingObserver`] never waits for this task.
+    fn submit(&self) -> io::Result<()> {
         loop {
             match self.ring.get_ref().submit() {
                 Ok(1..) => return Ok(()),
                 Err(error) if !matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EINTR | libc::ENOMEM)) => {
                     return Err(error);
                 }
-                Ok(0) | Err(_) => tokio::time::sleep(SUBMIT_PAUSE).await,
+                Ok(0) | Err(_) => std::thread::sleep(SUBMIT_PAUSE),
             }
         }
     }

@@ -13,7 +13,7 @@ use vltava_host::task::block_in_place;
 use vltava_types::Offset;
 
 use super::format::{self, FIRST_ENTRY_POSITION};
-use super::writer::{STEP_BYTES, Write, Writer};
+use super::writer::{MIN_BYTES, Write, Writer};
 use super::{Commit, JournalAppend};
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
@@ -231,7 +231,7 @@ impl JournalFile {
 
     /// Empties or creates the file, and opens it for commits. It must be sealed, and its segments synced.
     pub fn recycle(&self, log_dir: &Path, usable_bytes: u64) -> Result<(), StorageError> {
-        let max_size = MAX_BYTES.min(usable_bytes / FREE_SPACE_FACTOR / STEP_BYTES * STEP_BYTES);
+        let max_size = MAX_BYTES.min(usable_bytes / FREE_SPACE_FACTOR / MIN_BYTES * MIN_BYTES);
         let mut open = self.lock();
         if let Some(open) = open.as_mut() {
             open.writer.write_new_header()?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
+use vltava_host::direct_io::BLOCK_BYTES;
 use vltava_host::{fs, task};
 
 use crate::StorageError;
@@ -17,9 +18,9 @@ use crate::log::ignore_if_full;
 use crate::segment::Segment;
 use crate::tail::{Budget, Chunk};
 
-/// A segment is written whenever small appends cross a multiple of this size. Its writeback starts too: otherwise a
+/// A segment is written each time small appends have added this much. Its writeback starts too: otherwise a
 /// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.
-const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 512 << 10 };
+const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 256 << 10 };
 
 /// An index is written when this much of it is unwritten.
 const INDEX_STEP_BYTES: u64 = if cfg!(vltava_sim) { 32 } else { 2 << 10 };
@@ -71,7 +72,8 @@ impl WriteBehind {
 
     /// Call it for each append that no sync of its segment will follow.
     pub fn on_journaled(&self, segment: &Arc<Segment>, chunk: &Chunk) {
-        if chunk.position / STEP_BYTES < chunk.end() / STEP_BYTES && !segment.is_due.swap(true, Ordering::AcqRel) {
+        let step = |position: u64| (position + u64::from(segment.write_phase)) / STEP_BYTES;
+        if step(chunk.position) < step(chunk.end()) && !segment.is_due.swap(true, Ordering::AcqRel) {
             self.queues.lock().due.push(Arc::downgrade(segment));
             self.budget.needs_writing.notify_one();
         } else if self.budget.has_reserve() && self.budget.is_under_pressure() {
@@ -139,8 +141,8 @@ impl WriteBehind {
         let due = std::mem::take(&mut self.queues.lock().due);
         for segment in due.iter().filter_map(Weak::upgrade).take_while(|_| is_running()) {
             segment.is_due.store(false, Ordering::Release);
-            // The last, partial step is left out: its last page is about to change again.
-            let end = segment.size() / STEP_BYTES * STEP_BYTES;
+            // The last block is left out, because it is about to change again.
+            let end = segment.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
             ignore_if_full(segment.file().write_tail())?;
             if let Ok(file) = segment.file().descriptor() {
                 fs::start_writeback(&file, 0, end);

@@ -18,8 +18,11 @@ use crate::StorageError;
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
 
-/// The file's first size, and the steps in which it grows. The commit that needs a step waits for it.
-pub(super) const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 1 << 20 };
+/// The file's first size, and the most zeros in one write.
+pub(super) const MIN_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 1 << 20 };
+
+/// The file grows to a multiple of this size. The commit that needs the space waits for it.
+const STEP_BYTES: u64 = if cfg!(vltava_sim) { 1 << 10 } else { 128 << 10 };
 
 /// The size of one write of zeros to the page cache. Larger ones create large pages, which each commit would dirty.
 const FILL_WRITE_BYTES: usize = 16 << 10;
@@ -54,7 +57,7 @@ impl Writer {
         let direct = direct_io::open(path).ok().map(Arc::new);
         let mut writer =
             Self { file, direct, salt: 0, position: 0, last_block: Vec::new(), spare: Blocks::default(), size: 0 };
-        writer.grow_to(STEP_BYTES)?;
+        writer.grow_to(MIN_BYTES)?;
         writer.write_new_header()?;
         fs::sync_dir(log_dir).at(log_dir)?;
         Ok(writer)
@@ -76,10 +79,11 @@ impl Writer {
     /// Extends the file with zeros to at least `size`.
     pub fn grow_to(&mut self, size: u64) -> Result<(), StorageError> {
         while self.size < size {
+            let length = MIN_BYTES.min(size.next_multiple_of(STEP_BYTES) - self.size);
             let mut blocks = std::mem::take(&mut self.spare);
-            blocks.fill(STEP_BYTES as usize, |zeros| zeros.resize(zeros.len() + STEP_BYTES as usize, 0));
+            blocks.fill(length as usize, |zeros| zeros.resize(zeros.len() + length as usize, 0));
             self.write_durably(Write { blocks, position: self.size })?;
-            self.size += STEP_BYTES;
+            self.size += length;
         }
         Ok(())
     }

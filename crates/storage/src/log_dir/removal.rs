@@ -68,6 +68,7 @@ impl Removal<'_> {
     /// too, so that the next start does not report it as lost.
     pub fn set_aside(&mut self, log: &Log) -> Result<PathBuf, StorageError> {
         log.active_segment().files().into_iter().try_for_each(|file| file.write_tail())?;
+        log.segments[0].indexes().iter().for_each(|index| index.cancel_creation());
         let renamed = self.rename(&log.directory, STRAY_SUFFIX)?;
         self.partitions.extend(name_of(&log.directory).parse().ok());
         Ok(renamed)

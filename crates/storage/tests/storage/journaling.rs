@@ -159,7 +159,7 @@ async fn the_journal_grows_to_its_limit_and_then_refuses_commits_until_it_is_rec
         commit(&log_dir, &mut log) == Commit::NoSpace
     });
     assert!(overflows);
-    assert_eq!(size(), 64 << 20);
+    assert_eq!(size(), 64 << 20, "268 commits fit, and end within the last step");
     log_dir.journal().maintain().await.expect("there is space");
     assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
     let expected = show(&log);

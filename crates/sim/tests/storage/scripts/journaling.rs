@@ -31,6 +31,13 @@ fn committed(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
     (disk, log_dir, logs, end)
 }
 
+/// Like [`committed`], and the last commit is not even in the page cache of its segment.
+fn buffered(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
+    let (disk, log_dir, mut logs, end) = committed(seed);
+    commit(&log_dir, &mut logs);
+    (disk, log_dir, logs, end.plus(1))
+}
+
 fn commit(log_dir: &LogDir, logs: &mut [Log]) {
     let append = |log: &mut Log| {
         log.append_as_leader(&batch(log.log_end_offset().value())).expect("appended");
@@ -116,7 +123,7 @@ pub fn a_log_whose_deletion_is_interrupted_is_complete_or_gone() {
 #[test]
 fn buffered_commits_reach_their_segment_although_another_process_fills_the_disk() {
     for (seed, crashes) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let (disk, log_dir, logs, end) = committed(seed);
+        let (disk, log_dir, logs, end) = buffered(seed);
         let segment = logs[0].directory().join("00000000000000000000.log");
         let (written, size) = (|| fs::metadata(&segment).expect("it exists").len(), logs[0].size_bytes());
         assert!(written() < size, "disk {seed}");
@@ -135,7 +142,7 @@ fn buffered_commits_reach_their_segment_although_another_process_fills_the_disk(
 #[test]
 fn buffered_commits_are_kept_and_served_while_not_even_the_reserve_makes_space() {
     for seed in 0..SETUPS {
-        let (disk, log_dir, logs, end) = committed(seed);
+        let (disk, log_dir, logs, end) = buffered(seed);
         disk.set_capacity(0);
         log_dir.journal().request_checkpoint();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
