@@ -137,10 +137,11 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
     for entry in fs::read_dir(log_dir).at(log_dir)? {
         let path = entry.at(log_dir)?.path();
         match Entry::at(&path)? {
-            Entry::Log(name) => found.push((name, path)),
-            Entry::Unfinished(_) => {
+            // The logs of a batch have no epoch checkpoint at first, and a crash before its sync can tear any of them.
+            Entry::Unfinished(_) if fs::metadata(path.join(crate::epoch_checkpoint::FILE_NAME)).is_err() => {
                 inspection.note(&path, "an empty log whose creation was interrupted; the next start removes it")
             }
+            Entry::Log(name) | Entry::Unfinished(name) => found.push((name, path)),
             Entry::Deleted => inspection.note(&path, "deleted; the next start removes it"),
             Entry::Stray => inspection
                 .note(&path, "a log that was set aside because it could not be opened; the broker does not use it"),

@@ -255,3 +255,14 @@ async fn a_log_of_a_batch_gets_its_files_when_it_needs_them_and_never_after_its_
         [16, 24, 8]
     );
 }
+
+#[test]
+fn verify_finds_no_damage_in_the_unused_or_torn_logs_of_a_batch() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let log_dir = LogDir::open(root.path()).expect("opened");
+    drop((log_dir.create_unsynced(&name(), TopicId::from_random([1; 16]), Arc::default()).expect("created"), log_dir));
+    let verify = || inspect(root.path(), Depth::Everything).expect("inspected");
+    assert!(!format!("{:?}", verify().findings).contains("orders-0"));
+    fs::write(root.path().join("orders-0/partition.metadata"), b"").expect("written");
+    assert!(verify().is_intact());
+}
