@@ -482,7 +482,7 @@ impl Recovery<'_> {
 
 /// Evicts the clean pages of a directory's files from the page cache, so that recovery reads what the disk really
 /// holds. File lengths cannot be evicted, so they are set again, and the flush after recovery makes them durable.
-fn drop_caches(directory: &Path) -> Result<(), StorageError> {
+pub(crate) fn drop_caches(directory: &Path) -> Result<(), StorageError> {
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();
         if fs::metadata(&path).at(&path)?.is_file() {

@@ -85,6 +85,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
         "remove_stays_file: ",
         "it matters only if the power fails between a move and the old directory's removal",
     ),
+    ("directory", "sync_name: ", "recovery rebuilds a missing index, by a longer scan"),
     ("vltava-journal-0", "grow_to: ", ZEROS_ONLY),
     ("vltava-journal-1", "grow_to: ", ZEROS_ONLY),
     (

@@ -22,6 +22,7 @@ use vltava_types::{LeaderEpoch, Offset};
 use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
 use crate::log::LogOptions;
+use crate::recovery::drop_caches;
 use crate::relocation::{self, DuplicateLog};
 use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError, journal};
 
@@ -231,7 +232,12 @@ impl LogDir {
     fn classify(&self, path: &Path) -> Result<Entry, StorageError> {
         let partition = path.file_name().and_then(|name| name.to_str()?.parse().ok());
         let is_known = partition.is_some_and(|partition| self.recovery_points.get(&partition).is_some());
-        match Entry::at(path) {
+        let entry = Entry::at(path).and_then(|entry| match entry {
+            // The failed sync may have been that of a new log, whose topic id is then only in the page cache.
+            Entry::Log(_) if self.distrusts_cache && !is_known => drop_caches(path).and_then(|()| Entry::at(path)),
+            entry => Ok(entry),
+        });
+        match entry {
             Err(StorageError::Io { source, .. })
                 if !is_known && source.kind() == std::io::ErrorKind::PermissionDenied =>
             {

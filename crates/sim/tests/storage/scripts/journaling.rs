@@ -196,3 +196,19 @@ fn deletion_and_retention_work_while_buffered_commits_cannot_be_written() {
         assert_eq!(end_after_power_loss(&disk), end, "disk {seed}");
     }
 }
+
+#[test]
+fn a_log_of_a_batch_whose_sync_failed_is_opened_or_removed() {
+    for seed in 0..DISKS {
+        let (disk, log_dir) = (mount(seed), open());
+        drop(create(&log_dir));
+        let second = PartitionName::new("orders", PartitionIndex(1));
+        let new = log_dir.create_unsynced(&second, TopicId::from_random([1; 16]), config()).expect("created");
+        disk.set_faults(Faults { sync_fails_at: Some(1), ..Faults::default() });
+        assert!(log_dir.sync_created(vec![new]).is_err_and(|error| error.is_io()));
+        log_dir.mark_failed();
+        drop(log_dir);
+        disk.end_process();
+        assert_eq!(try_load().err().map(|error| error.to_string()), None, "disk {seed}");
+    }
+}
