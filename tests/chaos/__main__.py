@@ -130,7 +130,7 @@ class Run:
                 vltava_disk_reserve_bytes=str(8 * MIB), vltava_metadata_reserve_bytes=str(4 * MIB),
                 log_segment_delete_delay_ms="1000", transaction_state_log_num_partitions="3",
             )
-            disks = {broker.node_id: SmallDisk(broker.data, DISK_MIB) for broker in cluster.brokers}
+            disks = {broker.node_id: SmallDisk(broker.data, self.options.disk_mib) for broker in cluster.brokers}
             try:
                 cluster.start(120)
                 while time.monotonic() < self.ends:
@@ -326,6 +326,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
     parser.add_argument("--rate", type=float, default=600, help="records a second of all clients together")
     parser.add_argument("--only", action="append", choices=sorted(FAULTS), help="only faults of these names")
+    parser.add_argument("--disk-mib", type=int, default=DISK_MIB, help="of each broker; from 1200, appends are buffered")
     parser.add_argument("--without-java", action="store_true")
     parser.add_argument("--keep-histories", action="store_true", help="also those without a violation")
     parser.add_argument("--output", type=Path, required=True, help="where brokers, histories and the report go")

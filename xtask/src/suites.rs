@@ -181,7 +181,9 @@ impl Suite {
             Self::Release => release(),
             Self::LongSim => sim(&["--test", "storage"].map(str::to_owned))
                 .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
-            Self::LongChaos => chaos::chaos(&build_release()?, &["--minutes", "15"].map(str::to_owned)),
+            Self::LongChaos => {
+                chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"].map(str::to_owned))
+            }
             Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
             Self::Sim => run(sim_cargo("test", "sim")
                 .args(["--", "--skip", OMITTED_SYNCS_TEST])
