@@ -9,6 +9,7 @@ It needs Debian's libfaketime. From `tests/`:
 import argparse
 import tarfile
 import tempfile
+import time
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
@@ -25,10 +26,10 @@ from .power_loss import drop_unsynced_tails
 
 ARCHIVE = Path(__file__).with_name("865f5ab-all-features.tar.gz")
 
+FAKE_CLOCK = ("env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", "FAKETIME_DONT_FAKE_MONOTONIC=1")
 #: A transaction times out by the wall clock, at most 25 days after its start. The fixture's broker therefore runs a
 #: century ahead. A coordinator grants the whole timeout to a transaction that starts in its future.
-CENTURY_AHEAD = ("env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", "FAKETIME=+100y",
-                 "FAKETIME_DONT_FAKE_MONOTONIC=1")
+CENTURY_AHEAD = (*FAKE_CLOCK, "FAKETIME=+100y")
 #: For open transactions and absent group members. It must outlast the tests that share one broker.
 TIMEOUT_MS = 900_000
 
@@ -71,11 +72,11 @@ class Installation:
             archive.extractall(directory)
         return cls(directory)
 
-    def write(self, topic: str, *values: bytes) -> None:
+    def write(self, topic: str, *values: bytes, age_seconds: float = 0) -> None:
         """Writes each value in a batch of its own."""
         producer = Producer({**self.client, "linger.ms": 0})
         for value in values:
-            producer.produce(topic, value)
+            producer.produce(topic, value, timestamp=int((time.time() - age_seconds) * 1000))
             assert producer.flush(30) == 0
 
     def read(self, topic: str, isolation: str = "read_committed") -> list[Message]:
@@ -111,9 +112,12 @@ class Installation:
     def count_words(self, line: bytes) -> dict[bytes | None, int]:
         """Runs the word count until it has processed `line`. Returns the latest count of each word."""
         expected = len(self.read(COUNTS)) + len(line.split())
-        self.write(WORDS, line)
+        # The library discards a store after twelve hours, so the program's clock resumes where the store was written.
+        age = max((time.time() - file.stat().st_mtime for file in self.state_dir.rglob("*.redb")), default=0)
+        clock = [*FAKE_CLOCK, f"FAKETIME={-age:+.0f}"]
+        self.write(WORDS, line, age_seconds=age)
         settings = {"bootstrap.servers": self.broker.address, "state.dir": self.state_dir, "commit.interval.ms": 100}
-        program = Program(example_command("word_count", settings), self.directory / "word-count.log")
+        program = Program(clock + example_command("word_count", settings), self.directory / "word-count.log")
 
         def has_counted() -> bool:
             program.assert_running()
