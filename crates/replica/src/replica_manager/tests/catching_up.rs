@@ -39,7 +39,9 @@ fn a_cold_read_for_one_partition_does_not_block_the_others_in_the_stream() {
 
         // The only blocking thread is occupied until `disk` is dropped.
         let (disk, hangs) = mpsc::channel::<()>();
-        task::spawn(task::blocking(move || hangs.recv()));
+        let (occupy, occupied) = tokio::sync::oneshot::channel();
+        task::spawn(task::blocking(move || occupy.send(()).map(|()| hangs.recv())));
+        occupied.await.expect("the blocking task starts");
         let image = cluster.quorum.image();
         let broker_epoch = image.broker(BrokerId(2)).expect("the broker is registered").broker_epoch.value();
         let peer = &image.broker(BrokerId(1)).expect("the broker is registered").peer;
