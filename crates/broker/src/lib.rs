@@ -11,6 +11,7 @@ mod fetch;
 pub mod groups;
 pub mod lifecycle;
 pub mod metrics;
+mod mirror_groups;
 mod network;
 mod producer_ids;
 pub mod quotas;
@@ -35,6 +36,7 @@ use vltava_acl::Authorizer;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
+use vltava_mirror::Mirrors;
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::admission::RequestMemory;
@@ -46,6 +48,7 @@ use crate::groups::GroupCoordinators;
 use crate::groups::lag::GroupLags;
 use crate::lifecycle::recently_fenced::RecentlyFenced;
 use crate::metrics::Metrics;
+use crate::mirror_groups::MirrorGroups;
 use crate::network::connection::LargeFrames;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
@@ -65,6 +68,7 @@ pub struct Broker {
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinators>,
     pub group_lags: GroupLags,
+    pub mirrors: Mirrors,
     pub topic_creation: TopicCreation,
     pub quotas: Quotas,
     pub metrics: Metrics,
@@ -100,6 +104,12 @@ impl Broker {
             groups: GroupCoordinators::start(&config, &replicas, controller.images()),
             transactions: TransactionCoordinators::start(broker.clone(), &config, &replicas),
             group_lags: GroupLags::default(),
+            mirrors: Mirrors::start(
+                Arc::clone(&config),
+                Arc::clone(&controller),
+                Arc::clone(&replicas),
+                Box::new(MirrorGroups(broker.clone())),
+            ),
             images: controller.images(),
             recently_fenced: RecentlyFenced::start(controller.images()),
             quotas: Quotas::new(&config),

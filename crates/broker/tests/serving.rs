@@ -429,7 +429,9 @@ fn timestamp_lookups_do_not_block_request_threads() {
         produce(&mut connection, 9, "t", Uuid::ZERO, -1, batch(&["a", "b", "c"])).await;
         // Block the only thread for disk waits until `disk` is dropped.
         let (disk, hangs) = std::sync::mpsc::channel::<()>();
-        task::spawn(task::blocking(move || hangs.recv()));
+        let (occupy, occupied) = tokio::sync::oneshot::channel();
+        task::spawn(task::blocking(move || occupy.send(()).map(|()| hangs.recv())));
+        occupied.await.expect("the blocking task starts");
         let request = |timestamp| {
             let partitions = vec![make!(ListOffsetsPartition { partition_index: 0, timestamp })];
             let topics = vec![make!(ListOffsetsTopic { name: "t".into(), partitions })];
@@ -760,7 +762,7 @@ async fn api_versions_in_every_version() {
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
     let features = "\ncontroller.version is 2\neligible.leader.replicas.version is 1\ngroup.version is 1\n\
-         security.version is 1\nstorage.version is 1\ntransaction.version is 2\nmetadata.version is 30";
+         mirror.version is 1\nsecurity.version is 1\nstorage.version is 1\ntransaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
 

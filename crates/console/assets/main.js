@@ -8,6 +8,7 @@ import { h, render } from "./dom.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
 import { loginPage, standalone } from "./login.js";
+import { mirrorsPage } from "./mirrors.js";
 import { Monitor } from "./monitor.js";
 import { overviewPage } from "./overview.js";
 import { securityPage } from "./security.js";
@@ -34,6 +35,7 @@ const ROUTES = new Map([
   ["security", ["Security", securityPage]],
   ["connect", ["Connect", connectPage]],
   ["connector", ["Connect", connectorPage]],
+  ["mirrors", ["Mirrors", mirrorsPage]],
 ]);
 const NOT_FOUND = [null, () => [heading("Not found"), h("p.empty", "The console has no such page.")]];
 

@@ -24,6 +24,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "index.html",
     "login.js",
     "main.js",
+    "mirrors.js",
     "monitor.js",
     "overview.js",
     "payload.js",

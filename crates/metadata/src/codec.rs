@@ -11,6 +11,7 @@
 //!
 //! Decoding checks every length against the remaining bytes before it allocates, and never panics.
 
+mod mirrors;
 mod security;
 mod wire;
 
@@ -126,6 +127,7 @@ wire_frames! {
         18 => InitialUsersStored {},
         19 => ClientQuotas { entity, values },
         20 => Voters { voters },
+        21 => Mirror { 0: record },
     }
 }
 
@@ -149,6 +151,7 @@ wire_frames! {
         16 => AlterClientQuotas { alterations, validate_only },
         17 => ChangeVoter { 0: change },
         18 => ReportFullReplicas { 0: report },
+        19 => ChangeMirror { name, change },
     }
 }
 
@@ -172,6 +175,7 @@ wire_frames! {
         16 => AlterClientQuotas { 0: result },
         17 => ChangeVoter { 0: result },
         18 => ReportFullReplicas { 0: result },
+        19 => ChangeMirror { 0: result },
     }
 }
 

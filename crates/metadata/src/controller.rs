@@ -18,6 +18,7 @@ mod growth;
 mod heartbeats;
 mod isr;
 mod metric_names;
+pub mod mirrors;
 mod partition_update;
 mod placement;
 mod producer_ids;
@@ -192,6 +193,9 @@ impl Controller {
             Request::ReportFullReplicas(report) => {
                 self.report_full_replicas(image, report, now_ms).map(Response::ReportFullReplicas)
             }
+            Request::ChangeMirror { name, change } => {
+                self.change_mirror(image, name, change).map(Response::ChangeMirror)
+            }
             Request::CreateAcls(acls) => decided(image, Self::create_acls(image, acls)).map(Response::CreateAcls),
             Request::DeleteAcls(filters) => decided(image, Self::delete_acls(image, filters)).map(Response::DeleteAcls),
             Request::AlterScramCredentials(alterations) => {
@@ -285,7 +289,7 @@ mod tests {
     }
 
     /// Brokers 0 and 1, the ids that random requests are most likely to name, and one topic with a similarly likely id.
-    fn small_cluster(controller: &mut Controller) -> ClusterImage {
+    pub(super) fn small_cluster(controller: &mut Controller) -> ClusterImage {
         let mut image = ClusterImage::default();
         image.replay_all(&controller.form_cluster(&image, "cluster"));
         let endpoint = Endpoint { host: "localhost".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() };
@@ -364,7 +368,7 @@ mod tests {
             let mut controller = Controller::new(ControllerConfig::default());
             let mut image = small_cluster(&mut controller);
             for entropy in requests.iter().chain([&noise]) {
-                for kind in 0..18 {
+                for kind in 0..19 {
                     let entropy = [&[kind], entropy.as_slice()].concat();
                     let decision = controller.handle(&image, &sample_request(&entropy), 0);
                     image.replay_all(&decision.records);

@@ -10,6 +10,7 @@ use vltava_types::{
 };
 
 use crate::map::ImageMap;
+use crate::mirrors::MirrorsImage;
 use crate::quotas::ClientQuotas;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::scram::ScramCredentials;
@@ -37,6 +38,7 @@ pub struct ClusterImage {
     /// The nodes that should vote. Empty until voters are first recorded; `controller.quorum.voters` applies until
     /// then.
     pub voters: Arc<BTreeSet<BrokerId>>,
+    pub mirrors: Arc<MirrorsImage>,
 }
 
 /// A registered node.
@@ -126,6 +128,7 @@ impl ClusterImage {
             MetadataRecord::ClientQuotas { entity, values } => {
                 Arc::make_mut(&mut self.client_quotas).set(entity, values);
             }
+            MetadataRecord::Mirror(record) => Arc::make_mut(&mut self.mirrors).replay(record),
         }
     }
 
@@ -187,6 +190,7 @@ impl ClusterImage {
         for (entity, values) in self.client_quotas.iter() {
             records.push(MetadataRecord::ClientQuotas { entity: entity.clone(), values: values.clone() });
         }
+        records.extend(self.mirrors.to_records().into_iter().map(MetadataRecord::Mirror));
         records
     }
 
@@ -300,6 +304,9 @@ impl ClusterImage {
         let resource = ConfigResource::Topic(topic_id);
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
+        }
+        if self.mirrors.topics.contains_key(&topic_id) {
+            Arc::make_mut(&mut self.mirrors).remove_topic(topic_id);
         }
     }
 

@@ -12,6 +12,7 @@ mod error;
 pub mod features;
 mod image;
 mod map;
+pub mod mirrors;
 pub mod quotas;
 mod record;
 pub mod scram;

@@ -7,6 +7,7 @@ use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId,
 };
 
+use crate::mirrors::MirrorRecord;
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::scram::{ScramCredential, ScramMechanism};
 
@@ -47,7 +48,7 @@ pub enum MetadataRecord {
     NoOp,
     /// The nodes that should vote, in place of `controller.quorum.voters`. Needs `controller.version` 1.
     Voters { voters: Vec<BrokerId> },
-    /// An ACL was created. This record and those below it need `security.version` 1.
+    /// An ACL was created. This record and the next four need `security.version` 1.
     Acl(AclBinding),
     /// An ACL was deleted.
     RemoveAcl(AclBinding),
@@ -57,6 +58,8 @@ pub enum MetadataRecord {
     InitialUsersStored,
     /// Replaces all quotas of an entity. No values remove the entity.
     ClientQuotas { entity: QuotaEntity, values: QuotaValues },
+    /// A change to a mirror or its topics. Needs `mirror.version` 1.
+    Mirror(MirrorRecord),
 }
 
 /// A node as it registered with the controller.

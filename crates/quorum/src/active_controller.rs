@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use vltava_host::{random, task};
+use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
@@ -433,8 +434,13 @@ impl ActiveController {
 /// between. If the second topic had the same id, a replica that missed the deletion would serve the first one's
 /// records.
 fn draw_topic_ids(request: &mut ControllerRequest) {
-    if let ControllerRequest::CreateTopics(request) = request {
-        request.topics.iter_mut().for_each(|topic| topic.topic_id = TopicId::from_random(random::bytes()));
+    let draw = || TopicId::from_random(random::bytes());
+    match request {
+        ControllerRequest::CreateTopics(request) => request.topics.iter_mut().for_each(|topic| topic.topic_id = draw()),
+        ControllerRequest::ChangeMirror { change: MirrorChange::FollowTopics(topics), .. } => {
+            topics.iter_mut().for_each(|topic| topic.topic_id = draw());
+        }
+        _ => {}
     }
 }
 

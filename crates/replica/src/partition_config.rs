@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_metadata::configs::{CompressionType, TimestampType as ConfiguredTimestampType, TopicConfig};
+use vltava_metadata::mirrors::Phase;
 use vltava_protocol::batch::{CompressionPolicy, Origin, TimestampType, ValidationRules};
 use vltava_protocol::compression::Compression;
 use vltava_replication::{Durability, ReplicationConfig};
@@ -18,6 +19,8 @@ pub struct PartitionConfig {
     pub topic: TopicConfig,
     pub log: Arc<LogConfig>,
     pub replication: ReplicationConfig,
+    /// `None` unless the topic is mirrored.
+    pub mirror_phase: Option<Phase>,
 }
 
 impl PartitionConfig {
@@ -45,7 +48,13 @@ impl PartitionConfig {
             lag_time_max_ms: millis(broker.replication.replica_lag_time_max),
             session_timeout_ms: millis(broker.lifecycle.session_timeout),
         };
-        Self { topic, log, replication }
+        Self { topic, log, replication, mirror_phase: None }
+    }
+
+    /// A mirrored log has no retention of its own. It follows the source's log start offset.
+    pub(crate) fn with_mirror_phase(mut self, mirror_phase: Option<Phase>) -> Self {
+        Arc::make_mut(&mut self.log).delete_by_retention &= mirror_phase.is_none();
+        Self { mirror_phase, ..self }
     }
 
     /// Applies the settings to a log.

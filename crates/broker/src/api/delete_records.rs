@@ -65,6 +65,7 @@ async fn delete(
     if is_internal(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
+    context.image.mirrors.check_writable(image.topic_id).map_err(|error| error.code)?;
     if !configs(context).topic(image.topic_id).is_deleted {
         return Err(ErrorCode::PolicyViolation);
     }

@@ -112,6 +112,11 @@ async fn fetch(
     match outcome {
         Err(error) => group_error(context.version, &asked, error),
         Ok(mut group) => {
+            for partition in group.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                if partition.committed_leader_epoch == vltava_mirror::COPIED_OFFSET_EPOCH {
+                    partition.committed_leader_epoch = LeaderEpoch::NONE.value();
+                }
+            }
             if let Some(repeated) = repeated.filter(|_| group.error_code == ErrorCode::None.code()) {
                 group.topics = restore_repeats(&repeated, &group.topics);
             }

@@ -273,6 +273,8 @@ async fn append(
     data: &PartitionProduceData,
     verification: Option<&Verification>,
 ) -> Result<Written, Failure> {
+    let writable = context.image.mirrors.check_writable(topic.topic_id);
+    writable.map_err(|error| Failure { message: Some(error.message), ..error.code.into() })?;
     let partition = hosted_partition(context.broker, &context.image, topic.topic_id, data.index)?;
     let records = data.records.clone().unwrap_or_default();
     let records = batch::validate_produce_format(context.version, &records).map_err(|invalid| match invalid {

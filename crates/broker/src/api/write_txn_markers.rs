@@ -79,6 +79,7 @@ async fn write(context: &RequestContext<'_>, topic: &str, index: i32, marker: En
     // As in Kafka, a partition without a replica here is unknown.
     let partition = hosted_partition_by_name(context.broker, &context.image, topic, index)
         .map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
+    context.image.mirrors.check_writable(partition.id().topic_id).map_err(|error| error.code)?;
     let leader_epoch = partition.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
     write_marker(context.broker, partition.id(), leader_epoch, marker).await
 }

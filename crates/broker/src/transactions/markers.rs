@@ -25,6 +25,10 @@ pub(crate) async fn write_marker(
     marker: EndTxnMarker,
 ) -> Result<(), ErrorCode> {
     let partition = broker.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+    if broker.image().mirrors.topics.contains_key(&id.topic_id) {
+        // The transaction could write nothing here, and its marker would take one of the source's offsets.
+        return Ok(());
+    }
     if &*partition.name().topic == CONSUMER_OFFSETS_TOPIC {
         // The group coordinator applies the marker to its pending offsets, in log order.
         let append = move |shard_epoch| {

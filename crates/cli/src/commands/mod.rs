@@ -9,6 +9,7 @@ mod doctor;
 mod drain;
 mod features;
 mod groups;
+mod mirror;
 mod moves;
 mod partitions;
 mod perf;
@@ -64,6 +65,9 @@ pub enum Command {
     /// List, set and unset quotas of users and client ids.
     #[command(subcommand)]
     Quotas(quotas::Command),
+    /// Copy topics from Kafka or another Vltava with their offsets, and switch over.
+    #[command(subcommand)]
+    Mirror(mirror::Command),
     /// Move partitions to other brokers.
     #[command(subcommand)]
     Reassign(partitions::ReassignCommand),
@@ -104,6 +108,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Users(command) => users::run(command, console).await,
         Command::Acls(command) => acls::run(command, console).await,
         Command::Quotas(command) => quotas::run(command, console).await,
+        Command::Mirror(command) => mirror::run(command, console).await,
         Command::Reassign(command) => partitions::reassign(command, console).await,
         Command::Elect(arguments) => partitions::elect(arguments, console).await,
         Command::Features(arguments) => features::run(arguments, console).await,

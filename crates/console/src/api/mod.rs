@@ -6,6 +6,7 @@ mod connect;
 mod groups;
 mod lag;
 mod login;
+mod mirrors;
 mod overview;
 mod produce;
 mod purge;
@@ -70,6 +71,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/group/preview", post(reset::preview))
             .route("/api/group/reset", post(reset::apply))
             .route("/api/group/delete", post(groups::delete))
+            .route("/api/mirrors", get(mirrors::list))
             .route("/api/transactions", get(transactions::list))
             .route("/api/transactions/abort", post(transactions::abort))
             .route("/api/users", get(security::users).post(security::change_user))

@@ -6,7 +6,7 @@ use vltava_types::{ErrorCode, TopicId, TopicPartition};
 
 use super::draft::{Draft, error};
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
-use super::{client_metrics, growth};
+use super::{client_metrics, growth, mirrors};
 use crate::configs::{
     ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
     topic_config, validate_topic_overrides,
@@ -25,7 +25,8 @@ impl Controller {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         let mut answers = vec![];
         for (resource, operations) in &request.resources {
-            let answer = alter_resource(&mut draft, resource, operations, request.replace_all);
+            let answer = mirrors::check_configs_alterable(image, resource, operations, request.replace_all)
+                .and_then(|()| alter_resource(&mut draft, resource, operations, request.replace_all));
             answers.push((resource.clone(), answer));
         }
         if request.validate_only {
@@ -55,7 +56,7 @@ pub fn check_topic_operations(operations: &[ConfigOperation]) -> Result<(), Cont
     check_topic_configs(&altered(&ConfigResource::Topic(TopicId::ZERO), &ConfigImage::new(), operations, false)?)
 }
 
-fn alter_resource(
+pub(super) fn alter_resource(
     draft: &mut Draft<'_>,
     resource: &ConfigResource,
     operations: &[ConfigOperation],

@@ -8,6 +8,7 @@ use vltava_types::{
     PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
 
+use super::mirrors::{MirrorChange, MirrorChanged};
 use super::security::{QuotaAlteration, ScramAlteration};
 use super::{FullReplicas, VoterChange};
 use crate::configs::operation::ConfigOperation;
@@ -36,6 +37,7 @@ pub enum ControllerRequest {
     AlterClientQuotas { alterations: Vec<QuotaAlteration>, validate_only: bool },
     ChangeVoter(VoterChange),
     ReportFullReplicas(FullReplicas),
+    ChangeMirror { name: String, change: MirrorChange },
 }
 
 /// The response to a [`ControllerRequest`]. An outer error means that no part of the request was decided.
@@ -65,6 +67,7 @@ pub enum ControllerResponse {
     /// The change is recorded. The quorum carries it out afterwards.
     ChangeVoter(Result<(), ControllerError>),
     ReportFullReplicas(Result<(), ControllerError>),
+    ChangeMirror(Result<MirrorChanged, ControllerError>),
 }
 
 /// A response with the offset of the image that it was decided on, or the error that failed the whole request. An older

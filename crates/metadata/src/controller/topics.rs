@@ -50,7 +50,8 @@ impl Controller {
         let mut budget = self.config.max_partitions_per_request;
         let mut expanded = vec![];
         for topic in topics {
-            expanded.push((topic.name.clone(), add_partitions(&mut draft, topic, &mut budget)));
+            let writable = image.topic_id(&topic.name).map_or(Ok(()), |id| image.mirrors.check_writable(id));
+            expanded.push((topic.name.clone(), writable.and_then(|()| add_partitions(&mut draft, topic, &mut budget))));
         }
         decide_unless_dry_run(validate_only, draft, expanded)
     }
@@ -66,7 +67,7 @@ fn decide_unless_dry_run<T>(validate_only: bool, draft: Draft<'_>, response: T) 
     if validate_only { Decision { records: vec![], response } } else { draft.decide(response) }
 }
 
-fn create_topic(
+pub(super) fn create_topic(
     draft: &mut Draft<'_>,
     request: &CreateTopic,
     metrics: &mut MetricNames,
@@ -222,7 +223,7 @@ fn assign(
     Ok(partitions)
 }
 
-fn add_partitions(
+pub(super) fn add_partitions(
     draft: &mut Draft<'_>,
     request: &CreatePartitionsTopic,
     budget: &mut usize,

@@ -216,7 +216,7 @@ impl BatchBuilder {
         batch
     }
 
-    fn put_record<'a>(
+    pub(super) fn put_record<'a>(
         &mut self,
         offset_delta: i32,
         timestamp: TimestampMs,

@@ -9,6 +9,7 @@
 mod builder;
 mod filter;
 mod header;
+pub mod legacy;
 mod records;
 pub mod stamp;
 mod validate;

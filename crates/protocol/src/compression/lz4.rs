@@ -30,6 +30,15 @@ thread_local! {
     static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
+/// Corrects the header checksum of a frame. Kafka computed it over the wrong bytes in message format 0 (KIP-57).
+pub(crate) fn repair_header_checksum(frame: &mut [u8]) {
+    let has_size = frame.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_SIZE != 0);
+    let end = MAGIC.len() + if has_size { 10 } else { 2 };
+    if end < frame.len() {
+        frame[end] = XxHash32::oneshot(0, &frame[MAGIC.len()..end]).to_le_bytes()[1];
+    }
+}
+
 pub(crate) struct Reader<'a> {
     input: &'a [u8],
     flags: u8,

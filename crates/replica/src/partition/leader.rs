@@ -412,39 +412,50 @@ impl Partition {
         mut batch: ValidatedBatch,
         leader_epoch: LeaderEpoch,
     ) -> Result<(Appended, bool), AppendError> {
-        let config = Arc::clone(&state.config);
         let log = state.log.as_mut().expect("an append was admitted");
         batch.stamp(log.log_end_offset(), leader_epoch);
         let bytes = batch.to_bytes().freeze();
-        let appended = log.append_shared_as_leader(&bytes).map_err(|error| {
-            self.disk.read().on_error(&error);
-            if error.is_full() { AppendError::DiskFull } else { error.into() }
-        })?;
-        self.disk.read().room.on_appended(bytes.len());
-        let log_end_offset = log.log_end_offset();
-        assert_eq!(log_end_offset, appended.last_offset.plus(1), "the log ends right after the appended batch");
+        let appended = log.append_shared_as_leader(&bytes).map_err(|error| self.on_append_failed(error))?;
+        assert_eq!(log.log_end_offset(), appended.last_offset.plus(1), "the log ends right after the appended batch");
+        let must_flush = self.on_leader_appended(state, bytes.len(), appended.rolled);
+        let records = appended.last_offset.value() + 1 - appended.base_offset.value();
+        self.traffic.produced_records.fetch_add(records.unsigned_abs(), Ordering::Relaxed);
+        let appended = Appended {
+            base_offset: appended.base_offset,
+            last_offset: appended.last_offset,
+            log_append_time: log_append_time(&batch.header),
+            log_start_offset: state.role.offsets().log_start_offset,
+            leader_epoch,
+            duplicate: false,
+        };
+        Ok((appended, must_flush))
+    }
+
+    pub(super) fn on_append_failed(&self, error: StorageError) -> AppendError {
+        self.disk.read().on_error(&error);
+        if error.is_full() { AppendError::DiskFull } else { error.into() }
+    }
+
+    /// Starts the replication of what was appended to the log. Returns whether the log must be flushed.
+    pub(super) fn on_leader_appended(
+        self: &Arc<Self>,
+        state: &mut parking_lot::MutexGuard<'_, State>,
+        bytes: usize,
+        has_rolled: bool,
+    ) -> bool {
+        self.disk.read().room.on_appended(bytes);
+        self.traffic.produced_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        let log_end_offset = state.log.as_ref().expect("an append was admitted").log_end_offset();
         let now_ms = self.context.now_ms();
         let Role::Leader(leader) = &mut state.role else { unreachable!("an append was admitted") };
         let actions = leader.on_appended(log_end_offset, now_ms);
-        let offsets = leader.offsets();
-        let must_flush = must_flush(&config, log_end_offset, offsets.durable_offset, appended.rolled);
+        let durable_offset = leader.offsets().durable_offset;
         for stream in state.streams.values() {
             stream.mark();
         }
         state.unflushed_since_ms.get_or_insert(now_ms);
         self.execute_leader_actions(state, actions);
-        let records = appended.last_offset.value() + 1 - appended.base_offset.value();
-        self.traffic.produced_records.fetch_add(records.unsigned_abs(), Ordering::Relaxed);
-        self.traffic.produced_bytes.fetch_add(batch.header.size() as u64, Ordering::Relaxed);
-        let appended = Appended {
-            base_offset: appended.base_offset,
-            last_offset: appended.last_offset,
-            log_append_time: log_append_time(&batch.header),
-            log_start_offset: offsets.log_start_offset,
-            leader_epoch,
-            duplicate: false,
-        };
-        Ok((appended, must_flush))
+        must_flush(&state.config, log_end_offset, durable_offset, has_rolled)
     }
 
     fn check_acks(&self, acks: Acks, appended: &Appended) -> ControlFlow<Result<(), ErrorCode>> {

@@ -61,7 +61,8 @@ impl LocalBroker {
     /// The settings of a topic's partitions on this broker, as of `image`.
     pub fn partition_config(&self, image: &ClusterImage, topic_id: TopicId) -> Arc<PartitionConfig> {
         let configs = Configs { image, broker_id: self.id(), properties: &self.config.properties };
-        Arc::new(PartitionConfig::new(configs.topic(topic_id), &self.config))
+        let phase = image.mirrors.topics.get(&topic_id).map(|topic| topic.phase);
+        Arc::new(PartitionConfig::new(configs.topic(topic_id), &self.config).with_mirror_phase(phase))
     }
 }
 

@@ -193,10 +193,12 @@ impl RoleAssigner {
         let topics = if affects_all_topics {
             self.partitions.topics()
         } else {
-            self.partitions.topics_among(changed.into_iter().filter_map(|resource| match resource {
+            let configured = changed.into_iter().filter_map(|resource| match resource {
                 ConfigResource::Topic(id) => Some(*id),
                 _ => None,
-            }))
+            });
+            let mirrored = image.mirrors.topics.changes_since(&before.mirrors.topics).map(|change| *change.key);
+            self.partitions.topics_among(configured.chain(mirrored))
         };
         topics.into_iter().map(|id| (id, self.broker.partition_config(image, id))).collect()
     }

@@ -4,6 +4,7 @@
 //! that an idle partition costs nothing between scrapes.
 
 mod kafka_names;
+mod mirrors;
 mod out;
 mod state;
 
@@ -82,6 +83,7 @@ impl Collector for Scrape {
             cleaner(out, broker)?;
             group_lags(out, broker)?;
             transactions(out, broker)?;
+            mirrors::encode(out, broker)?;
         }
         view.idle_meter.as_ref().map_or(Ok(()), |meter| kafka_names::encode(out, meter, &cluster, broker.as_ref()))
     }

@@ -1,0 +1,79 @@
+//! `vltava mirror`: copies another cluster into this one.
+
+mod promote;
+mod settings;
+mod status;
+mod verify;
+
+use clap::{Args, Subcommand};
+use vltava_mirror_admin::MirrorAdmin;
+use vltava_mirror_admin::messages::Settings;
+
+use super::{Common, Outcome};
+use crate::console::Console;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Start to copy topics, their configs and their groups' offsets. The source is only read.
+    Create(settings::Create),
+    /// List the mirrors.
+    List(Common),
+    /// Show how far behind each topic is. Fails if anything is not being copied.
+    #[command(visible_alias = "describe")]
+    Status(status::Arguments),
+    /// Compare the committed records on both sides by checksum.
+    Verify(verify::Arguments),
+    /// Make the topics writable, once the source receives no writes and everything is copied.
+    Promote(promote::Arguments),
+    /// Change the throttle, the topics, or the source's address or credentials.
+    Update(settings::Update),
+    /// Suspend copying.
+    Pause(Named),
+    /// Continue copying, and try stopped partitions again.
+    Resume(Named),
+    /// Remove a mirror whose topics are all promoted or deleted.
+    Delete(Named),
+}
+
+#[derive(Debug, Args)]
+pub struct Named {
+    /// The mirror's name.
+    name: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
+    match command {
+        Command::Create(arguments) => settings::create(arguments, console).await,
+        Command::List(common) => status::list(&common, console).await,
+        Command::Status(arguments) => status::run(arguments, console).await,
+        Command::Verify(arguments) => verify::run(arguments, console).await,
+        Command::Promote(arguments) => promote::run(arguments, console).await,
+        Command::Update(arguments) => settings::update(arguments, console).await,
+        Command::Pause(mirror) => {
+            mirror.admin(console).await?.update(Settings { is_paused: Some(true), ..Settings::default() }).await?;
+            mirror.report("paused", console)
+        }
+        Command::Resume(mirror) => {
+            mirror.admin(console).await?.resume().await?;
+            mirror.report("resumed", console)
+        }
+        Command::Delete(mirror) => {
+            mirror.admin(console).await?.delete().await?;
+            mirror.report("deleted", console)
+        }
+    }
+}
+
+impl Named {
+    async fn admin(&self, console: &mut Console<'_>) -> anyhow::Result<MirrorAdmin> {
+        Ok(MirrorAdmin::new(self.common.admin(console).await?, &self.name))
+    }
+
+    fn report(&self, result: &str, console: &mut Console<'_>) -> Outcome {
+        let mut report = super::report::Report::new(&["mirror", "result"]);
+        report.push(vec![self.name.as_str().into(), result.into()]);
+        self.common.show(&report, console)
+    }
+}

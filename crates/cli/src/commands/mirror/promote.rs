@@ -1,0 +1,82 @@
+//! `vltava mirror promote`.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use serde_json::json;
+use vltava_mirror_admin::promotion::{Options, prepare};
+
+use super::Named;
+use crate::commands::Outcome;
+use crate::commands::report::Report;
+use crate::console::Console;
+use crate::input;
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Promote only these topics, and keep copying the others: names or regular expressions.
+    #[arg(long, value_name = "PATTERN", num_args = 1..)]
+    topics: Vec<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    /// For a source that is gone: keep what has been copied, abort open transactions, and list what may be missing.
+    #[arg(long)]
+    force: bool,
+    /// How long the source must have received no write.
+    #[arg(long, default_value_t = 5, value_name = "SECONDS")]
+    quiet_period: u32,
+    /// How long to wait without progress, for example for an open transaction.
+    #[arg(long, default_value_t = 120, value_name = "SECONDS")]
+    wait: u32,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
+    let options = Options {
+        topics: (!arguments.topics.is_empty()).then(|| arguments.topics.join(",")),
+        is_forced: arguments.force,
+        quiet_period: Duration::from_secs(arguments.quiet_period.into()),
+        max_stall: Duration::from_secs(arguments.wait.into()),
+    };
+    let (mirror, mut shown) = (&arguments.mirror, String::new());
+    let mut admin = mirror.admin(console).await?;
+    let mut on_wait = |waiting: &str| {
+        if std::mem::replace(&mut shown, waiting.to_owned()) != waiting {
+            let _ = console.complain(format_args!("waiting: {waiting}"));
+        }
+    };
+    let Some(plan) = prepare(&mut admin, options, &mut on_wait).await? else {
+        return mirror.report("already promoted", console);
+    };
+    // A forced promotion lists its losses afterwards, when they are final.
+    if !arguments.yes || !arguments.force {
+        plan.warnings.iter().try_for_each(|warning| console.complain(format_args!("warning: {warning}")))?;
+    }
+    if !arguments.yes {
+        confirm(plan.topics.len(), console).await?;
+    }
+    let promoted = plan.complete(&mut admin).await?;
+    let mut report = Report::new(&["topic", "partition", "copied_end_offset", "aborted_transactions"]);
+    for status in &promoted.partitions {
+        let aborted = status.open_transactions.len();
+        report.push(vec![json!(status.topic), json!(status.partition), json!(status.high_watermark), json!(aborted)]);
+    }
+    mirror.common.show(&report, console)?;
+    let mut warnings = promoted.warnings.iter().filter(|warning| arguments.force || !plan.warnings.contains(*warning));
+    warnings.try_for_each(|warning| console.complain(format_args!("warning: {warning}")))?;
+    let groups = match promoted.groups.len() {
+        0 => String::new(),
+        count => format!(", with the last offsets of {count} group(s)"),
+    };
+    Ok(console.complain(format_args!("{} topic(s) are now writable{groups}", plan.topics.len()))?)
+}
+
+async fn confirm(topics: usize, console: &mut Console<'_>) -> Outcome {
+    console.complain(format_args!("Make {topics} topic(s) writable? They can never be mirrored again. (y/n)"))?;
+    let Some(Ok(answer)) = input::lines(None).recv().await else { bail!("no answer on standard input; use --yes") };
+    ensure!(matches!(&answer.trim_ascii().to_ascii_lowercase()[..], b"y" | b"yes"), "nothing was promoted");
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! `vltava mirror create` with its dry run, and `update`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use indicatif::HumanBytes;
+use serde_json::json;
+use vltava_client::Admin;
+use vltava_mirror_admin::TopicPattern;
+use vltava_mirror_admin::messages::{Finding, Settings};
+
+use super::Named;
+use crate::commands::Outcome;
+use crate::commands::report::Report;
+use crate::console::Console;
+use crate::settings_file;
+
+#[derive(Debug, Args)]
+#[command(mut_arg("source", |source| source.required(true)))]
+pub struct Create {
+    #[command(flatten)]
+    options: Options,
+    /// Report what would not carry over, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+#[derive(Debug, Args)]
+pub struct Update {
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+#[derive(Debug, Args)]
+struct Options {
+    /// Brokers of the cluster to copy, separated by commas, as this cluster's brokers reach them.
+    #[arg(long, value_name = "HOST:PORT")]
+    source: Option<String>,
+    /// A properties file with the TLS and SASL settings for the source. Every broker must have the stores that it names.
+    #[arg(long, value_name = "FILE")]
+    source_config: Option<String>,
+    /// The topics to copy: names or regular expressions, separated by commas [default: all].
+    #[arg(long, value_name = "PATTERN")]
+    topics: Option<String>,
+    /// The topics to leave out.
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Option<String>,
+    /// Also follow the source's ACLs.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    acls: Option<bool>,
+    /// Also follow the source's client quotas.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    quotas: Option<bool>,
+    /// The bytes per second that each broker may read from the source; 0 for no limit [default: 0].
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(0..))]
+    throttle: Option<i64>,
+}
+
+pub async fn create(Create { options, dry_run, mirror }: Create, console: &mut Console<'_>) -> Outcome {
+    let settings = options.settings()?;
+    if dry_run {
+        return assess(&mirror, settings, console).await;
+    }
+    let pattern = TopicPattern::new(settings.topics.as_deref().unwrap_or(TopicPattern::ALL))?;
+    let mut admin = mirror.admin(console).await?;
+    admin.create(settings).await?;
+    match admin.survey(TopicPattern::ALL).await {
+        Ok(survey) => {
+            let unmatched = pattern.unmatched(survey.topics.keys().chain(survey.skipped.keys()));
+            let unmatched =
+                unmatched.map(|it| format!("{it} matches no topic that the mirror's user may describe yet"));
+            let skipped =
+                survey.skipped.iter().map(|(topic, reason)| format!("topic {topic} is not followed: {reason}"));
+            for warning in skipped.chain(unmatched).chain(survey.warnings) {
+                console.complain(format_args!("warning: {warning}"))?;
+            }
+        }
+        Err(failure) => console.complain(format_args!("warning: {failure}"))?,
+    }
+    mirror.report("created", console)?;
+    Ok(console.complain(format_args!("follow it with `vltava mirror status {} --wait`", mirror.name))?)
+}
+
+pub async fn update(Update { options, mirror }: Update, console: &mut Console<'_>) -> Outcome {
+    let settings = options.settings()?;
+    ensure!(settings != Settings::default(), "name a setting to change, such as --throttle");
+    let mut admin = mirror.admin(console).await?;
+    admin.update(settings).await?;
+    let status = admin.status().await?;
+    let (included, excluded) = (TopicPattern::new(&status.pattern)?, TopicPattern::new(&status.exclude)?);
+    for topic in status.topics.keys().filter(|topic| !included.matches(topic) || excluded.matches(topic)) {
+        console.complain(format_args!("warning: topic {topic} is still copied until you delete or promote it here"))?;
+    }
+    mirror.report("updated", console)
+}
+
+async fn assess(mirror: &Named, settings: Settings, console: &mut Console<'_>) -> Outcome {
+    let mut assessment = mirror.admin(console).await?.assess(settings).await?;
+    if let Some(needed) = assessment.needed_bytes.map(i64::unsigned_abs) {
+        let free =
+            free_bytes(&mut mirror.common.admin(console).await?).await.context("cannot read the free space here")?;
+        let detail =
+            format!("{} for all replicas; the log directories here have {} free", HumanBytes(needed), HumanBytes(free));
+        assessment.findings.push(Finding {
+            kind: "space".into(),
+            name: String::new(),
+            is_carried_over: needed < free,
+            detail,
+        });
+    }
+    // What needs attention comes last, next to the prompt.
+    assessment.findings.sort_by_key(|finding| !finding.is_carried_over);
+    let mut report = Report::new(&["kind", "name", "carries_over", "detail"]).with_alarm(|_, value| *value == false);
+    for Finding { kind, name, is_carried_over, detail } in assessment.findings {
+        report.push(vec![json!(kind), json!(name), json!(is_carried_over), json!(detail)]);
+    }
+    mirror.common.show(&report, console)
+}
+
+async fn free_bytes(admin: &mut Admin) -> anyhow::Result<u64> {
+    let mut free = 0;
+    for broker in admin.describe_cluster(false).await?.brokers {
+        let directories = admin.describe_log_dirs(broker.broker_id).await?;
+        free += directories.iter().filter_map(|directory| u64::try_from(directory.usable_bytes).ok()).sum::<u64>();
+    }
+    Ok(free)
+}
+
+impl Options {
+    fn settings(self) -> anyhow::Result<Settings> {
+        // As Kafka's clients do, accept a listener's name before an address.
+        let without_listeners = |source: String| {
+            let addresses =
+                source.split(',').map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
+            addresses.map(str::trim).collect::<Vec<_>>().join(",")
+        };
+        Ok(Settings {
+            source: self.source.map(without_listeners),
+            source_config: self.source_config.as_deref().map(read_source_config).transpose()?,
+            topics: self.topics,
+            exclude: self.exclude,
+            copies_acls: self.acls,
+            copies_quotas: self.quotas,
+            throttle: self.throttle,
+            is_paused: None,
+        })
+    }
+}
+
+/// Keeps only what a connection uses, because the file may hold an application's other secrets. Makes paths absolute,
+/// because the brokers have another working directory.
+fn read_source_config(file: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    const USED: [&str; 5] = ["security.protocol", "ssl.", "sasl.", "client.id", "request.timeout.ms"];
+    let mut settings = settings_file::read_settings(file)?;
+    settings.retain(|name, _| USED.iter().any(|start| name.starts_with(start)));
+    for (_, path) in settings.iter_mut().filter(|(name, path)| name.ends_with(".location") && !path.trim().is_empty()) {
+        *path = std::path::absolute(path.trim())?.display().to_string();
+    }
+    Ok(settings)
+}

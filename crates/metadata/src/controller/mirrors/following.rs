@@ -1,0 +1,149 @@
+//! Applies what a broker has read from a mirror's source: topics, ACLs and quotas.
+
+use std::collections::BTreeMap;
+
+use vltava_acl::AclBinding;
+use vltava_types::ErrorCode;
+
+use super::{SourceTopic, mirrored, push, refusal, unfinished};
+use crate::controller::configs::alter_resource;
+use crate::controller::draft::{Draft, error};
+use crate::controller::metric_names::MetricNames;
+use crate::controller::security::QuotaAlteration;
+use crate::controller::topics::{add_partitions, create_topic};
+use crate::controller::{ConfigOperation, Controller, ControllerError, CreatePartitionsTopic, CreateTopic};
+use crate::image::ClusterImage;
+use crate::mirrors::{MirrorRecord, MirroredTopic, Owned, Phase, is_local_config, with_local_configs};
+use crate::quotas::{QuotaEntity, QuotaKey, QuotaValues};
+use crate::record::{ConfigResource, MetadataRecord};
+
+/// Refuses a change that the mirror would undo. A paused mirror allows it, so that an operator can handle an outage.
+pub(in crate::controller) fn check_configs_alterable(
+    image: &ClusterImage,
+    resource: &ConfigResource,
+    operations: &[ConfigOperation],
+    replace_all: bool,
+) -> Result<(), ControllerError> {
+    use ConfigOperation::{Append, Delete, Set, Subtract};
+    let ConfigResource::Topic(topic_id) = resource else { return Ok(()) };
+    let Some(topic) = image.mirrors.topics.get(topic_id) else { return Ok(()) };
+    let is_local = |operation: &ConfigOperation| {
+        let (Set { name, .. } | Delete { name } | Append { name, .. } | Subtract { name, .. }) = operation;
+        is_local_config(name)
+    };
+    if image.mirrors.by_name[&topic.mirror].settings.is_paused || (!replace_all && operations.iter().all(is_local)) {
+        return Ok(());
+    }
+    let message = format!(
+        "The topic's configs follow the source of mirror {}. Change them there, or pause the mirror to change them \
+         until it resumes.",
+        topic.mirror
+    );
+    Err(error(ErrorCode::PolicyViolation, message))
+}
+
+/// Returns the topics that were skipped, with the reasons.
+pub(super) fn topics(
+    draft: &mut Draft<'_>,
+    metrics: &mut MetricNames,
+    name: &str,
+    topics: &[SourceTopic],
+) -> Result<Vec<(String, String)>, ControllerError> {
+    check_running(&draft.image, name)?;
+    let mut budget = draft.config.max_partitions_per_request;
+    let mut skipped = vec![];
+    for topic in topics {
+        let outcome = if draft.image.mirrors.by_name[name].promoted.contains_key(&topic.name) {
+            Ok(())
+        } else if draft.image.topic_id(&topic.name).is_some() {
+            update_topic(draft, name, topic, &mut budget)
+        } else {
+            create_topic(draft, &creation(draft, topic), metrics, &mut budget).map(|created| {
+                let (mirror, source_topic_id) = (name.to_owned(), topic.source_topic_id);
+                let topic = MirroredTopic { mirror, source_topic_id, phase: Phase::Mirroring };
+                push(draft, MirrorRecord::Topic { topic_id: created.topic_id, topic: Some(topic) });
+            })
+        };
+        skipped.extend(outcome.err().map(|error| (topic.name.clone(), error.message)));
+    }
+    Ok(skipped)
+}
+
+/// A copy has at least as many replicas as the original, as far as there are brokers for them.
+fn creation(draft: &Draft<'_>, topic: &SourceTopic) -> CreateTopic {
+    let brokers = draft.image.brokers.values().filter(|broker| broker.is_broker).count();
+    let wanted = topic.replication_factor.max(draft.config.default_replication_factor);
+    CreateTopic {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        partition_count: topic.partition_count,
+        replication_factor: wanted.min(i16::try_from(brokers).unwrap_or(i16::MAX)),
+        assignments: BTreeMap::new(),
+        configs: topic.configs.clone(),
+        clamp_replication_factor: true,
+    }
+}
+
+fn update_topic(
+    draft: &mut Draft<'_>,
+    name: &str,
+    source: &SourceTopic,
+    budget: &mut usize,
+) -> Result<(), ControllerError> {
+    let (topic_id, topic) =
+        mirrored(&draft.image, name, &source.name).map_err(|_| refusal("a topic of this name already exists here"))?;
+    if topic.phase != Phase::Mirroring || !topic.is_copy_of(source.source_topic_id) {
+        return Ok(());
+    }
+    let current = draft.image.topic(topic_id).map_or(0, |topic| topic.partitions.len());
+    if usize::try_from(source.partition_count).is_ok_and(|count| current < count) {
+        let growth =
+            CreatePartitionsTopic { name: source.name.clone(), count: source.partition_count, assignments: None };
+        add_partitions(draft, &growth, budget)?;
+    }
+    let resource = ConfigResource::Topic(topic_id);
+    let configs = with_local_configs(&source.configs, draft.image.configs.get(&resource).map(AsRef::as_ref));
+    let operations: Vec<_> = configs.into_iter().map(|(name, value)| ConfigOperation::Set { name, value }).collect();
+    alter_resource(draft, &resource, &operations, true)
+}
+
+/// Leaves alone what existed here before the mirror copied it.
+pub(super) fn security(
+    draft: &mut Draft<'_>,
+    name: &str,
+    acls: &[(AclBinding, bool)],
+    quotas: &[(QuotaEntity, QuotaValues)],
+) -> Result<(), ControllerError> {
+    check_running(&draft.image, name)?;
+    let owns = |draft: &Draft<'_>, item: &Owned| draft.image.mirrors.by_name[name].owned.contains_key(item);
+    for (acl, is_on_source) in acls {
+        let item = Owned::Acl(acl.clone());
+        if *is_on_source && !draft.image.acls.contains(acl) {
+            let created = Controller::create_acls(&draft.image, std::slice::from_ref(acl))?;
+            created.response.into_iter().collect::<Result<(), _>>()?;
+            created.records.into_iter().for_each(|record| draft.push(record));
+        } else if !is_on_source && owns(draft, &item) {
+            draft.push(MetadataRecord::RemoveAcl(acl.clone()));
+        } else {
+            continue;
+        }
+        push(draft, MirrorRecord::Owned { mirror: name.to_owned(), item, is_owned: *is_on_source });
+    }
+    for (entity, values) in quotas {
+        let item = Owned::Quota(entity.clone());
+        if draft.image.client_quotas.get(entity).is_some() && !owns(draft, &item) {
+            continue;
+        }
+        let changes = QuotaKey::ALL.map(|key| (key, values.get(&key).copied())).into();
+        let alteration = QuotaAlteration { entity: entity.clone(), changes };
+        let altered = Controller::alter_client_quotas(&draft.image, &[alteration], false)?;
+        altered.response.into_iter().collect::<Result<(), _>>()?;
+        altered.records.into_iter().for_each(|record| draft.push(record));
+        push(draft, MirrorRecord::Owned { mirror: name.to_owned(), item, is_owned: !values.is_empty() });
+    }
+    Ok(())
+}
+
+fn check_running(image: &ClusterImage, name: &str) -> Result<(), ControllerError> {
+    if unfinished(image, name)?.is_paused { Err(refusal(format!("mirror {name} is paused"))) } else { Ok(()) }
+}

@@ -1,0 +1,22 @@
+//! Which configs of a mirrored topic belong to this cluster, and which follow the source.
+
+use crate::image::ConfigImage;
+
+/// Whether a topic config is about this cluster's brokers. It is not copied, and can be set on a mirrored topic.
+#[must_use]
+pub fn is_local_config(name: &str) -> bool {
+    matches!(
+        name,
+        "leader.replication.throttled.replicas"
+            | "follower.replication.throttled.replicas"
+            | "vltava.durability"
+            | "vltava.target.replication.factor"
+    )
+}
+
+/// The configs that a mirrored topic should have: those copied from the source, and the local ones among `current`.
+#[must_use]
+pub fn with_local_configs(copied: &ConfigImage, current: Option<&ConfigImage>) -> ConfigImage {
+    let local = current.into_iter().flatten().filter(|(name, _)| is_local_config(name));
+    copied.iter().chain(local).map(|(name, value)| (name.clone(), value.clone())).collect()
+}

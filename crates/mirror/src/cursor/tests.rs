@@ -1,0 +1,102 @@
+use vltava_protocol::batch::{BatchBuilder, HEADER_SIZE};
+use vltava_protocol::compression::Compression;
+use vltava_types::{ProducerEpoch, ProducerId, Sequence};
+
+use super::*;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn batch(offsets: Range<i64>, value: &str) -> Bytes {
+    let builder = BatchBuilder::new().base_offset(Offset(offsets.start)).leader_epoch(LeaderEpoch(40));
+    let mut builder = builder.compression(Compression::Lz4).producer(ProducerId(7), ProducerEpoch(0), Sequence(0));
+    offsets.for_each(|_| builder.append(TimestampMs(1), None, Some(value.as_bytes()), &[]));
+    builder.build()
+}
+
+/// A log that has copied these bytes.
+fn local(copied: Bytes, delete_retention: Option<Duration>) -> Local {
+    let last_batch = BatchHeader::parse(&batches::translate(&batches::split(copied).unwrap(), LeaderEpoch(1))).ok();
+    let log_end_offset = last_batch.map_or(Offset(0), |header| header.next_offset());
+    Local { leader_epoch: LeaderEpoch(2), log_end_offset, last_batch, first_open_transaction: None, delete_retention }
+}
+
+fn fetched(offsets: Range<i64>, records: &[Bytes]) -> Fetched {
+    Fetched {
+        requested_at: Instant::now(),
+        received_at: Instant::now(),
+        offsets: Offset(offsets.start)..Offset(offsets.end),
+        last_stable_offset: Offset(offsets.end),
+        diverging_offset: None,
+        records: records.concat().into(),
+    }
+}
+
+/// A new leader's first fetch.
+fn start(local: &Local, fetched: Fetched) -> Result<Accepted, Divergence> {
+    let mut cursor = Cursor::default();
+    cursor.locate(Offset(0)..local.log_end_offset, fetched.offsets.clone())?;
+    cursor.accept(local, fetched)
+}
+
+#[test]
+fn a_batch_keeps_its_offsets_and_compressed_records() {
+    let (old, new) = (batch(0..5, "a"), batch(5..8, "b"));
+    let partial = batch(8..9, "c").slice(..70);
+    let accepted = start(&local(old.clone(), None), fetched(0..9, &[old, new.clone(), partial])).unwrap();
+    let [Batch { header, bytes }] = &batches::split(accepted.append).unwrap()[..] else { panic!("one batch is new") };
+    assert_eq!((header.base_offset, header.partition_leader_epoch), (Offset(5), LeaderEpoch(2)));
+    assert_eq!(header.producer_id, ProducerId((1 << 48) + 7));
+    assert_eq!(bytes[HEADER_SIZE..], new[HEADER_SIZE..]);
+    assert_eq!(accepted.cursor.last_fetched_epoch(Offset(8)), LeaderEpoch(40));
+    assert_eq!((accepted.needs_verification, accepted.cursor.caught_up_at), (false, None));
+}
+
+#[test]
+fn nothing_is_appended_across_a_divergence() {
+    let local = local(batch(0..5, "a"), None);
+    let truncated = Divergence::Truncated { to: Offset(3), copied: Offset(5) };
+    for (response, expected) in [
+        (fetched(0..3, &[]), truncated.clone()),
+        (Fetched { diverging_offset: Some(Offset(3)), ..fetched(0..9, &[]) }, truncated),
+        (fetched(0..9, &[batch(0..5, "x"), batch(5..9, "b")]), Divergence::Rewritten(Offset(4))),
+        (fetched(0..9, &[batch(3..9, "a")]), Divergence::Rewritten(Offset(4))),
+        (fetched(6..9, &[batch(6..9, "b")]), Divergence::Overtaken(Offset(5)..Offset(6))),
+    ] {
+        assert_eq!(start(&local, response).unwrap_err(), expected);
+    }
+}
+
+#[test]
+fn a_corrupt_batch_does_not_get_a_new_checksum() {
+    let mut corrupt = batch(0..5, "a").to_vec();
+    corrupt[HEADER_SIZE + 9] ^= 1;
+    let outcome = start(&local(Bytes::new(), None), fetched(0..5, &[corrupt.into()]));
+    assert!(matches!(outcome, Err(Divergence::Corrupt(..))), "{outcome:?}");
+}
+
+#[test]
+fn an_empty_source_sets_the_next_offset() {
+    let accepted = start(&local(Bytes::new(), None), fetched(1 << 40..1 << 40, &[])).unwrap();
+    let header = BatchHeader::parse(&accepted.append).unwrap();
+    assert_eq!((header.next_offset(), header.record_count), (Offset(1 << 40), 0));
+}
+
+#[test]
+fn a_gap_needs_verification_once_tombstones_may_have_expired() {
+    let local = local(batch(0..5, "a"), Some(DAY));
+    let caught_up = start(&local, fetched(0..5, &[batch(0..5, "a")])).unwrap().cursor;
+    for (absence, first, expected) in [(DAY / 24, 7, false), (DAY, 5, false), (DAY, 7, true)] {
+        let response = Fetched { received_at: Instant::now() + absence, ..fetched(0..9, &[batch(first..9, "b")]) };
+        assert_eq!(caught_up.accept(&local, response).unwrap().needs_verification, expected);
+    }
+    // A new leader cannot compare a last batch that the source has compacted.
+    assert!(start(&local, fetched(0..9, &[batch(5..9, "b")])).unwrap().needs_verification);
+}
+
+#[test]
+fn a_transaction_that_is_open_only_here_has_lost_its_marker() {
+    let local = Local { first_open_transaction: Some(Offset(2)), ..local(batch(0..5, "a"), Some(DAY)) };
+    let response = |stable| Fetched { last_stable_offset: Offset(stable), ..fetched(0..5, &[batch(0..5, "a")]) };
+    assert!(start(&local, response(2)).is_ok());
+    assert_eq!(start(&local, response(5)).unwrap_err(), Divergence::MissedMarker(Offset(2)));
+}

@@ -1,0 +1,227 @@
+//! Copies partitions from one broker of the source. [`Cursor`] makes the decisions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use vltava_host::task;
+use vltava_metadata::mirrors::{PartitionFlag, Phase};
+use vltava_mirror_admin::Failure;
+use vltava_protocol::batch::BatchHeader;
+use vltava_protocol::messages::fetch_response::PartitionData;
+use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition};
+use vltava_types::Offset;
+
+use crate::cursor::{Cursor, Fetched, Local, Step};
+use crate::link::Link;
+use crate::partition::{BACKOFF, LedPartition};
+use crate::source::Source;
+use crate::source::partitions::{FetchLimits, Route};
+
+/// The fetchers of a mirror divide this among their responses, each within the bounds below.
+const TOTAL_FETCH_BYTES: usize = 8 << 20;
+const MIN_FETCH_BYTES: usize = 1 << 20;
+const MAX_FETCH_BYTES: usize = 4 << 20;
+
+const MAX_WAIT_MS: i32 = 500;
+
+/// Every fetch names all partitions, so a fetcher that has caught up spaces its requests by their number.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a round waits for the replication of the round before it.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Partitions with the same leader on the source.
+pub type Assignment = Vec<(Arc<LedPartition>, Route)>;
+
+type Appends = Vec<(Arc<LedPartition>, Appended)>;
+
+/// A partition as it was when its request was built.
+struct Wanted {
+    partition: Arc<LedPartition>,
+    route: Route,
+    position: MirrorPosition,
+    cursor: Cursor,
+    /// False if it is paused, stopped or being promoted. Only its lag is then measured.
+    is_copied: bool,
+}
+
+pub async fn run(link: Arc<Link>, mut source: Source, assignments: watch::Receiver<Assignment>) {
+    let mut replicating = Appends::new();
+    loop {
+        let assignment = assignments.borrow().clone();
+        let round = async {
+            locate(&link, &mut source, &assignment).await?;
+            copy(&link, &mut source, &assignment).await
+        };
+        let appends = round.await.unwrap_or_else(|failure| {
+            assignments.borrow().iter().for_each(|(partition, _)| partition.fail(&failure));
+            link.reroute.notify_one();
+            vec![]
+        });
+        // This keeps the followers in sync. The outcome does not matter: a new leader fetches what is lost again.
+        let deadline = Instant::now() + REPLICATION_TIMEOUT;
+        for (partition, appended) in std::mem::replace(&mut replicating, appends) {
+            let _ = timeout_at(deadline, partition.replica.wait_for_acks(Acks::All, &appended)).await;
+        }
+    }
+}
+
+/// The partitions that need no back-off, longest waiting first.
+fn due(assignment: &Assignment, source: &Source) -> Vec<Wanted> {
+    let now = Instant::now();
+    let wanted = assignment.iter().cloned().filter_map(|(partition, route)| {
+        let position = partition.position()?;
+        let state = partition.state.lock();
+        let is_copied =
+            !source.settings.is_paused && position.phase == Phase::Mirroring && state.stop_reason().is_none();
+        let (cursor, served_at, is_due) = (state.cursor.clone(), state.served_at, state.retry_at <= Some(now));
+        drop(state);
+        is_due.then_some((served_at, Wanted { partition, route, position, cursor, is_copied }))
+    });
+    let mut wanted: Vec<_> = wanted.collect();
+    wanted.sort_by_key(|(served_at, _)| *served_at);
+    wanted.into_iter().map(|(_, wanted)| wanted).collect()
+}
+
+async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Result<(), Failure> {
+    let mut all = due(assignment, source);
+    all.retain(|wanted| wanted.cursor.step == Step::Locate || !wanted.is_copied);
+    let routes: Vec<&Route> = all.iter().map(|wanted| &wanted.route).collect();
+    for (wanted, offsets) in all.iter().zip(source.offsets(&routes).await?) {
+        let (partition, local) = (&wanted.partition, wanted.position.offsets);
+        let locate =
+            |offsets| partition.state.lock().cursor.locate(local.log_start_offset..local.log_end_offset, offsets);
+        match offsets.map(locate) {
+            Err(failure) => {
+                partition.fail(failure);
+                link.reroute.notify_one();
+            }
+            // The markers of a forced promotion take offsets that the source does not have.
+            Ok(Err(divergence)) if wanted.position.phase != Phase::Aborting => partition.diverge(&divergence),
+            Ok(_) if wanted.is_copied => {}
+            Ok(_) => {
+                let mut state = partition.state.lock();
+                state.cursor.interrupt();
+                (state.error, state.retry_at) = (None, Some(Instant::now() + 2 * BACKOFF));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn copy(link: &Link, source: &mut Source, assignment: &Assignment) -> Result<Appends, Failure> {
+    let mut all = due(assignment, source);
+    all.retain(|wanted| wanted.cursor.step != Step::Locate && wanted.is_copied);
+    if all.is_empty() {
+        sleep(BACKOFF / 4).await;
+        return Ok(vec![]);
+    }
+    let request = all.iter().map(|Wanted { route, cursor, position, .. }| {
+        let end = position.offsets.log_end_offset;
+        (route, cursor.fetch_offset(end), cursor.last_fetched_epoch(end))
+    });
+    let request: Vec<_> = request.collect();
+    let max_bytes = (TOTAL_FETCH_BYTES / source.brokers.len().max(1)).clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES);
+    let limits = FetchLimits { isolation: Isolation::ReadUncommitted, max_bytes, max_wait_ms: MAX_WAIT_MS };
+    let requested_at = Instant::now();
+    let results = source.fetch(&request, limits).await?;
+    if results.iter().any(Result::is_err) {
+        link.reroute.notify_one();
+    }
+    let bytes: usize = results.iter().flatten().flat_map(|data| &data.records).map(|records| records.len()).sum();
+    let interval = (INTERVAL_PER_PARTITION * all.len() as u32).clamp(MIN_INTERVAL, BACKOFF);
+    let appends = task::blocking(move || {
+        let appends = all.into_iter().zip(results).filter_map(|(wanted, data)| {
+            let appended = data.and_then(|data| wanted.append(fetched(data, requested_at)));
+            let appended = appended.inspect_err(|failure| wanted.partition.fail(failure)).ok()??;
+            Some((wanted.partition, appended))
+        });
+        appends.collect()
+    });
+    let appends = appends.await;
+    link.throttle(source.settings.throttle, bytes, requested_at).await;
+    if bytes < MIN_FETCH_BYTES / 4 {
+        sleep_until(requested_at + interval).await;
+    }
+    Ok(appends)
+}
+
+fn fetched(data: PartitionData, requested_at: Instant) -> Fetched {
+    Fetched {
+        requested_at,
+        received_at: Instant::now(),
+        offsets: Offset(data.log_start_offset.max(0))..Offset(data.high_watermark),
+        last_stable_offset: Offset(data.last_stable_offset),
+        diverging_offset: Some(Offset(data.diverging_epoch.end_offset)).filter(|offset| Offset(0) <= *offset),
+        records: data.records.unwrap_or_default(),
+    }
+}
+
+impl Wanted {
+    /// Appends what the cursor accepts, and follows the source's log start offset. Waits for the disk.
+    fn append(&self, fetched: Fetched) -> Result<Option<Appended>, Failure> {
+        let Self { partition, position: MirrorPosition { offsets, .. }, .. } = self;
+        let (source_start, received_at) = (fetched.offsets.start, fetched.received_at);
+        let accepted = self.cursor.accept(&self.local()?, fetched);
+        let Ok(accepted) = accepted.inspect_err(|divergence| partition.diverge(divergence)) else { return Ok(None) };
+        {
+            let mut state = partition.state.lock();
+            // The partition has failed, stopped or moved to another fetcher since the request.
+            if state.cursor != self.cursor || state.stop_reason().is_some() {
+                return Ok(None);
+            }
+            state.verifications_needed += u64::from(accepted.needs_verification);
+            if accepted.needs_verification && state.flag != Some(PartitionFlag::Unverified) {
+                state.retry_at = Some(received_at + BACKOFF);
+                return Ok(None);
+            }
+        }
+        let mut appended = None;
+        if !accepted.append.is_empty() {
+            let outcome =
+                partition.replica.append_mirrored(partition.leader_epoch, offsets.log_end_offset, &accepted.append);
+            appended = outcome.map_err(|error| Failure::retriable(format!("cannot append here: {error}")))?;
+            if appended.is_none() {
+                return Ok(None);
+            }
+        }
+        let (is_continued, start) = (accepted.cursor.step == Step::Copy, source_start.min(offsets.high_watermark));
+        if is_continued && offsets.log_start_offset < start {
+            let deleted = partition.replica.delete_records_before(Some(start));
+            deleted.map_err(|code| Failure::retriable(format!("cannot delete old records here: {code}")))?;
+        }
+        let mut state = partition.state.lock();
+        state.served_at = appended.map(|_| received_at).or(state.served_at);
+        // Again, because a comparison that began before the append does not cover it.
+        state.verifications_needed += u64::from(accepted.needs_verification);
+        // A new leader does not know where its predecessor's reason for the flag was.
+        if accepted.needs_verification || self.cursor.caught_up_at.is_none() {
+            state.unverified_end = appended.map_or(offsets.log_end_offset, |appended| appended.last_offset.plus(1));
+        }
+        if state.cursor == self.cursor {
+            state.cursor = accepted.cursor;
+            if is_continued {
+                (state.error, state.diverged_since) = (None, None);
+            }
+        }
+        Ok(appended)
+    }
+
+    fn local(&self) -> Result<Local, Failure> {
+        let Self { partition, position, .. } = self;
+        let (leader_epoch, log_end_offset) = (partition.leader_epoch, position.offsets.log_end_offset);
+        let read_last = || partition.replica.read_batch(leader_epoch, log_end_offset.plus(-1));
+        let last = (self.cursor.step == Step::Compare).then(read_last).transpose();
+        let last = last.map_err(|code| Failure::retriable(format!("cannot read the last batch here: {code}")))?;
+        Ok(Local {
+            leader_epoch,
+            log_end_offset,
+            last_batch: last.and_then(|batch| BatchHeader::parse(&batch).ok()),
+            first_open_transaction: position.open_transactions.first().and_then(|open| open.current_txn_first_offset),
+            delete_retention: position.delete_retention_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! What a leader does without the source: records its partitions' flags, and aborts transactions in a forced promotion.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vltava_host::task;
+use vltava_metadata::controller::mirrors::MirrorChange;
+use vltava_metadata::mirrors::{PartitionFlag, Phase};
+use vltava_types::{EndTxnMarker, ProducerIdAndEpoch};
+
+use crate::link::Link;
+use crate::partition::LedPartition;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// What fails is tried again in the next round.
+pub async fn run(link: Arc<Link>) {
+    loop {
+        let image = link.node.image();
+        let mut flags = vec![];
+        for partition in link.partitions() {
+            let id = partition.replica.id();
+            let changed = {
+                let state = partition.state.lock();
+                Some(state.wanted_flag()).filter(|wanted| *wanted != state.flag)
+            };
+            if let Some(Some(PartitionFlag::Stopped { reason })) = &changed {
+                tracing::error!(mirror = link.name, partition = %partition.replica.name(), "stopped mirroring: {reason}");
+            }
+            flags.extend(changed.map(|flag| (id, partition.leader_epoch, flag)));
+            if image.mirrors.topics.get(&id.topic_id).is_some_and(|topic| topic.phase == Phase::Aborting) {
+                task::blocking(move || abort_transactions(&partition)).await;
+            }
+        }
+        if !flags.is_empty()
+            && let Err(failure) = link.node.change(&link.name, MirrorChange::Flag(flags)).await
+        {
+            tracing::warn!(mirror = link.name, "cannot record the state of mirrored partitions: {failure}");
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn abort_transactions(partition: &LedPartition) {
+    let Some(position) = partition.position().filter(|position| position.phase == Phase::Aborting) else { return };
+    for open in position.open_transactions {
+        let marker = EndTxnMarker {
+            producer: ProducerIdAndEpoch { id: open.producer_id, epoch: open.producer_epoch },
+            is_commit: false,
+            bumps_epoch: false,
+            coordinator_epoch: open.coordinator_epoch.max(0),
+            serial: None,
+        };
+        let (name, first_offset) = (partition.replica.name(), open.current_txn_first_offset.map(|offset| offset.0));
+        match partition.replica.append_marker(&marker, partition.leader_epoch) {
+            Ok(_) => tracing::warn!(partition = %name, first_offset, "a forced promotion aborted a transaction"),
+            Err(error) => {
+                tracing::warn!(partition = %name, first_offset, %error, "cannot abort a mirrored transaction")
+            }
+        }
+    }
+}

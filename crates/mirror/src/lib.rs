@@ -1,0 +1,105 @@
+//! Copies topics from another Kafka cluster, the source, with their offsets (ADR 14).
+//!
+//! Every broker runs these tasks for each mirror:
+//! - `routing` and `fetcher` copy the partitions that it leads, and `cursor` decides what may be appended.
+//! - `verification` compares those partitions with the source, and `leadership` records their stops.
+//! - `groups` copies the offsets of the groups that it coordinates.
+//! - `topics` and `security` follow the source's metadata, on the live broker with the lowest id.
+//!
+//! Only `source` opens connections to the source, and it sends nothing that writes.
+
+mod assessment;
+mod batches;
+mod cursor;
+mod fetcher;
+mod groups;
+mod leadership;
+mod link;
+mod node;
+mod partition;
+mod requests;
+mod routing;
+mod security;
+mod source;
+mod topics;
+mod verification;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use vltava_config::BrokerConfig;
+use vltava_metadata::mirrors::MirrorSettings;
+use vltava_replica::controller::Controller;
+use vltava_replica::replica_manager::ReplicaManager;
+
+pub use groups::{COPIED_OFFSET_EPOCH, Groups};
+use link::{Link, Task};
+use node::Node;
+
+/// Each image costs a pass over the mirrored partitions, so a burst of images is taken as one.
+const MIN_IMAGE_INTERVAL: Duration = Duration::from_millis(20);
+
+type Links = Arc<Mutex<BTreeMap<String, Arc<Link>>>>;
+
+/// One broker's part in all mirrors. Dropping it ends their tasks.
+pub struct Mirrors {
+    node: Arc<Node>,
+    links: Links,
+    _task: Task,
+}
+
+impl Mirrors {
+    /// Must be called on a Tokio runtime.
+    #[must_use]
+    pub fn start(
+        config: Arc<BrokerConfig>,
+        controller: Arc<dyn Controller>,
+        replicas: Arc<ReplicaManager>,
+        groups: Box<dyn Groups>,
+    ) -> Self {
+        let (node, links) = (Arc::new(Node { config, controller, replicas, groups }), Links::default());
+        Self { _task: Task::spawn(follow_images(Arc::clone(&node), Arc::clone(&links))), node, links }
+    }
+}
+
+/// Keeps one [`Link`] for each unfinished mirror, and restarts its tasks when its settings change.
+async fn follow_images(node: Arc<Node>, links: Links) {
+    let mut images = node.replicas.applied_images();
+    let mut running: BTreeMap<String, (MirrorSettings, Vec<Task>)> = BTreeMap::new();
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        let mirrors = image.mirrors.by_name.iter().map(|(name, mirror)| (name, &mirror.settings));
+        let wanted: BTreeMap<_, _> = mirrors.filter(|(_, settings)| !settings.is_finished).collect();
+        running.retain(|name, (settings, _)| wanted.get(name).is_some_and(|wanted| *wanted == settings));
+        links.lock().retain(|name, _| wanted.contains_key(name));
+        for (name, settings) in wanted {
+            let link = Arc::clone(links.lock().entry(name.clone()).or_insert_with(|| Link::new(&node, name)));
+            link.on_image(&image);
+            running.entry(name.clone()).or_insert_with(|| (settings.clone(), start_tasks(&link, settings)));
+        }
+        if !running.is_empty() {
+            tokio::time::sleep(MIN_IMAGE_INTERVAL).await;
+        }
+        if images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn start_tasks(link: &Arc<Link>, settings: &MirrorSettings) -> Vec<Task> {
+    link.on_settings_changed();
+    let source = source::Source::new(settings.clone());
+    let mut tasks = vec![
+        Task::spawn(routing::run(Arc::clone(link), source.fork())),
+        Task::spawn(leadership::run(Arc::clone(link))),
+        Task::spawn(verification::run(Arc::clone(link), source.fork())),
+    ];
+    if !settings.is_paused {
+        tasks.push(Task::spawn(topics::run(Arc::clone(link), source.fork())));
+        tasks.push(Task::spawn(security::run(Arc::clone(link), source.fork())));
+        tasks.push(Task::spawn(groups::run(Arc::clone(link), source)));
+    }
+    tasks
+}

@@ -1,0 +1,58 @@
+//! What mirrors use of their broker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use vltava_config::BrokerConfig;
+use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::Configs;
+use vltava_metadata::controller::mirrors::{MirrorChange, MirrorChanged};
+use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
+use vltava_mirror_admin::Failure;
+use vltava_replica::controller::Controller;
+use vltava_replica::replica_manager::ReplicaManager;
+
+use crate::Groups;
+
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct Node {
+    pub config: Arc<BrokerConfig>,
+    pub controller: Arc<dyn Controller>,
+    pub replicas: Arc<ReplicaManager>,
+    pub groups: Box<dyn Groups>,
+}
+
+impl Node {
+    /// The newest committed image.
+    pub fn image(&self) -> Arc<ClusterImage> {
+        Arc::clone(&self.controller.images().borrow())
+    }
+
+    pub fn configs<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
+        Configs { image, broker_id: self.config.node_id, properties: &self.config.properties }
+    }
+
+    /// Whether this broker follows the sources' metadata. Two may do so for a moment, and then make the same changes.
+    pub fn follows_metadata(&self) -> bool {
+        self.image().live_brokers().next().is_some_and(|broker| broker.broker_id == self.config.node_id)
+    }
+
+    /// Asks the controller, and waits until [`Node::image`] shows the change.
+    pub async fn change(&self, name: &str, change: MirrorChange) -> Result<MirrorChanged, Failure> {
+        let deadline = Instant::now() + CONTROLLER_TIMEOUT;
+        let request = ControllerRequest::ChangeMirror { name: name.to_owned(), change };
+        let Ok(ControllerResponse::ChangeMirror(result)) = self.controller.call(request, deadline).await else {
+            return Err(Failure::retriable("the controller did not answer in time; the change may still take effect"));
+        };
+        let changed = result.map_err(refused)?;
+        // The change is committed whether or not this broker learns of it in time.
+        let _ = timeout_at(deadline, self.controller.images().wait_for(|image| image.offset >= changed.decided)).await;
+        Ok(changed)
+    }
+}
+
+pub fn refused(error: ControllerError) -> Failure {
+    Failure::new(error.message)
+}

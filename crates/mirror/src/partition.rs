@@ -1,0 +1,178 @@
+//! A mirrored partition on its leader. This state lives for one leader epoch, and only its flag is replicated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use vltava_host::clock;
+use vltava_metadata::mirrors::{MirroredTopic, PartitionFlag, Phase};
+use vltava_mirror_admin::messages;
+use vltava_mirror_admin::status::{PartitionStatus, State, Verification};
+use vltava_replica::partition::{MirrorPosition, Partition};
+use vltava_types::{LeaderEpoch, Offset};
+
+use crate::batches::source_producer_id;
+use crate::cursor::{Cursor, Divergence, Step};
+
+/// A source broker with stale metadata can look diverged. Nothing is copied meanwhile.
+const DIVERGENCE_GRACE: Duration = Duration::from_secs(10);
+
+/// The time before a partition is tried again, and between the offset queries of one that is not being copied.
+pub const BACKOFF: Duration = Duration::from_millis(500);
+
+/// A partition counts as caught up for this long after the fetch that showed it.
+const FRESHNESS: Duration = Duration::from_secs(3);
+
+pub struct LedPartition {
+    pub replica: Arc<Partition>,
+    pub leader_epoch: LeaderEpoch,
+    /// Its phase is not kept current; [`LedPartition::position`] has that.
+    pub topic: MirroredTopic,
+    /// Never held over I/O.
+    pub state: Mutex<Progress>,
+}
+
+#[derive(Default)]
+pub struct Progress {
+    pub cursor: Cursor,
+    /// As in the image.
+    pub flag: Option<PartitionFlag>,
+    /// The reason to stop, until the image has it.
+    pub stop: Option<String>,
+    pub error: Option<String>,
+    pub diverged_since: Option<Instant>,
+    pub retry_at: Option<Instant>,
+    /// Fetches list the partition that has waited longest first.
+    pub served_at: Option<Instant>,
+    /// How often the log has needed verification, and how many of these times a comparison has covered.
+    pub verifications_needed: u64,
+    pub verifications_passed: u64,
+    /// A comparison must reach this offset to cover them.
+    pub unverified_end: Offset,
+    pub requested_run: Option<i64>,
+    pub verification: Option<Verification>,
+    pub verified_offsets: i64,
+}
+
+impl LedPartition {
+    pub fn new(replica: Arc<Partition>, leader_epoch: LeaderEpoch, topic: MirroredTopic) -> Self {
+        Self { replica, leader_epoch, topic, state: Mutex::default() }
+    }
+
+    pub fn topic_name(&self) -> &str {
+        &self.replica.name().topic
+    }
+
+    pub fn index(&self) -> i32 {
+        self.replica.id().partition.value()
+    }
+
+    pub fn position(&self) -> Option<MirrorPosition> {
+        self.replica.mirror_position(self.leader_epoch)
+    }
+
+    pub fn on_flag(&self, flag: Option<&PartitionFlag>) {
+        let mut state = self.state.lock();
+        if state.flag.as_ref() == flag {
+            return;
+        }
+        if let Some(PartitionFlag::Stopped { .. }) = state.flag {
+            (state.cursor, state.stop, state.error, state.diverged_since) = Default::default();
+        }
+        state.verifications_needed += u64::from(flag == Some(&PartitionFlag::Unverified));
+        state.flag = flag.cloned();
+    }
+
+    /// Records an error that may pass.
+    pub fn fail(&self, error: impl ToString) {
+        let mut state = self.state.lock();
+        state.cursor.interrupt();
+        state.error = Some(error.to_string());
+        state.retry_at = Some(Instant::now() + BACKOFF);
+    }
+
+    /// Stops the partition if the source has looked diverged for long enough.
+    pub fn diverge(&self, divergence: &Divergence) {
+        self.fail(divergence);
+        let mut state = self.state.lock();
+        if state.diverged_since.get_or_insert_with(Instant::now).elapsed() >= DIVERGENCE_GRACE {
+            state.stop.get_or_insert_with(|| divergence.to_string());
+        }
+    }
+
+    /// `None` if this broker no longer serves the partition.
+    pub fn status(&self, is_paused: bool) -> Option<PartitionStatus> {
+        let MirrorPosition { phase, offsets, open_transactions, is_settled, .. } = self.position()?;
+        let progress = self.state.lock();
+        let cursor = &progress.cursor;
+        let is_copied = cursor.source.as_ref().is_some_and(|source| source.end <= offsets.high_watermark);
+        let is_current = is_copied && cursor.caught_up_at.is_some_and(|at| at.elapsed() < FRESHNESS);
+        let promoting = "a promotion has suspended copying; if it was interrupted, promote again or resume the mirror";
+        let (state, reason) = match (progress.stop_reason(), progress.error.as_deref()) {
+            (Some(reason), _) => (State::Stopped, Some(reason)),
+            _ if phase != Phase::Mirroring => (State::Promoting, Some(promoting)),
+            (_, Some(error)) => (State::Failing, Some(error)),
+            _ if is_paused => (State::Paused, None),
+            _ if cursor.step != Step::Copy => (State::Starting, None),
+            _ if !is_current => (State::Copying, None),
+            _ if progress.is_unverified() => (State::Verifying, progress.verification_error()),
+            _ => (State::CaughtUp, None),
+        };
+        let open = open_transactions.iter().filter_map(|producer| {
+            Some((source_producer_id(producer.producer_id), producer.current_txn_first_offset?.value()))
+        });
+        Some(PartitionStatus {
+            topic: self.topic_name().to_owned(),
+            partition: self.index(),
+            leader_epoch: self.leader_epoch.value(),
+            state,
+            reason: reason.map(str::to_owned),
+            phase: match phase {
+                Phase::Mirroring => messages::Phase::Mirroring,
+                Phase::Frozen { attempt } => messages::Phase::Frozen { attempt },
+                Phase::Aborting => messages::Phase::Aborting,
+            },
+            log_start_offset: offsets.log_start_offset.value(),
+            high_watermark: offsets.high_watermark.value(),
+            is_settled,
+            is_unverified: progress.is_unverified(),
+            open_transactions: open.collect(),
+            source: cursor.source.as_ref().map(|source| (source.start.value(), source.end.value())),
+            lag_ms: if is_current { Some(0) } else { lag_ms(cursor, is_copied) },
+            has_caught_up: cursor.caught_up_at.is_some(),
+            verified_offsets: progress.verified_offsets,
+            verification: progress.verification.clone(),
+        })
+    }
+}
+
+impl Progress {
+    pub fn stop_reason(&self) -> Option<&str> {
+        match &self.flag {
+            Some(PartitionFlag::Stopped { reason }) => Some(reason),
+            _ => self.stop.as_deref(),
+        }
+    }
+
+    pub const fn is_unverified(&self) -> bool {
+        self.verifications_passed < self.verifications_needed
+    }
+
+    /// The flag that the image should have.
+    pub fn wanted_flag(&self) -> Option<PartitionFlag> {
+        let stopped = self.stop_reason().map(|reason| PartitionFlag::Stopped { reason: reason.to_owned() });
+        stopped.or(self.is_unverified().then_some(PartitionFlag::Unverified))
+    }
+
+    fn verification_error(&self) -> Option<&str> {
+        self.verification.as_ref()?.error.as_deref()
+    }
+}
+
+/// The time since the copy last caught up. While it works through a backlog, the age of its last record if that is less.
+fn lag_ms(cursor: &Cursor, is_copied: bool) -> Option<i64> {
+    let since_caught_up = cursor.caught_up_at.and_then(|at| i64::try_from(at.elapsed().as_millis()).ok());
+    let age = cursor.last_timestamp.map(|time| clock::now().0 - time.0).filter(|age| *age >= 0 && !is_copied);
+    since_caught_up.into_iter().chain(age).min()
+}

@@ -1,0 +1,226 @@
+//! A client of the source. It negotiates versions, so that it works with Kafka from 2.8 on, and sends each request once.
+
+pub mod groups;
+pub mod partitions;
+pub mod settings;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use vltava_client::{ClientError, Connection, Options, Security};
+use vltava_host::task;
+use vltava_metadata::mirrors::MirrorSettings;
+use vltava_mirror_admin::Failure;
+use vltava_protocol::make;
+use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
+use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_protocol::messages::{ApiVersionsRequest, MetadataRequest, RequestResponsePair};
+use vltava_protocol::versions::ApiKey;
+use vltava_types::ErrorCode;
+
+/// For the connection, the handshake and the login together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+const DEFAULT_REQUEST_TIMEOUT_MS: u64 = 15_000;
+
+const METADATA_VERSIONS: RangeInclusive<i16> = 9..=12;
+
+/// The source's topics by name. Each has its own error code.
+pub type Topics = BTreeMap<String, MetadataResponseTopic>;
+
+pub struct Source {
+    pub settings: Arc<MirrorSettings>,
+    /// As of the last [`Source::metadata`].
+    pub brokers: BTreeMap<i32, String>,
+    pub cluster_id: String,
+    /// Dropped when a connection fails, so that the next one reads renewed key stores.
+    security: Option<(Options, Security)>,
+    peers: BTreeMap<String, Peer>,
+    /// The address for requests that any broker can serve.
+    preferred: String,
+}
+
+/// A connection, and the versions that its broker supports.
+struct Peer {
+    connection: Connection,
+    versions: BTreeMap<i16, RangeInclusive<i16>>,
+}
+
+impl Source {
+    pub fn new(settings: impl Into<Arc<MirrorSettings>>) -> Self {
+        let (brokers, cluster_id, peers, preferred) = Default::default();
+        Self { settings: settings.into(), brokers, cluster_id, security: None, peers, preferred }
+    }
+
+    /// A client of the same brokers with connections of its own.
+    pub fn fork(&self) -> Self {
+        Self { brokers: self.brokers.clone(), security: self.security.clone(), ..Self::new(Arc::clone(&self.settings)) }
+    }
+
+    /// Describes these topics, or all, and learns the brokers' addresses. Must precede other requests.
+    pub async fn metadata(&mut self, topics: Option<Vec<&str>>) -> Result<Topics, Failure> {
+        let request = metadata_request(topics);
+        let mut failures = BTreeMap::new();
+        for address in self.addresses() {
+            match self.call_at(&address, METADATA_VERSIONS, &request).await {
+                Ok(response) => {
+                    let brokers = response.brokers.iter();
+                    self.brokers =
+                        brokers.map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port))).collect();
+                    self.peers.retain(|peer, _| *peer == address || self.brokers.values().any(|known| known == peer));
+                    self.cluster_id = response.cluster_id.unwrap_or_default().to_string();
+                    self.preferred = address;
+                    let named = |topic: MetadataResponseTopic| Some((topic.name.as_ref()?.to_string(), topic));
+                    return Ok(response.topics.into_iter().filter_map(named).collect());
+                }
+                Err(failure) => _ = failures.insert((failure.is_retriable, address), failure),
+            }
+        }
+        // A refused login says more than a broker that is down.
+        Err(failures.into_values().next().unwrap_or_else(|| Failure::new("the source has no address")))
+    }
+
+    /// Sends the next metadata request to another broker, because this one's answers may be stale.
+    pub fn ask_another(&mut self) {
+        self.preferred = self.addresses().into_iter().nth(1).unwrap_or_default();
+    }
+
+    /// Sends a request to this broker, or to any, in the newest of `versions` that it supports.
+    pub async fn call<R: RequestResponsePair>(
+        &mut self,
+        broker: Option<i32>,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        self.call_at(&self.address(broker)?, versions, request).await
+    }
+
+    /// Whether the broker supports this version of an API, or a newer one.
+    pub async fn supports(&mut self, broker: Option<i32>, api: ApiKey, version: i16) -> Result<bool, Failure> {
+        let address = self.address(broker)?;
+        let peer = self.take_peer(&address).await?;
+        let is_supported = peer.versions.get(&api.code()).is_some_and(|versions| version <= *versions.end());
+        self.peers.insert(address, peer);
+        Ok(is_supported)
+    }
+
+    pub fn broker_ids(&self) -> Vec<i32> {
+        self.brokers.keys().copied().collect()
+    }
+
+    fn address(&self, broker: Option<i32>) -> Result<String, Failure> {
+        let address = broker.map_or(Some(&self.preferred), |broker| self.brokers.get(&broker));
+        address.cloned().ok_or_else(|| Failure::retriable("a partition has no leader on the source"))
+    }
+
+    /// The known brokers and the bootstrap addresses, from the preferred one on.
+    fn addresses(&self) -> Vec<String> {
+        let bootstrap = self.settings.source.split(',').map(str::trim).filter(|address| !address.is_empty());
+        let stored = self.settings.source_brokers.iter().filter(|_| self.brokers.is_empty());
+        let mut all: Vec<String> =
+            self.brokers.values().chain(stored).cloned().chain(bootstrap.map(str::to_owned)).collect();
+        all.sort();
+        all.dedup();
+        let first = all.partition_point(|address| *address < self.preferred);
+        all.rotate_left(first);
+        all
+    }
+
+    async fn call_at<R: RequestResponsePair>(
+        &mut self,
+        address: &str,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        // A failed or cancelled call drops the connection, which may have a response outstanding.
+        let mut peer = self.take_peer(address).await?;
+        let response =
+            peer.call(versions, request).await.map_err(|failure| failure.context(format!("source {address}")))?;
+        self.peers.insert(address.to_owned(), peer);
+        Ok(response)
+    }
+
+    async fn take_peer(&mut self, address: &str) -> Result<Peer, Failure> {
+        if let Some(peer) = self.peers.remove(address) {
+            return Ok(peer);
+        }
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect(address))).await;
+        let peer = connected.unwrap_or_else(|_| Err(ClientError::TimedOut.into()));
+        peer.map_err(|failure| failure.context(format!("source {address}")))
+    }
+
+    async fn connect(&mut self, address: &str) -> Result<Peer, Failure> {
+        let settings = Arc::clone(&self.settings);
+        let (options, security) = match self.security.take() {
+            Some(loaded) => loaded,
+            None => task::blocking(move || load(&settings)).await?,
+        };
+        let mut connection = Connection::connect_with_security(address, options.clone(), &security).await?;
+        let apis = connection.call(0, &ApiVersionsRequest::default()).await?.api_keys;
+        let versions = apis.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
+        let mut peer = Peer { connection, versions };
+        let metadata = peer.call(METADATA_VERSIONS, &metadata_request(Some(vec![]))).await.map_err(|mut failure| {
+            if failure.is_retriable && !security.protocol().uses_sasl() {
+                failure.message.push_str("; if it needs a SASL login, give the settings in --source-config");
+            }
+            failure
+        })?;
+        let (found, expected) = (metadata.cluster_id.unwrap_or_default(), &self.settings.source_cluster_id);
+        if !expected.is_empty() && found.as_str() != expected {
+            return Err(Failure::new(format!("this is cluster {found}, but the mirror copies cluster {expected}")));
+        }
+        self.security = Some((options, security));
+        Ok(peer)
+    }
+}
+
+impl Peer {
+    async fn call<R: RequestResponsePair>(
+        &mut self,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        let (key, oldest) = (R::API_KEY.value(), *versions.start());
+        let supported = self.versions.get(&key);
+        let Some(version) = versions.rev().find(|version| supported.is_some_and(|range| range.contains(version)))
+        else {
+            let api = ApiKey::from_code(key).map_or("a request", ApiKey::name);
+            return Err(Failure::new(format!(
+                "it lacks version {oldest} of {api}; a source is a broker of Kafka 2.8 or later"
+            )));
+        };
+        Ok(self.connection.call(version, request).await?)
+    }
+}
+
+/// Converts an error code of the source. `permission` is what the request needs there.
+pub fn check(error_code: i16, permission: &str) -> Result<(), Failure> {
+    use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+    match ErrorCode::from_code(error_code) {
+        Some(ErrorCode::None) => Ok(()),
+        Some(TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
+            Err(Failure::new(format!("the mirror's user on the source needs {permission}")))
+        }
+        Some(code) => Err(Failure::retriable(format!("the source answered {code}"))),
+        None => Err(Failure::retriable(format!("the source answered with error {error_code}"))),
+    }
+}
+
+fn metadata_request(topics: Option<Vec<&str>>) -> MetadataRequest {
+    let named = |name: &str| make!(MetadataRequestTopic { name: Some(name.into()) });
+    let topics = topics.map(|names| names.into_iter().map(named).collect());
+    make!(MetadataRequest { topics, allow_auto_topic_creation: false })
+}
+
+/// Reads the client settings and the key stores that they name.
+fn load(mirror: &MirrorSettings) -> Result<(Options, Security), Failure> {
+    let mut settings: vltava_client::Settings = mirror.source_config.values.clone().into_iter().collect();
+    let invalid = |error| Failure::new(format!("the broker cannot use --source-config: {error}"));
+    let options = Options {
+        client_id: settings.take("client.id").unwrap_or_else(|| "vltava-mirror".to_owned()),
+        timeout: settings.millis("request.timeout.ms", DEFAULT_REQUEST_TIMEOUT_MS).map_err(invalid)?,
+        ..Options::default()
+    };
+    Ok((options, Security::from_settings(&mut settings).map_err(invalid)?))
+}

@@ -1,0 +1,81 @@
+//! Reads the source's groups and their committed offsets.
+//!
+//! A group's coordinator is the broker that lists it. FindCoordinator is not used, because it can create a topic.
+
+use vltava_client::ClientError;
+use vltava_mirror_admin::Failure;
+use vltava_protocol::make;
+use vltava_protocol::messages::list_groups_response::ListedGroup;
+use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use vltava_protocol::messages::{ListGroupsRequest, OffsetFetchRequest, StrBytes};
+use vltava_protocol::versions::ApiKey;
+
+use super::partitions::Each;
+use super::{Source, check};
+
+const PERMISSION: &str = "Describe on the group";
+
+/// The first version that takes several groups.
+const BATCHED_OFFSET_FETCH: i16 = 8;
+
+pub struct Committed {
+    pub topic: StrBytes,
+    pub partition: i32,
+    pub offset: i64,
+    pub metadata: StrBytes,
+    pub error_code: i16,
+}
+
+/// Both forms of the response have these fields, in different types.
+macro_rules! committed {
+    ($group:expr) => {
+        check($group.error_code, PERMISSION).map(|()| {
+            let partitions = $group.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+            let offsets = partitions.map(|(topic, partition)| Committed {
+                topic: topic.name.clone(),
+                partition: partition.partition_index,
+                offset: partition.committed_offset,
+                metadata: partition.metadata.clone().unwrap_or_default(),
+                error_code: partition.error_code,
+            });
+            offsets.collect()
+        })
+    };
+}
+
+impl Source {
+    /// The groups that this broker coordinates.
+    pub async fn groups(&mut self, broker: i32) -> Result<Vec<ListedGroup>, Failure> {
+        let response = self.call(Some(broker), 3..=5, &ListGroupsRequest::default()).await?;
+        check(response.error_code, PERMISSION).map(|()| response.groups)
+    }
+
+    /// With `require_stable`, an offset that an open transaction may change has an error.
+    pub async fn committed(
+        &mut self,
+        broker: i32,
+        groups: &[ListedGroup],
+        require_stable: bool,
+    ) -> Each<Vec<Committed>> {
+        let mut results = vec![];
+        if !self.supports(Some(broker), ApiKey::OffsetFetch, BATCHED_OFFSET_FETCH).await? {
+            for group in groups {
+                let request =
+                    make!(OffsetFetchRequest { group_id: group.group_id.clone(), topics: None, require_stable });
+                let response = self.call(Some(broker), 7..=7, &request).await?;
+                results.push(committed!(response));
+            }
+            return Ok(results);
+        }
+        let wanted =
+            |group: &ListedGroup| make!(OffsetFetchRequestGroup { group_id: group.group_id.clone(), topics: None });
+        let request = make!(OffsetFetchRequest { groups: groups.iter().map(wanted).collect(), require_stable });
+        let response = self.call(Some(broker), BATCHED_OFFSET_FETCH..=9, &request).await?;
+        for group in groups {
+            let found = response.groups.iter().find(|found| found.group_id == group.group_id);
+            let found = found.ok_or(ClientError::Incomplete)?;
+            results.push(committed!(found));
+        }
+        Ok(results)
+    }
+}

@@ -1,0 +1,183 @@
+//! Follows the source's topics, their partition counts and their configs.
+
+mod configs;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use vltava_client::admin::ConfigResourceType;
+use vltava_metadata::controller::mirrors::{MirrorChange, SourceTopic};
+use vltava_metadata::mirrors::{Phase, with_local_configs};
+use vltava_metadata::{ClusterImage, ConfigResource};
+use vltava_mirror_admin::messages::{SourceOffsets, Survey};
+use vltava_mirror_admin::{Failure, TopicPattern};
+use vltava_protocol::messages::WireId as _;
+use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_types::TopicId;
+
+use crate::link::{Link, Notes};
+use crate::node::Node;
+use crate::source::partitions::{Route, routes};
+use crate::source::{Source, Topics, check};
+
+/// The state of the source's own brokers. Not every version flags these as internal.
+const BROKER_TOPICS: [&str; 5] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata", "__remote_log_metadata"];
+
+const TOPICS_PER_REQUEST: usize = 200;
+
+/// The source's topics that a mirror selects.
+#[derive(Default)]
+pub struct Selection {
+    pub topics: Vec<SourceTopic>,
+    /// Those that cannot be followed, with the reasons.
+    pub skipped: BTreeMap<String, String>,
+    /// The topics that lose a config, by the config and the reason.
+    pub dropped_configs: BTreeMap<(String, String), Vec<String>>,
+    metadata: Topics,
+}
+
+pub async fn run(link: Arc<Link>, mut source: Source) {
+    loop {
+        let started = Instant::now();
+        let followed = match link.node.follows_metadata() {
+            true => follow(&link, &mut source).await,
+            false => Ok(Selection::default()),
+        };
+        let notes = followed.map(|selection| {
+            let skipped = selection.skipped.iter();
+            let problems = skipped.map(|(topic, reason)| format!("topic {topic} is not followed: {reason}")).collect();
+            Notes { problems, warnings: selection.warnings() }
+        });
+        link.finish_run("topics", started, notes).await;
+    }
+}
+
+/// Follows the topics now, and reads the offsets of those that match.
+pub async fn survey(link: &Link, source: &mut Source, pattern: &TopicPattern) -> Result<Survey, Failure> {
+    let selection = follow(link, source).await?;
+    let mut survey = Survey { warnings: selection.warnings(), skipped: selection.skipped, ..Survey::default() };
+    survey.skipped.retain(|topic, _| pattern.matches(topic));
+    let mut all: Vec<Route> = vec![];
+    for topic in selection.topics.iter().filter(|topic| pattern.matches(&topic.name)) {
+        all.extend(routes(&selection.metadata[&topic.name]).into_values());
+    }
+    all.sort_by_key(|route| route.leader);
+    let mut found = BTreeMap::new();
+    let by_leader: Vec<&[Route]> = all.chunk_by(|one, next| one.leader == next.leader).collect();
+    for run in by_leader {
+        let run: Vec<&Route> = run.iter().collect();
+        let (stable, offsets) = (source.last_stable_offsets(&run).await?, source.offsets(&run).await?);
+        for ((route, stable), offsets) in run.into_iter().zip(stable).zip(offsets) {
+            let named = |failure: Failure| failure.context(format!("{}-{}", route.topic, route.partition));
+            let (last_stable_offset, offsets) = (stable.map_err(named)?.0, offsets.map_err(named)?);
+            let offsets =
+                SourceOffsets { log_start_offset: offsets.start.0, last_stable_offset, high_watermark: offsets.end.0 };
+            found.insert((route.topic.to_string(), route.partition), offsets);
+        }
+    }
+    found.into_iter().for_each(|((topic, _), offsets)| survey.topics.entry(topic).or_default().push(offsets));
+    Ok(survey)
+}
+
+/// Reads the topics of a mirror, which need not exist yet. A topic that it already copies stays selected.
+pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Selection, Failure> {
+    let (included, excluded) =
+        (TopicPattern::new(&source.settings.topics)?, TopicPattern::new(&source.settings.exclude)?);
+    let (metadata, image) = (source.metadata(None).await?, node.image());
+    let mut selection = Selection::default();
+    let mut names = vec![];
+    for (topic_name, topic) in &metadata {
+        let local = image.topic_id(topic_name);
+        let mirrored = local.and_then(|id| image.mirrors.topics.get(&id)).filter(|topic| topic.mirror == name);
+        let is_wanted = !topic.is_internal
+            && !BROKER_TOPICS.contains(&topic_name.as_str())
+            && included.matches(topic_name)
+            && !excluded.matches(topic_name)
+            && image.mirrors.by_name.get(name).is_none_or(|mirror| !mirror.promoted.contains_key(topic_name));
+        match mirrored {
+            Some(mirrored) if mirrored.is_copy_of(TopicId::from_wire(topic.topic_id)) => {
+                names.push(topic_name.as_str())
+            }
+            None if is_wanted && local.is_some() => {
+                selection.skip(topic_name, "a topic of this name already exists here")
+            }
+            None if is_wanted => names.push(topic_name.as_str()),
+            // The partitions of a recreated topic report it themselves.
+            Some(_) | None => {}
+        }
+    }
+    for chunk in names.chunks(TOPICS_PER_REQUEST) {
+        for described in source.configs(None, ConfigResourceType::Topic, chunk).await? {
+            let Some((topic_name, topic)) = metadata.get_key_value(described.resource_name.as_str()) else { continue };
+            let permission = "DescribeConfigs on the topic";
+            if let Err(failure) = check(topic.error_code, permission).and(check(described.error_code, permission)) {
+                selection.skip(topic_name, failure.message);
+                continue;
+            }
+            let (configs, dropped) = configs::choose(&described.configs, &node.configs(&image));
+            dropped
+                .into_iter()
+                .for_each(|key| selection.dropped_configs.entry(key).or_default().push(topic_name.clone()));
+            selection.topics.push(SourceTopic { configs, ..layout(topic_name, topic) });
+        }
+    }
+    Ok(Selection { metadata, ..selection })
+}
+
+async fn follow(link: &Link, source: &mut Source) -> Result<Selection, Failure> {
+    let mut selection = select(&link.node, &link.name, source).await?;
+    let (image, is_running) = (link.node.image(), !source.settings.is_paused);
+    let changed: Vec<_> =
+        selection.topics.iter().filter(|topic| is_running && differs(&image, topic)).cloned().collect();
+    for chunk in changed.chunks(TOPICS_PER_REQUEST) {
+        selection
+            .skipped
+            .extend(link.node.change(&link.name, MirrorChange::FollowTopics(chunk.to_vec())).await?.skipped);
+    }
+    Ok(selection)
+}
+
+fn layout(name: &str, topic: &MetadataResponseTopic) -> SourceTopic {
+    // A reassignment gives some partitions more replicas for a while.
+    let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min().unwrap_or(1);
+    SourceTopic {
+        name: name.to_owned(),
+        source_topic_id: TopicId::from_wire(topic.topic_id),
+        topic_id: TopicId::ZERO,
+        partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
+        configs: BTreeMap::new(),
+    }
+}
+
+/// Whether the controller would change anything for this topic.
+fn differs(image: &ClusterImage, source: &SourceTopic) -> bool {
+    let Some(topic) = image.topic_by_name(&source.name) else { return true };
+    let current = image.configs.get(&ConfigResource::Topic(topic.topic_id)).map(AsRef::as_ref);
+    let has_configs = with_local_configs(&source.configs, current).iter().eq(current.into_iter().flatten());
+    image.mirrors.topics.get(&topic.topic_id).is_some_and(|mirrored| mirrored.phase == Phase::Mirroring)
+        && (!has_configs || topic.partitions.len() < source.partition_count as usize)
+}
+
+impl Selection {
+    fn skip(&mut self, topic: &str, reason: impl Into<String>) {
+        self.skipped.insert(topic.to_owned(), reason.into());
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let dropped = self.dropped_configs.iter();
+        dropped
+            .map(|((config, reason), topics)| format!("{config} of {} is not copied: {reason}", some(topics)))
+            .collect()
+    }
+}
+
+/// "a, b, c and 4 more".
+pub fn some(names: &[String]) -> String {
+    match names.split_at_checked(3) {
+        Some((shown, more)) if !more.is_empty() => format!("{} and {} more", shown.join(", "), more.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,0 +1,78 @@
+//! Decides which of a source topic's configs its copy gets.
+
+use vltava_metadata::ConfigImage;
+use vltava_metadata::configs::{ConfigSource, Configs, topic_config};
+use vltava_metadata::controller::{ConfigOperation, check_topic_operations};
+use vltava_metadata::mirrors::is_local_config;
+use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use vltava_types::TopicId;
+
+/// These decide which records a topic accepts and keeps. They are copied even where the topic inherits them from its
+/// brokers. Otherwise a topic that keeps its records forever could lose them to this cluster's default retention.
+const INHERITED: [&str; 11] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// Returns the configs to set, and those that cannot be set with the reasons.
+pub fn choose(source: &[DescribeConfigsResourceResult], here: &Configs<'_>) -> (ConfigImage, Vec<(String, String)>) {
+    let (mut configs, mut dropped) = (ConfigImage::new(), vec![]);
+    for entry in source.iter().filter(|entry| !is_local_config(&entry.name)) {
+        let (name, Some(value)) = (entry.name.as_str(), entry.value.as_deref()) else { continue };
+        let default = || here.topic_value(TopicId::ZERO, name).and_then(|default| default.value).unwrap_or_default();
+        let is_wanted = entry.config_source == ConfigSource::DynamicTopic.code()
+            || (INHERITED.contains(&name) && value != default())
+            || (name == "min.insync.replicas" && value.parse::<i32>().ok() > default().parse().ok());
+        if !is_wanted {
+            continue;
+        }
+        match check_topic_operations(&[ConfigOperation::Set { name: name.to_owned(), value: value.to_owned() }]) {
+            Ok(()) => _ = configs.insert(name.to_owned(), value.to_owned()),
+            Err(_) if topic_config(name).is_none() => dropped.push((name.to_owned(), "Vltava does not have it".into())),
+            Err(error) => dropped.push((name.to_owned(), error.message)),
+        }
+    }
+    (configs, dropped)
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_protocol::make;
+    use vltava_types::BrokerId;
+
+    use super::*;
+
+    #[test]
+    fn own_and_inherited_configs_are_copied_and_foreign_ones_are_reported() {
+        let source = [
+            ("segment.ms", "60000", ConfigSource::DynamicTopic),
+            ("retention.ms", "-1", ConfigSource::Default),
+            ("retention.bytes", "-1", ConfigSource::StaticBroker),
+            ("segment.bytes", "5000000", ConfigSource::StaticBroker),
+            ("min.insync.replicas", "1", ConfigSource::Default),
+            ("leader.replication.throttled.replicas", "0:1", ConfigSource::DynamicTopic),
+            ("confluent.tier.enable", "true", ConfigSource::DynamicTopic),
+        ]
+        .map(|(name, value, source)| {
+            make!(DescribeConfigsResourceResult {
+                name: name.into(),
+                value: Some(value.into()),
+                config_source: source.code()
+            })
+        });
+        let properties = [("min.insync.replicas".into(), "2".into())].into();
+        let here = Configs { image: &Default::default(), broker_id: BrokerId(1), properties: &properties };
+        let (configs, dropped) = choose(&source, &here);
+        assert_eq!(configs.keys().collect::<Vec<_>>(), ["retention.ms", "segment.ms"]);
+        assert_eq!(dropped, [("confluent.tier.enable".into(), "Vltava does not have it".into())]);
+    }
+}
