@@ -1,0 +1,104 @@
+//! A Protobuf payload: the indexes that lead to the message's type in its file, and then the message.
+
+use prost_reflect::prost::Message as _;
+use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _};
+
+use super::Schema;
+use crate::limits::Budget;
+use crate::{DataError, varint};
+
+/// The memory of the smallest table of fields in a `DynamicMessage`.
+pub(super) const MESSAGE_BYTES: usize = 640;
+
+impl Schema {
+    pub fn decode(&self, mut payload: &[u8]) -> Result<DynamicMessage, DataError> {
+        let mut message: Option<MessageDescriptor> = None;
+        for _ in 0..varint::read_size(&mut payload)? {
+            let index = varint::read_size(&mut payload)?;
+            let found = match &message {
+                None => self.file.messages().nth(index),
+                // Some serializers count the entry types of maps, and some do not.
+                Some(outer) => (outer.child_messages().nth(index).filter(|inner| !inner.is_map_entry()))
+                    .or_else(|| outer.child_messages().filter(|inner| !inner.is_map_entry()).nth(index)),
+            };
+            message = Some(found.ok_or_else(|| DataError::new(format!("the schema has no message at index {index}")))?);
+        }
+        decode_message(&message.map_or_else(|| self.message(None), Ok)?, payload, &mut Budget::default(), 0)
+    }
+}
+
+/// Encodes what follows the schema's id.
+#[must_use]
+pub fn encode(message: &DynamicMessage) -> Vec<u8> {
+    // A descriptor's path alternates between field numbers of `descriptor.proto` and indexes.
+    let indexes: Vec<_> = message.descriptor().path().iter().skip(1).step_by(2).copied().collect();
+    let indexes = if indexes == [0] { &[][..] } else { &indexes };
+    let mut out = Vec::new();
+    varint::write_size(&mut out, indexes.len());
+    indexes.iter().for_each(|index| varint::write(&mut out, (*index).into()));
+    message.encode(&mut out).expect("a vector grows as needed");
+    out
+}
+
+pub(super) fn decode_message(
+    descriptor: &MessageDescriptor,
+    bytes: &[u8],
+    budget: &mut Budget,
+    depth: usize,
+) -> Result<DynamicMessage, DataError> {
+    measure(descriptor, bytes, budget, depth)?;
+    DynamicMessage::decode(descriptor.clone(), bytes).map_err(DataError::new)
+}
+
+/// Charges the memory that decoding will need, which can be hundreds of times the size of the input.
+pub(super) fn measure(
+    descriptor: &MessageDescriptor,
+    mut bytes: &[u8],
+    budget: &mut Budget,
+    depth: usize,
+) -> Result<(), DataError> {
+    budget.bytes(bytes.len())?;
+    measure_fields(Some(descriptor), &mut bytes, budget, depth)
+}
+
+fn measure_fields(
+    message: Option<&MessageDescriptor>,
+    input: &mut &[u8],
+    budget: &mut Budget,
+    depth: usize,
+) -> Result<(), DataError> {
+    budget.bytes(MESSAGE_BYTES)?;
+    while !input.is_empty() {
+        budget.value(depth)?;
+        let (number, wire_type) = decode_key(input).map_err(DataError::new)?;
+        let kind = || {
+            let declared = message?.get_field(number).map(|field| field.kind());
+            declared.or_else(|| message?.get_extension(number).map(|extension| extension.kind()))
+        };
+        let length = match wire_type {
+            WireType::EndGroup => break,
+            WireType::StartGroup => {
+                measure_fields(kind().as_ref().and_then(Kind::as_message), input, budget, depth + 1).map(|()| 0)?
+            }
+            WireType::Varint => decode_varint(input).map(|_| 0).map_err(DataError::new)?,
+            WireType::ThirtyTwoBit => 4,
+            WireType::SixtyFourBit => 8,
+            WireType::LengthDelimited => decode_varint(input).map_err(DataError::new)?.try_into().unwrap_or(usize::MAX),
+        };
+        let mut content = input.split_off(..length).ok_or_else(DataError::truncated)?;
+        match (wire_type == WireType::LengthDelimited).then(kind).flatten() {
+            Some(Kind::Message(inner)) => measure_fields(Some(&inner), &mut content, budget, depth + 1)?,
+            None | Some(Kind::String | Kind::Bytes) => {}
+            Some(packed) => {
+                let count = match packed.wire_type() {
+                    WireType::ThirtyTwoBit => length / 4,
+                    WireType::SixtyFourBit => length / 8,
+                    _ => content.iter().filter(|byte| **byte < 0x80).count(),
+                };
+                budget.bytes(count.saturating_mul(size_of::<prost_reflect::Value>()))?;
+            }
+        }
+    }
+    Ok(())
+}

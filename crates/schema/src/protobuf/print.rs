@@ -1,0 +1,273 @@
+//! Writes a file as source text without comments, in the layout of Confluent's registry.
+//!
+//! Records name their message by its position, so no form changes the position of a message.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use prost_reflect::prost_types::FieldDescriptorProto;
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::{
+    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor, ServiceDescriptor,
+    Syntax,
+};
+
+use super::options::{assignments, quote};
+use super::{Schema, oneof_of, type_name};
+use crate::schema::Form;
+
+const MAX_FIELD_NUMBER: i64 = (1 << 29) - 1;
+
+impl Schema {
+    pub(crate) fn print(&self, form: Form) -> String {
+        Printer { schema: self, is_normalized: form == Form::Normalized }.file()
+    }
+}
+
+struct Printer<'a> {
+    schema: &'a Schema,
+    is_normalized: bool,
+}
+
+/// The messages of a scope that are not written yet. `None` is one that a map or group field declares.
+struct Pending(VecDeque<Option<MessageDescriptor>>);
+
+impl Pending {
+    fn new(messages: impl Iterator<Item = MessageDescriptor>, implicit: impl Iterator<Item = Kind>) -> Self {
+        let implicit: HashSet<_> = implicit.map(|kind| type_name(&kind).to_owned()).collect();
+        Self(messages.map(|message| (!implicit.contains(message.full_name())).then_some(message)).collect())
+    }
+}
+
+impl Printer<'_> {
+    fn file(&self) -> String {
+        let file = &self.schema.file;
+        let declared = file.file_descriptor_proto();
+        let mut head = format!("syntax = \"{}\";\n", if file.syntax() == Syntax::Proto3 { "proto3" } else { "proto2" });
+        if !file.package_name().is_empty() {
+            head += &format!("package {};\n", file.package_name());
+        }
+        let import = |(path, index)| {
+            format!(
+                "import {}{};\n",
+                if declared.public_dependency.contains(&index) { "public " } else { "" },
+                quote(path)
+            )
+        };
+        let imports = self.ordered(declared.dependency.iter().zip(0..).map(import), String::clone).concat();
+        let groups = file.extensions().filter(ExtensionDescriptor::is_group).map(|extension| extension.kind());
+        let types = self.declarations(Pending::new(file.messages(), groups), file.enums(), file.extensions());
+        sections([head, imports, statements(&file.options()), types, file.services().map(|s| service(&s)).collect()])
+    }
+
+    /// Writes the messages that precede the next `count` implicit ones.
+    fn preceding(&self, pending: &mut Pending, mut count: usize) -> String {
+        let mut out = String::new();
+        while count > 0
+            && let Some(next) = pending.0.pop_front()
+        {
+            match next {
+                Some(message) => out += &block(&format!("message {}", message.name()), &self.body(&message)),
+                None => count -= 1,
+            }
+        }
+        out
+    }
+
+    fn declarations(
+        &self,
+        mut pending: Pending,
+        enums: impl Iterator<Item = EnumDescriptor>,
+        extensions: impl Iterator<Item = ExtensionDescriptor>,
+    ) -> String {
+        let mut out = String::new();
+        let mut extended = BTreeMap::<_, String>::new();
+        for extension in extensions {
+            let (declared, kind) = (extension.field_descriptor_proto(), extension.kind());
+            let head = format!("extend .{}", extension.containing_message().full_name());
+            let start =
+                format!("{}{}", self.label(declared), self.type_of(extension.full_name(), &kind, extension.is_group()));
+            let line = self.finish_field(&start, declared, &kind, &extension.options());
+            if extension.is_group() {
+                out += &(self.preceding(&mut pending, 1) + &block(&head, &line));
+            } else {
+                *extended.entry(head).or_default() += &line;
+            }
+        }
+        out += &self.preceding(&mut pending, usize::MAX);
+        out.extend(enums.map(|enumeration| self.enumeration(&enumeration)));
+        sections([out, extended.iter().map(|(head, lines)| block(head, lines)).collect()])
+    }
+
+    fn body(&self, message: &MessageDescriptor) -> String {
+        let declared = message.descriptor_proto();
+        let fields = declared.field.iter().filter_map(|field| message.get_field_by_name(field.name()));
+        let fields = self.ordered(fields, FieldDescriptor::number);
+        let declares_message = |field: &&FieldDescriptor| field.is_group() || is_plain_map(field);
+        let groups = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|extension| extension.kind());
+        let implicit = fields.iter().filter(declares_message).map(FieldDescriptor::kind).chain(groups);
+        let mut pending = Pending::new(message.child_messages(), implicit);
+
+        let mut plain = String::new();
+        for field in fields.iter().filter(|field| oneof_of(field).is_none()) {
+            plain += &(self.preceding(&mut pending, declares_message(&field).into()) + &self.field(field));
+        }
+        let mut oneofs = String::new();
+        for oneof in self.ordered(message.oneofs(), |oneof| oneof.fields().map(|field| field.number()).min()) {
+            let members =
+                self.ordered(oneof.fields().filter(|field| oneof_of(field).is_some()), FieldDescriptor::number);
+            if !members.is_empty() {
+                oneofs += &self.preceding(&mut pending, members.iter().filter(declares_message).count());
+                let lines = members.iter().map(|field| self.field(field)).collect();
+                oneofs += &block(&format!("oneof {}", oneof.name()), &sections([statements(&oneof.options()), lines]));
+            }
+        }
+        let reserved = declared.reserved_range.iter().map(|range| (range.start(), i64::from(range.end()) - 1));
+        let extensible = declared.extension_range.iter().map(|range| (range.start(), i64::from(range.end()) - 1));
+        sections([
+            self.ranges("reserved", reserved, MAX_FIELD_NUMBER) + &self.reserved_names(&declared.reserved_name),
+            statements(&message.options()),
+            plain,
+            oneofs,
+            self.ranges("extensions", extensible, MAX_FIELD_NUMBER),
+            self.declarations(pending, message.child_enums(), message.child_extensions()),
+        ])
+    }
+
+    fn field(&self, field: &FieldDescriptor) -> String {
+        let (declared, kind) = (field.field_descriptor_proto(), field.kind());
+        let type_of = |field: &FieldDescriptor| self.type_of(field.full_name(), &field.kind(), field.is_group());
+        let start = match &kind {
+            Kind::Message(entry) if is_plain_map(field) => {
+                format!("map<{}, {}>", type_of(&entry.map_entry_key_field()), type_of(&entry.map_entry_value_field()))
+            }
+            _ if oneof_of(field).is_some() => type_of(field),
+            _ => format!("{}{}", self.label(declared), type_of(field)),
+        };
+        self.finish_field(&start, declared, &kind, &field.options())
+    }
+
+    fn finish_field(&self, start: &str, field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage) -> String {
+        let mut options = assignments(options);
+        options.extend(field.default_value.as_ref().map(|default| match kind {
+            Kind::String => format!("default = {}", quote(default)),
+            // A descriptor holds these already escaped.
+            Kind::Bytes => format!("default = \"{default}\""),
+            _ => format!("default = {default}"),
+        }));
+        let json_name =
+            field.json_name.as_ref().filter(|name| field.extendee.is_none() && **name != camel_case(field.name()));
+        options.extend(json_name.map(|name| format!("json_name = {}", quote(name))));
+        let end = format!("= {}{}", field.number(), brackets(&options));
+        match kind {
+            Kind::Message(group) if field.r#type() == Type::Group => {
+                block(&format!("{start} {} {end}", group.name()), &self.body(group))
+            }
+            _ => format!("{start} {} {end};\n", field.name()),
+        }
+    }
+
+    fn label(&self, field: &FieldDescriptorProto) -> &'static str {
+        match field.label() {
+            Label::Repeated => "repeated ",
+            Label::Required => "required ",
+            Label::Optional if field.proto3_optional() || self.schema.file.syntax() == Syntax::Proto2 => "optional ",
+            Label::Optional => "",
+        }
+    }
+
+    fn type_of(&self, field: &str, kind: &Kind, is_group: bool) -> String {
+        match (kind, self.schema.written_types.get(field)) {
+            _ if is_group => "group".to_owned(),
+            (Kind::Message(_) | Kind::Enum(_), Some(written)) if !self.is_normalized => written.clone(),
+            (Kind::Message(_) | Kind::Enum(_), _) => format!(".{}", type_name(kind)),
+            _ => type_name(kind).to_owned(),
+        }
+    }
+
+    fn enumeration(&self, enumeration: &EnumDescriptor) -> String {
+        let declared = enumeration.enum_descriptor_proto();
+        let values = declared.value.iter().filter_map(|value| enumeration.get_value_by_name(value.name()));
+        // The first value is the default, and stays first.
+        let values = self.ordered(values.enumerate(), |(index, value)| (*index > 0, value.number()));
+        let values = values.iter().map(|(_, value)| {
+            format!("{} = {}{};\n", value.name(), value.number(), brackets(&assignments(&value.options())))
+        });
+        let reserved = declared.reserved_range.iter().map(|range| (range.start(), range.end().into()));
+        let reserved =
+            self.ranges("reserved", reserved, i32::MAX.into()) + &self.reserved_names(&declared.reserved_name);
+        let body = sections([reserved, statements(&enumeration.options()), values.collect()]);
+        block(&format!("enum {}", enumeration.name()), &body)
+    }
+
+    fn ranges(&self, keyword: &str, ranges: impl Iterator<Item = (i32, i64)>, max: i64) -> String {
+        let statement = |(first, last): (i32, i64)| match last {
+            _ if last == i64::from(first) => format!("{keyword} {first};\n"),
+            _ if last >= max => format!("{keyword} {first} to max;\n"),
+            _ => format!("{keyword} {first} to {last};\n"),
+        };
+        self.ordered(ranges, |range| *range).into_iter().map(statement).collect()
+    }
+
+    fn reserved_names(&self, names: &[String]) -> String {
+        self.ordered(names.iter().map(|name| format!("reserved {};\n", quote(name))), String::clone).concat()
+    }
+
+    /// Sorts only the normalized form.
+    fn ordered<T, K: Ord>(&self, items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
+        let mut items: Vec<_> = items.collect();
+        if self.is_normalized {
+            items.sort_by_cached_key(key);
+        }
+        items
+    }
+}
+
+/// Whether `map<K, V>` would declare exactly this field's entry type.
+fn is_plain_map(field: &FieldDescriptor) -> bool {
+    let entry = || format!("{}.{}Entry", field.parent_message().full_name(), camel_case(&format!("_{}", field.name())));
+    field.is_map() && type_name(&field.kind()) == entry()
+}
+
+fn camel_case(name: &str) -> String {
+    let mut words = name.split('_');
+    let mut out = words.next().unwrap_or_default().to_owned();
+    for mut letters in words.map(str::chars) {
+        out.extend(letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters));
+    }
+    out
+}
+
+fn service(service: &ServiceDescriptor) -> String {
+    let end = |is_stream, message: MessageDescriptor| {
+        format!("({}.{})", if is_stream { "stream " } else { "" }, message.full_name())
+    };
+    let methods = service.methods().map(|method| {
+        let (input, output) =
+            (end(method.is_client_streaming(), method.input()), end(method.is_server_streaming(), method.output()));
+        let (head, options) =
+            (format!("rpc {} {input} returns {output}", method.name()), statements(&method.options()));
+        if options.is_empty() { head + ";\n" } else { block(&head, &options) }
+    });
+    block(&format!("service {}", service.name()), &sections([statements(&service.options()), methods.collect()]))
+}
+
+fn statements(options: &DynamicMessage) -> String {
+    assignments(options).iter().map(|assignment| format!("option {assignment};\n")).collect()
+}
+
+fn brackets(options: &[String]) -> String {
+    if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
+}
+
+/// Joins groups of lines with empty lines.
+fn sections(sections: impl IntoIterator<Item = String>) -> String {
+    sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+fn block(head: &str, body: &str) -> String {
+    if body.is_empty() {
+        return format!("{head} {{}}\n");
+    }
+    let lines: String = body.lines().flat_map(|line| [if line.is_empty() { "" } else { "  " }, line, "\n"]).collect();
+    format!("{head} {{\n{lines}}}\n")
+}

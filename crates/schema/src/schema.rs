@@ -1,0 +1,214 @@
+//! A parsed schema of any format.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::invalid;
+use crate::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
+use crate::{DataError, Json, SchemaError, avro, json_schema, protobuf};
+
+/// A schema with its references resolved.
+#[derive(Debug)]
+pub struct Schema {
+    model: Model,
+    canonical: String,
+}
+
+/// The types of a schema, in the terms of its format.
+#[derive(Debug)]
+pub enum Model {
+    Avro(avro::Schema),
+    Protobuf(protobuf::Schema),
+    Json(json_schema::Schema),
+}
+
+/// The registry's `schemaType`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Format {
+    #[default]
+    Avro,
+    Protobuf,
+    Json,
+}
+
+/// A registered schema that another one uses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Reference {
+    /// The Avro type's full name, the path of the Protobuf import, or the URI of the `$ref`.
+    pub name: String,
+    pub subject: String,
+    pub version: i32,
+}
+
+/// A resolved [`Reference`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dependency {
+    pub name: String,
+    pub text: String,
+}
+
+impl Schema {
+    /// `dependencies` holds the direct and indirect references, each before those that use it.
+    /// A Protobuf schema is source text or a `FileDescriptorProto` in base64.
+    pub fn parse(format: Format, text: &str, dependencies: &[Dependency]) -> Result<Self, SchemaError> {
+        if text.len() > MAX_SCHEMA_BYTES {
+            invalid!("the schema has {} bytes, and the limit is {MAX_SCHEMA_BYTES}", text.len());
+        }
+        if dependencies.len() > MAX_REFERENCES {
+            invalid!("the schema has more than {MAX_REFERENCES} direct and indirect references");
+        }
+        if text.len() + dependencies.iter().map(|dependency| dependency.text.len()).sum::<usize>() > MAX_TOTAL_BYTES {
+            invalid!("the schema and its references have more than {MAX_TOTAL_BYTES} bytes");
+        }
+        let text = text.trim_start_matches('\u{feff}');
+        if text.trim().is_empty() {
+            invalid!("the schema is empty");
+        }
+        let model = match format {
+            Format::Avro => Model::Avro(avro::Schema::parse(text, dependencies)?),
+            Format::Protobuf => Model::Protobuf(protobuf::Schema::parse(text, dependencies)?),
+            Format::Json => Model::Json(json_schema::Schema::parse(text, dependencies)?),
+        };
+        let canonical = model.print(Form::Canonical);
+        if canonical.len() > MAX_SCHEMA_BYTES {
+            invalid!("the schema's canonical form has {} bytes, and the limit is {MAX_SCHEMA_BYTES}", canonical.len());
+        }
+        Ok(Self { model, canonical })
+    }
+
+    /// Checks what other registries tolerate, and imported schemas may therefore have: Avro defaults of the wrong
+    /// type, and JSON Schema patterns that do not compile.
+    pub fn validate(&self) -> Result<(), SchemaError> {
+        match &self.model {
+            Model::Avro(schema) => schema.check_defaults(),
+            Model::Protobuf(_) => Ok(()),
+            Model::Json(schema) => schema.check_patterns(),
+        }
+    }
+
+    #[must_use]
+    pub const fn model(&self) -> &Model {
+        &self.model
+    }
+
+    #[must_use]
+    pub const fn format(&self) -> Format {
+        match self.model {
+            Model::Avro(_) => Format::Avro,
+            Model::Protobuf(_) => Format::Protobuf,
+            Model::Json(_) => Format::Json,
+        }
+    }
+
+    /// The text without differences of layout. Unlike Avro's Parsing Canonical Form, it keeps defaults and properties.
+    #[must_use]
+    pub fn canonical(&self) -> &str {
+        &self.canonical
+    }
+
+    /// The canonical text with everything sorted whose order has no meaning, and with Protobuf's names qualified.
+    #[must_use]
+    pub fn normalized(&self) -> String {
+        self.model.print(Form::Normalized)
+    }
+
+    /// The canonical text on several lines.
+    #[must_use]
+    pub fn pretty(&self) -> String {
+        match &self.model {
+            Model::Avro(schema) => schema.print(Form::Canonical).pretty(),
+            Model::Protobuf(_) => self.canonical.clone(),
+            Model::Json(schema) => schema.document().pretty(),
+        }
+    }
+
+    /// A Protobuf schema's `FileDescriptorProto` in base64.
+    #[must_use]
+    pub fn serialized(&self) -> Option<String> {
+        if let Model::Protobuf(schema) = &self.model { Some(schema.serialized()) } else { None }
+    }
+
+    /// The full name of the Avro type or of the first Protobuf message, or the JSON Schema's title.
+    #[must_use]
+    pub fn record_name(&self) -> Option<String> {
+        match &self.model {
+            Model::Avro(schema) => schema[schema.root()].name.clone(),
+            Model::Protobuf(schema) => schema.message(None).ok().map(|message| message.full_name().to_owned()),
+            Model::Json(schema) => schema.document().get("title")?.as_str().map(str::to_owned),
+        }
+    }
+
+    /// The full names of a Protobuf schema's messages.
+    #[must_use]
+    pub fn message_names(&self) -> Vec<String> {
+        let Model::Protobuf(schema) = &self.model else { return Vec::new() };
+        schema.messages().iter().map(|message| message.full_name().to_owned()).collect()
+    }
+
+    /// Decodes what follows the schema's id. As in Confluent's deserializers, JSON is not validated.
+    pub fn decode(&self, payload: &[u8]) -> Result<Json, DataError> {
+        match &self.model {
+            Model::Avro(schema) => schema.value_to_json(schema.decode(payload)?),
+            Model::Protobuf(schema) => protobuf::to_json(&schema.decode(payload)?),
+            Model::Json(_) => Json::parse(str::from_utf8(payload).map_err(DataError::new)?),
+        }
+    }
+
+    /// Encodes what follows the schema's id. `message` selects a Protobuf message other than the first.
+    pub fn encode(&self, value: &Json, message: Option<&str>) -> Result<Vec<u8>, DataError> {
+        match &self.model {
+            Model::Protobuf(schema) => Ok(protobuf::encode(&protobuf::from_json(&schema.message(message)?, value)?)),
+            _ if message.is_some() => Err(DataError::new("only Protobuf schemas have messages to choose from")),
+            Model::Avro(schema) => schema.encode(&schema.value_from_json(value)?),
+            Model::Json(schema) => schema.validate(schema.root(), value).map(|()| value.to_string().into_bytes()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Canonical,
+    Normalized,
+}
+
+impl Model {
+    fn print(&self, form: Form) -> String {
+        match (self, form) {
+            (Self::Avro(schema), _) => schema.print(form).to_string(),
+            (Self::Protobuf(schema), _) => schema.print(form),
+            (Self::Json(schema), Form::Canonical) => schema.document().to_string(),
+            (Self::Json(schema), Form::Normalized) => schema.document().sorted().to_string(),
+        }
+    }
+}
+
+impl Format {
+    pub const ALL: [Self; 3] = [Self::Avro, Self::Protobuf, Self::Json];
+
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(self.name())
+    }
+}
+
+impl FromStr for Format {
+    type Err = SchemaError;
+
+    fn from_str(text: &str) -> Result<Self, SchemaError> {
+        let unknown = || SchemaError("the schema types are AVRO, PROTOBUF and JSON".to_owned());
+        Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(text)).ok_or_else(unknown)
+    }
+}
