@@ -41,6 +41,18 @@ impl Security {
         })
     }
 
+    /// The TLS settings, for other services of the same cluster.
+    #[must_use]
+    pub const fn tls(&self) -> Option<&tls::Connector> {
+        self.tls.as_ref()
+    }
+
+    /// The credentials, for other services of the same cluster.
+    #[must_use]
+    pub const fn sasl(&self) -> Option<&sasl::ClientConfig> {
+        self.sasl.as_ref()
+    }
+
     /// The certificates of this client's key store and trust store.
     #[must_use]
     pub fn certificates(&self) -> Vec<tls::CertificateInfo> {

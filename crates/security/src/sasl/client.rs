@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
 use crate::sasl::classes::check_login_classes;
 use crate::sasl::jaas::{JaasContext, JaasFile, PLAIN_MODULE, SCRAM_MODULE};
 use crate::sasl::oauthbearer::{self, TokenSource};
@@ -92,6 +95,16 @@ impl ClientConfig {
     #[must_use]
     pub fn scram_credential(&self) -> Option<(String, ScramCredential)> {
         if let Credentials::Scram(identity) = &self.credentials { Some(identity.credential()) } else { None }
+    }
+
+    /// These credentials as the value of an HTTP `Authorization` header. Unlike a SCRAM login, it reveals the password.
+    pub async fn http_authorization(&self) -> Result<String, ClientError> {
+        let user_info = match &self.credentials {
+            Credentials::Plain(message) => String::from_utf8_lossy(&message[1..]).replace('\0', ":"),
+            Credentials::Scram(identity) => identity.user_info(),
+            Credentials::OAuthBearer(source) => return Ok(format!("Bearer {}", source.token().await?)),
+        };
+        Ok(format!("Basic {}", BASE64_STANDARD.encode(user_info)))
     }
 
     /// Begins a login and returns its first message. This waits only if a token must be fetched.

@@ -92,6 +92,11 @@ impl TokenSource {
     }
 
     pub async fn first_message(&self) -> Result<Vec<u8>, ClientError> {
+        let token = self.token().await?;
+        Ok(format!("{}\x01auth=Bearer {token}\x01{}\x01", gs2::PLAIN_HEADER, self.extensions).into_bytes())
+    }
+
+    pub async fn token(&self) -> Result<String, ClientError> {
         let token = match &self.origin {
             Origin::Issuer(issuer) => issuer.token().await?,
             Origin::File(file) => {
@@ -103,7 +108,7 @@ impl TokenSource {
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ClientError::TokenUnavailable(format!("{TOKEN_URL} gave something other than one token")));
         }
-        Ok(format!("{}\x01auth=Bearer {token}\x01{}\x01", gs2::PLAIN_HEADER, self.extensions).into_bytes())
+        Ok(token)
     }
 
     /// Makes the next login request a new token.

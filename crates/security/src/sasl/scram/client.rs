@@ -27,6 +27,11 @@ struct Salted {
 }
 
 impl Identity {
+    /// The credentials as HTTP's basic authentication joins them.
+    pub fn user_info(&self) -> String {
+        format!("{}:{}", self.user, self.password)
+    }
+
     pub fn new(mechanism: ScramMechanism, user: &str, password: &str) -> Self {
         Self { mechanism, user: user.to_owned(), password: password.to_owned(), last_salted: Mutex::new(None) }
     }

@@ -1,0 +1,175 @@
+//! The requests of the REST API.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use http::Method;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use vltava_schema::wire::SchemaId;
+use vltava_schema::{Format, Level, Reference};
+
+use crate::{Client, Error};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// A schema as the registry stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    #[serde(default, rename = "schemaType")]
+    pub format: Format,
+    #[serde(rename = "schema")]
+    pub text: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub references: Vec<Reference>,
+}
+
+/// One version of a subject.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Registered {
+    pub subject: String,
+    pub version: i32,
+    pub id: i32,
+    #[serde(flatten)]
+    pub definition: Definition,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Version {
+    #[default]
+    Latest,
+    Number(i32),
+}
+
+impl Client {
+    /// With `deleted`, also the soft-deleted subjects.
+    pub async fn subjects(&self, deleted: bool) -> Result<Vec<String>, Error> {
+        self.get(format!("/subjects?deleted={deleted}")).await
+    }
+
+    pub async fn versions(&self, subject: &str, deleted: bool) -> Result<Vec<i32>, Error> {
+        self.get(format!("{}/versions?deleted={deleted}", path(subject))).await
+    }
+
+    pub async fn version(&self, subject: &str, version: Version) -> Result<Registered, Error> {
+        self.get(format!("{}/versions/{version}", path(subject))).await
+    }
+
+    /// As [`Client::version`], and also finds a soft-deleted version.
+    pub async fn any_version(&self, subject: &str, version: Version) -> Result<Registered, Error> {
+        self.get(format!("{}/versions/{version}?deleted=true", path(subject))).await
+    }
+
+    pub async fn definition(&self, id: SchemaId) -> Result<Definition, Error> {
+        let kind = if matches!(id, SchemaId::Guid(_)) { "guids" } else { "ids" };
+        let outcome = self.get(format!("/schemas/{kind}/{id}")).await;
+        outcome
+            .map_err(|error| if error.code() == Some(Error::SCHEMA_NOT_FOUND) { Error::UnknownId(id) } else { error })
+    }
+
+    /// Returns the schema's id. A schema that the subject already has gets no new version.
+    pub async fn register(&self, subject: &str, definition: &Definition, normalize: bool) -> Result<i32, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            id: i32,
+        }
+        Ok(self.post::<Response>(format!("{}/versions?normalize={normalize}", path(subject)), definition).await?.id)
+    }
+
+    /// The version of the subject that has this schema.
+    pub async fn lookup(&self, subject: &str, definition: &Definition, normalize: bool) -> Result<Registered, Error> {
+        self.post(format!("{}?normalize={normalize}", path(subject)), definition).await
+    }
+
+    /// Why the subject's compatibility level forbids the schema. The result is empty if it does not.
+    pub async fn check(&self, subject: &str, definition: &Definition, normalize: bool) -> Result<Vec<String>, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            is_compatible: bool,
+            #[serde(default)]
+            messages: Vec<String>,
+        }
+        let path = format!("/compatibility{}/versions?verbose=true&normalize={normalize}", path(subject));
+        Ok(match self.post(path, definition).await? {
+            Response { is_compatible: true, .. } => Vec::new(),
+            Response { messages, .. } if messages.is_empty() => vec!["the registry gave no reason".to_owned()],
+            Response { messages, .. } => messages,
+        })
+    }
+
+    /// The subject's level, or else the registry's.
+    pub async fn compatibility(&self, subject: &str) -> Result<Level, Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Response {
+            compatibility_level: Level,
+        }
+        let path = format!("/config/{}?defaultToGlobal=true", utf8_percent_encode(subject, ESCAPED));
+        Ok(self.get::<Response>(path).await?.compatibility_level)
+    }
+
+    pub async fn set_compatibility(&self, subject: &str, level: Level) -> Result<(), Error> {
+        let path = format!("/config/{}", utf8_percent_encode(subject, ESCAPED));
+        let body = serde_json::json!({ "compatibility": level }).to_string();
+        self.transport().send::<serde_json::Value>(Method::PUT, &path, body.into()).await.map(drop)
+    }
+
+    /// Deletes one version or all, and returns their numbers. Only what is soft-deleted can be deleted permanently.
+    pub async fn delete(&self, subject: &str, version: Option<Version>, permanent: bool) -> Result<Vec<i32>, Error> {
+        let number = match version {
+            None => {
+                let path = format!("{}?permanent={permanent}", path(subject));
+                return self.transport().send(Method::DELETE, &path, Bytes::new()).await;
+            }
+            Some(Version::Number(number)) => number,
+            // A repeated request for the latest version would delete a second one.
+            Some(Version::Latest) if permanent => self.any_version(subject, Version::Latest).await?.version,
+            Some(Version::Latest) => self.version(subject, Version::Latest).await?.version,
+        };
+        let path = format!("{}/versions/{number}?permanent={permanent}", path(subject));
+        Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
+    }
+
+    /// The id of the Kafka cluster that stores the schemas.
+    pub async fn cluster_id(&self) -> Result<Option<String>, Error> {
+        let response: serde_json::Value = self.get("/v1/metadata/id".to_owned()).await?;
+        Ok(response["scope"]["clusters"]["kafka-cluster"].as_str().map(str::to_owned))
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T, Error> {
+        self.transport().send(Method::GET, &path, Bytes::new()).await
+    }
+
+    async fn post<T: DeserializeOwned>(&self, path: String, definition: &Definition) -> Result<T, Error> {
+        let body = serde_json::to_vec(definition).expect("strings and numbers serialize");
+        self.transport().send(Method::POST, &path, body.into()).await
+    }
+}
+
+fn path(subject: &str) -> String {
+    format!("/subjects/{}", utf8_percent_encode(subject, ESCAPED))
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Latest => formatter.write_str("latest"),
+            Self::Number(number) => number.fmt(formatter),
+        }
+    }
+}
+
+impl FromStr for Version {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        match text.parse() {
+            Ok(number @ 1..) => Ok(Self::Number(number)),
+            _ if text == "latest" => Ok(Self::Latest),
+            _ => Err(Error::Config("a version is a number from 1, or latest".to_owned())),
+        }
+    }
+}

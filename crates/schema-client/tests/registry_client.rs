@@ -1,0 +1,122 @@
+//! The client against scripted servers on loopback.
+
+#![allow(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use vltava_host::{net, task};
+use vltava_schema_client::schema::wire::SchemaId;
+use vltava_schema_client::{Client, Config, Error, Version};
+
+type Requests = Arc<Mutex<Vec<String>>>;
+
+/// Answers requests without a body by their path. Returns the URL, and the heads of the requests.
+async fn serve(respond: fn(&str) -> (u16, String)) -> (String, Requests) {
+    let listener = net::bind("127.0.0.1", 0).await.unwrap();
+    let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
+    let seen = Arc::clone(&requests);
+    task::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap().into());
+            }
+            let (status, body) = respond(head.split(' ').nth(1).unwrap());
+            seen.lock().push(head);
+            let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(response.as_bytes()).await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+    });
+    (url, requests)
+}
+
+fn client(settings: &str) -> Result<Client, Error> {
+    let settings = format!("schema.registry.url={settings}");
+    let lookup =
+        |name: &str| settings.split(' ').find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
+    Client::new(Config::from_settings(&lookup)?)
+}
+
+fn long(_: &str) -> (u16, String) {
+    (200, r#"{"subject":"s","version":3,"id":1,"schema":"\"long\""}"#.to_owned())
+}
+
+#[tokio::test]
+async fn schemas_come_once_from_the_server_that_answers() {
+    let ((bad, refused), (good, served)) = (serve(|_| (503, String::new())).await, serve(long).await);
+    let client = client(&format!("{bad},{good}/")).unwrap();
+    for id in [1, 1, 2] {
+        assert_eq!(client.decode(&[0, 0, 0, 0, id, 14], None).await.unwrap().unwrap().json.to_string(), "7");
+    }
+    assert_eq!((refused.lock().len(), served.lock().len()), (1, 2));
+    assert_eq!(client.decode(b"plain text", None).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn the_cache_is_bounded() {
+    let large = |_: &str| (200, format!(r#"{{"schema":"\"long\"{}"}}"#, " ".repeat(1_000_000)));
+    let client = client(&serve(large).await.0).unwrap();
+    for id in 1..=9 {
+        client.schema(SchemaId::Id(id)).await.unwrap();
+    }
+    assert_eq!([1, 2, 9].map(|id| client.cached(SchemaId::Id(id)).is_some()), [false, true, true]);
+}
+
+#[tokio::test]
+async fn only_the_registrys_own_not_found_blames_the_record() {
+    let respond =
+        |path: &str| (404, if path.ends_with('1') { r#"{"error_code":40403,"message":""}"# } else { "<html>" }.into());
+    let client = client(&serve(respond).await.0).unwrap();
+    assert!(client.schema(SchemaId::Id(1)).await.unwrap_err().is_caused_by_record());
+    assert!(!client.schema(SchemaId::Id(2)).await.unwrap_err().is_caused_by_record());
+}
+
+#[tokio::test]
+async fn an_endless_chain_of_references_ends() {
+    let respond = |path: &str| {
+        let references =
+            format!(r#""references":[{{"name":"n","subject":"{}","version":1}}],"id""#, "s".repeat(path.len()));
+        (200, long("").1.replace(r#""id""#, &references))
+    };
+    let outcome = client(&serve(respond).await.0).unwrap().schema(SchemaId::Id(1)).await;
+    assert!(matches!(outcome, Err(Error::TooManyReferences)), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn the_latest_version_is_deleted_by_its_number() {
+    let (url, requests) = serve(|path| if path.ends_with("latest") { long(path) } else { (200, "3".into()) }).await;
+    assert_eq!(client(&url).unwrap().delete("a/b c", Some(Version::Latest), false).await.unwrap(), [3]);
+    assert!(requests.lock()[1].starts_with("DELETE /subjects/a%2Fb%20c/versions/3?"));
+}
+
+#[tokio::test]
+async fn every_source_of_credentials_reaches_the_request() {
+    let (url, requests) = serve(long).await;
+    let (issuer, _) = serve(|_| (200, r#"{"access_token":"issued","expires_in":600}"#.to_owned())).await;
+    let inherit = "basic.auth.credentials.source=SASL_INHERIT sasl.username=a sasl.password=b@ sasl.mechanism";
+    let oauth = "bearer.auth.credentials.source=OAUTHBEARER bearer.auth.client.id=a bearer.auth.client.secret=b";
+    for (settings, expected) in [
+        (url.replace("//", "//a:b%40@"), "Basic YTpiQA=="),
+        (format!("{url} basic.auth.user.info=a:b@"), "Basic YTpiQA=="),
+        (format!("{url} schema.registry.basic.auth.user.info=a:b@"), "Basic YTpiQA=="),
+        (format!("{url} {inherit}=PLAIN"), "Basic YTpiQA=="),
+        (format!("{url} {inherit}=SCRAM-SHA-256"), "Basic YTpiQA=="),
+        (format!("{url} bearer.auth.token=t"), "Bearer t"),
+        (format!("{url} {oauth} bearer.auth.issuer.endpoint.url={issuer}"), "Bearer issued"),
+    ] {
+        client(&settings).unwrap().schema(SchemaId::Id(1)).await.unwrap();
+        assert!(requests.lock().pop().unwrap().contains(&format!("authorization: {expected}\r\n")), "{settings}");
+    }
+}
+
+#[test]
+fn unusable_settings_are_refused_without_their_secrets() {
+    for settings in
+        ["", "localhost:8081", "ftp://a:secret@h", "http://a:secret@h:99999", "http://h basic.auth.user.info=secret"]
+    {
+        assert!(!client(settings).unwrap_err().to_string().contains("secret"));
+    }
+}
