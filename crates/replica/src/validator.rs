@@ -7,7 +7,8 @@ use tokio::sync::Semaphore;
 use tokio::task::coop::consume_budget;
 use vltava_host::task;
 use vltava_protocol::batch::{
-    BatchHeader, InvalidBatch, ValidatedBatch, ValidationRules, validate, validate_and_measure_if_cheap,
+    BatchHeader, IdCollector, InvalidBatch, ValidatedBatch, ValidationRules, validate_observed,
+    validate_observed_if_cheap,
 };
 
 /// Bounds the threads and the memory that expensive batches take. Each connection queues at most one more batch.
@@ -32,9 +33,14 @@ impl Default for Validator {
 }
 
 impl Validator {
-    pub(crate) async fn validate(&self, batch: &Bytes, rules: ValidationRules) -> Result<ValidatedBatch, InvalidBatch> {
+    pub(crate) async fn validate(
+        &self,
+        batch: &Bytes,
+        rules: ValidationRules,
+        mut ids: Option<&mut IdCollector>,
+    ) -> Result<ValidatedBatch, InvalidBatch> {
         let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
-        let outcome = validate_and_measure_if_cheap(batch, &rules);
+        let outcome = validate_observed_if_cheap(batch, &rules, ids.as_deref_mut());
         // A connection can send thousands of batches that are each cheap, so their work counts against its turn.
         let units = match &outcome {
             _ if !rules.needs_codec(&header) => batch.len() / PLAIN_BYTES_PER_UNIT,
@@ -53,12 +59,17 @@ impl Validator {
         }
         let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
         let batch = batch.clone();
-        task::blocking(move || {
+        let mut moved = ids.as_deref_mut().map(|ids| Box::new(std::mem::take(ids)));
+        let (outcome, moved) = task::blocking(move || {
             // The work continues if the connection closes, so it holds the permit.
             let _permit = permit;
-            validate(&batch, &rules)
+            (validate_observed(&batch, &rules, moved.as_deref_mut()), moved)
         })
-        .await
+        .await;
+        if let (Some(ids), Some(moved)) = (ids, moved) {
+            *ids = *moved;
+        }
+        outcome
     }
 }
 
@@ -87,8 +98,9 @@ mod tests {
             max_message_bytes: 1 << 20,
             compression: CompressionPolicy::Producer,
         };
-        let count =
-            async move { (0..1000).map_while(|_| validator.validate(&batch, rules.clone()).now_or_never()).count() };
+        let count = async move {
+            (0..1000).map_while(|_| validator.validate(&batch, rules.clone(), None).now_or_never()).count()
+        };
         task::spawn(count).await.unwrap()
     }
 

@@ -9,7 +9,9 @@
 mod builder;
 mod filter;
 mod header;
+mod observer;
 mod records;
+mod schema_ids;
 pub mod stamp;
 mod validate;
 
@@ -19,10 +21,11 @@ pub use header::{
     Attributes, BatchError, BatchHeader, BatchView, Batches, HEADER_SIZE, LOG_OVERHEAD, MAGIC, TimestampType, batches,
 };
 pub use records::{ControlKind, Record, RecordError, RecordHeader, Records, records};
+pub use schema_ids::{IdCollector, MAX_SCHEMA_IDS, Part, SchemaId};
 pub use validate::{
     CompressionPolicy, InvalidBatch, MAX_BUFFERED_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES, Origin, Rejection,
-    ValidatedBatch, ValidationRules, validate, validate_and_measure_if_cheap, validate_if_cheap,
-    validate_produce_format,
+    ValidatedBatch, ValidationRules, validate, validate_and_measure_if_cheap, validate_if_cheap, validate_observed,
+    validate_observed_if_cheap, validate_produce_format,
 };
 
 #[allow(deprecated, reason = "keeps the alias at its released path")]

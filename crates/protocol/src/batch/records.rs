@@ -6,6 +6,7 @@ use bytes::{Buf, Bytes};
 use vltava_types::{Offset, TimestampMs};
 
 use super::header::{BatchError, BatchHeader, HEADER_SIZE, TimestampType};
+use super::observer::{Field, OBSERVED_BYTES, Observer};
 use crate::compression::{Compression, DecompressError};
 
 /// A decoded record with its absolute offset and timestamp. Byte fields share the memory of the batch or of its
@@ -228,16 +229,18 @@ pub(super) struct RecordShape {
 impl RecordShape {
     /// The first record of `bytes` and its size, if it is complete and valid.
     #[inline]
-    fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
+    fn parse(bytes: &[u8], observer: &mut impl Observer) -> Option<(Self, usize)> {
         let mut rest = Fields(bytes);
         let mut fields = Fields(rest.nullable()??.get(1..)?);
         let timestamp_delta = zigzag_64(fields.unsigned(10)?);
         let offset_delta = fields.varint()?;
-        let has_key = fields.nullable()?.is_some();
-        let _value = fields.nullable()?;
+        let key = fields.nullable()?;
+        let has_key = key.is_some();
+        observer.on_field(Field::Key, key);
+        observer.on_field(Field::Value, fields.nullable()?);
         for _ in 0..u32::try_from(fields.varint()?).ok()? {
-            let _key = fields.nullable()??;
-            let _value = fields.nullable()?;
+            observer.on_field(Field::HeaderKey, Some(fields.nullable()??));
+            observer.on_field(Field::HeaderValue, fields.nullable()?);
         }
         fields.0.is_empty().then_some((Self { offset_delta, timestamp_delta, has_key }, bytes.len() - rest.0.len()))
     }
@@ -279,23 +282,23 @@ impl<R: BufRead> ShapeReader<R> {
     }
 
     #[inline]
-    pub(super) fn next(&mut self) -> Result<RecordShape, RecordError> {
+    pub(super) fn next(&mut self, observer: &mut impl Observer) -> Result<RecordShape, RecordError> {
         let index = self.index;
         self.index += 1;
         let buffered = self.reader.fill_buf().map_err(|_| RecordError::Truncated { index })?;
-        match RecordShape::parse(buffered) {
+        match RecordShape::parse(buffered, observer) {
             Some((shape, size)) if self.taken + size as u64 <= self.limit => {
                 self.reader.consume(size);
                 self.taken += size as u64;
                 Ok(shape)
             }
-            _ => self.next_by_bytes(index),
+            _ => self.next_by_bytes(index, observer),
         }
     }
 
     /// Reads a record that crosses the end of the reader's buffer, or finds out why it is invalid.
     #[cold]
-    fn next_by_bytes(&mut self, index: usize) -> Result<RecordShape, RecordError> {
+    fn next_by_bytes(&mut self, index: usize, observer: &mut impl Observer) -> Result<RecordShape, RecordError> {
         let malformed = |what| RecordError::Malformed { index, what };
         let length = self.varint().map_err(|_| RecordError::Truncated { index })?;
         let length = u64::try_from(length).map_err(|_| malformed("negative length"))?;
@@ -303,7 +306,7 @@ impl<R: BufRead> ShapeReader<R> {
         if end > self.limit {
             return Err(RecordError::TooLarge { limit: self.limit });
         }
-        self.fields(end).map_err(|error| match error.kind() {
+        self.fields(end, observer).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => RecordError::Truncated { index },
             _ => malformed("fields do not fit the record's length"),
         })
@@ -317,21 +320,21 @@ impl<R: BufRead> ShapeReader<R> {
         }
     }
 
-    fn fields(&mut self, end: u64) -> io::Result<RecordShape> {
+    fn fields(&mut self, end: u64, observer: &mut impl Observer) -> io::Result<RecordShape> {
         self.skip(1)?;
         let timestamp_delta = self.varlong()?;
         let offset_delta = self.varint()?;
-        let has_key = self.skip_nullable(end)?;
-        self.skip_nullable(end)?;
+        let has_key = self.skip_nullable(end, Field::Key, observer)?;
+        self.skip_nullable(end, Field::Value, observer)?;
         let headers = self.varint()?;
         if i64::from(headers) < 0 || u64::from(headers.unsigned_abs()) > end.saturating_sub(self.taken) / 2 {
             return Err(io::ErrorKind::InvalidData.into());
         }
         for _ in 0..headers {
-            if !self.skip_nullable(end)? {
+            if !self.skip_nullable(end, Field::HeaderKey, observer)? {
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            self.skip_nullable(end)?;
+            self.skip_nullable(end, Field::HeaderValue, observer)?;
         }
         if self.taken != end {
             return Err(io::ErrorKind::InvalidData.into());
@@ -340,15 +343,21 @@ impl<R: BufRead> ShapeReader<R> {
     }
 
     /// Skips a length-prefixed byte field. Returns `false` if it is null.
-    fn skip_nullable(&mut self, end: u64) -> io::Result<bool> {
+    fn skip_nullable(&mut self, end: u64, field: Field, observer: &mut impl Observer) -> io::Result<bool> {
         let length = self.varint()?;
         let Ok(length) = u64::try_from(length) else {
+            observer.on_field(field, None);
             return Ok(false);
         };
         if self.taken + length > end {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        self.skip(length)?;
+        let start = &mut [0; OBSERVED_BYTES][..length.min(OBSERVED_BYTES as u64) as usize];
+        for byte in start.iter_mut() {
+            *byte = self.byte()?;
+        }
+        observer.on_field(field, Some(start));
+        self.skip(length - start.len() as u64)?;
         Ok(true)
     }
 
@@ -400,14 +409,14 @@ mod tests {
         // A key, a value and one header with a null value, then the start of another record.
         let valid = [26, 0, 0x82, 1, 4, 2, b'k', 4, b'v', b'v', 2, 2, b'h', 1, 0, 0];
         let shape = RecordShape { offset_delta: 2, timestamp_delta: 65, has_key: true };
-        assert_eq!(RecordShape::parse(&valid), Some((shape, 14)));
+        assert_eq!(RecordShape::parse(&valid, &mut ()), Some((shape, 14)));
         for (position, byte) in (0..valid.len()).flat_map(|position| (0..=255).map(move |byte| (position, byte))) {
             let mut changed = valid;
             changed[position] = byte;
             for bytes in (0..=changed.len()).map(|length| &changed[..length]) {
                 let mut reader = ShapeReader::new(bytes, u64::MAX);
-                let expected = reader.next_by_bytes(0).ok().map(|shape| (shape, reader.taken as usize));
-                assert_eq!(RecordShape::parse(bytes), expected, "{bytes:?}");
+                let expected = reader.next_by_bytes(0, &mut ()).ok().map(|shape| (shape, reader.taken as usize));
+                assert_eq!(RecordShape::parse(bytes, &mut ()), expected, "{bytes:?}");
             }
         }
     }

@@ -6,7 +6,9 @@ use bytes::{Bytes, BytesMut};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::header::{ATTRIBUTES_AT, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType, batches};
+use super::observer::Observer;
 use super::records::{RecordError, ShapeReader, known_compression};
+use super::schema_ids::IdCollector;
 use crate::compression::{Compression, Framing, lz4};
 
 /// The largest decompressed size of a produced batch, unless `max.message.bytes` is larger.
@@ -210,6 +212,15 @@ impl ValidatedBatch {
 
 /// Checks one complete batch against `rules`, and returns the batch to append.
 pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch, InvalidBatch> {
+    validate_observed(batch, rules, None)
+}
+
+/// As [`validate`], and collects the schema ids.
+pub fn validate_observed(
+    batch: &Bytes,
+    rules: &ValidationRules,
+    ids: Option<&mut IdCollector>,
+) -> Result<ValidatedBatch, InvalidBatch> {
     let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
     // A batch that is too large for the cleaner would block compaction of its partition permanently.
     let max_decompressed_bytes = if rules.is_compacted || rules.recompresses(&header) {
@@ -217,7 +228,7 @@ pub fn validate(batch: &Bytes, rules: &ValidationRules) -> Result<ValidatedBatch
     } else {
         MAX_DECOMPRESSED_BYTES.max(rules.max_message_bytes)
     };
-    validate_within(batch, header, rules, max_decompressed_bytes).map(|(validated, _)| validated)
+    validate_within(batch, header, rules, max_decompressed_bytes, ids).map(|(validated, _)| validated)
 }
 
 /// As [`validate`], but returns `None` if the codecs need more time than a request thread can spare.
@@ -230,15 +241,24 @@ pub fn validate_and_measure_if_cheap(
     batch: &Bytes,
     rules: &ValidationRules,
 ) -> Result<Option<(ValidatedBatch, usize)>, InvalidBatch> {
+    validate_observed_if_cheap(batch, rules, None)
+}
+
+/// As [`validate_and_measure_if_cheap`], and collects the schema ids. With `None`, they are incomplete.
+pub fn validate_observed_if_cheap(
+    batch: &Bytes,
+    rules: &ValidationRules,
+    ids: Option<&mut IdCollector>,
+) -> Result<Option<(ValidatedBatch, usize)>, InvalidBatch> {
     let header = BatchHeader::parse(batch).map_err(InvalidBatch::Corrupt)?;
     if !rules.needs_codec(&header) {
-        return validate(batch, rules).map(|validated| Some((validated, header.size() - HEADER_SIZE)));
+        return validate_observed(batch, rules, ids).map(|validated| Some((validated, header.size() - HEADER_SIZE)));
     }
     let budget = if rules.recompresses(&header) { CHEAP_COMPRESSION_BYTES } else { CHEAP_DECOMPRESSION_BYTES };
     if header.size() > budget {
         return Ok(None);
     }
-    match validate_within(batch, header, rules, budget) {
+    match validate_within(batch, header, rules, budget, ids) {
         Err(InvalidBatch::UnfoldsTooFar { .. }) => Ok(None),
         outcome => outcome.map(Some),
     }
@@ -249,6 +269,7 @@ fn validate_within(
     header: BatchHeader,
     rules: &ValidationRules,
     max_decompressed_bytes: usize,
+    ids: Option<&mut IdCollector>,
 ) -> Result<(ValidatedBatch, usize), InvalidBatch> {
     let size = header.size();
     if batch.len() < size {
@@ -272,12 +293,12 @@ fn validate_within(
     let compression = known_compression(&header).map_err(InvalidBatch::InvalidRecord)?;
     let framing = compression.check_framing(&body).map_err(|error| InvalidBatch::InvalidRecord(error.into()))?;
     let (newest, record_bytes) = match compression {
-        Compression::None => check_records(&header, rules, &body[..], max_decompressed_bytes),
+        Compression::None => check_records(&header, rules, &body[..], max_decompressed_bytes, ids),
         Compression::Lz4 if let Some(reader) = lz4::Reader::new(&body) => {
-            reader.with_spare_buffer(|reader| check_records(&header, rules, reader, max_decompressed_bytes))
+            reader.with_spare_buffer(|reader| check_records(&header, rules, reader, max_decompressed_bytes, ids))
         }
         codec => match codec.reader(&body) {
-            Ok(reader) => check_records(&header, rules, reader, max_decompressed_bytes),
+            Ok(reader) => check_records(&header, rules, reader, max_decompressed_bytes, ids),
             Err(_) => Err(InvalidBatch::InvalidRecord(RecordError::Truncated { index: 0 })),
         },
     }?;
@@ -356,16 +377,32 @@ fn check_records(
     rules: &ValidationRules,
     reader: impl std::io::BufRead,
     max_bytes: usize,
+    ids: Option<&mut IdCollector>,
+) -> Result<(Newest, usize), InvalidBatch> {
+    // The loop is compiled twice, so that a topic without schema validation does not pay for it.
+    match ids {
+        None => check_observed_records(header, rules, reader, max_bytes, &mut ()),
+        Some(ids) => check_observed_records(header, rules, reader, max_bytes, ids),
+    }
+}
+
+fn check_observed_records(
+    header: &BatchHeader,
+    rules: &ValidationRules,
+    reader: impl std::io::BufRead,
+    max_bytes: usize,
+    observer: &mut impl Observer,
 ) -> Result<(Newest, usize), InvalidBatch> {
     let mut shapes = ShapeReader::new(reader, max_bytes as u64);
     let mut newest = Newest { timestamp: TimestampMs::NONE, offset_delta: 0 };
     let mut without_key = Vec::new();
     let mut out_of_time = Vec::new();
     for index in 0..header.record_count {
-        let record = shapes.next().map_err(|error| match error {
+        let record = shapes.next(observer).map_err(|error| match error {
             RecordError::TooLarge { limit } => InvalidBatch::UnfoldsTooFar { maximum: limit },
             error => InvalidBatch::InvalidRecord(error),
         })?;
+        observer.on_record(index);
         if record.offset_delta != index {
             let what = "offsets are not consecutive";
             return Err(InvalidBatch::InvalidRecord(RecordError::Malformed {

@@ -87,6 +87,9 @@ pub enum ProduceError {
     Append(#[from] AppendError),
     #[error(transparent)]
     Transaction(#[from] TransactionError),
+    /// A conditional append lost to another writer.
+    #[error("the log does not end at the expected offset")]
+    Conflict,
 }
 
 impl ProduceError {
@@ -95,6 +98,7 @@ impl ProduceError {
         match self {
             Self::Append(error) => error.code(),
             Self::Transaction(error) => error.code(),
+            Self::Conflict => ErrorCode::OffsetOutOfRange,
         }
     }
 }

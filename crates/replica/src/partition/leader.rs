@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use vltava_peer::replica::Acknowledge;
-use vltava_protocol::batch::{BatchHeader, Origin, TimestampType, ValidatedBatch, ValidationRules, batches, validate};
+use vltava_protocol::batch::{
+    BatchHeader, IdCollector, Origin, TimestampType, ValidatedBatch, ValidationRules, batches, validate,
+};
 use vltava_replication::{
     AckState, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrRejection, LeaderState,
     NotEnoughReplicas, ProducerBatch, SequenceCheck, TransactionError,
@@ -92,15 +94,39 @@ impl Partition {
         records: &Bytes,
         options: &AppendOptions,
     ) -> Result<Appended, ProduceError> {
-        let append = async {
-            let rules = self.validation_rules(options, records.len())?;
-            let batch = self.context.validator.validate(records, rules).await.map_err(AppendError::from)?;
-            self.append_validated(batch, options, |state, header, epoch| self.check_transaction(state, header, epoch))
-        };
-        append.await.inspect_err(|error| match error {
+        let batch = self.validate_from_client(records, options, None).await?;
+        self.append_checked(batch, options, None)
+    }
+
+    /// The first step of [`Partition::append_from_client`], for a caller with further checks of the records.
+    pub async fn validate_from_client(
+        &self,
+        records: &Bytes,
+        options: &AppendOptions,
+        ids: Option<&mut IdCollector>,
+    ) -> Result<ValidatedBatch, AppendError> {
+        let rules =
+            self.validation_rules(options, records.len()).inspect_err(|error| self.on_append_rejected(error))?;
+        Ok(self.context.validator.validate(records, rules, ids).await?)
+    }
+
+    /// The second step of [`Partition::append_from_client`]. With `expected_end`, appends only if the log ends there.
+    pub fn append_checked(
+        self: &Arc<Self>,
+        batch: ValidatedBatch,
+        options: &AppendOptions,
+        expected_end: Option<Offset>,
+    ) -> Result<Appended, ProduceError> {
+        let appended = self.append_validated(batch, options, |state, header, epoch| {
+            if expected_end.is_some_and(|end| end != state.role.offsets().log_end_offset) {
+                return Err(ProduceError::Conflict);
+            }
+            self.check_transaction(state, header, epoch)
+        });
+        appended.inspect_err(|error| match error {
             ProduceError::Append(error) => self.on_append_rejected(error),
             ProduceError::Transaction(TransactionError::Unverified) => self.on_interrupted(),
-            ProduceError::Transaction(_) => {}
+            ProduceError::Transaction(_) | ProduceError::Conflict => {}
         })
     }
 
@@ -115,7 +141,7 @@ impl Partition {
     }
 
     /// Records the rejection of a batch that its producer will retry.
-    pub(super) fn on_interrupted(&self) {
+    pub fn on_interrupted(&self) {
         let state = &mut *self.state.lock();
         state.sequence_gaps.on_interrupted(state.role.offsets().log_end_offset);
     }
