@@ -81,7 +81,7 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
 def test_data_of_the_second_release_is_whole_and_gains_a_formation_id(upgraded):
     (broker,) = upgraded.brokers
     assert_whole(upgraded)
-    assert "the upgrade is not finalized (controller.version)" in broker.log_text()
+    assert "the upgrade is not finalized (controller.version, schema.version)" in broker.log_text()
     assert formation_id(broker) is None
     command(broker, "features", "upgrade")
     gained = formation_id(broker)

@@ -12,6 +12,7 @@ mod quorum;
 mod read;
 mod reader;
 mod replica_selector;
+mod schema_registry;
 mod security;
 mod validation;
 
@@ -29,6 +30,7 @@ pub use replica_selector::ReplicaSelector;
 
 pub use listeners::{HostPort, Listener, SecurityProtocol};
 use reader::Reader;
+pub use schema_registry::SchemaRegistryListener;
 pub use security::NodeListener;
 
 /// The static settings of a node. They do not change while it runs.

@@ -33,6 +33,9 @@ pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =
 /// Level 1 enables the consumer rebalance protocol (KIP-848).
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0, max_level: 1 };
 
+/// Level 1 enables the schema registry's connections between brokers, and the topic configs that validate schema ids.
+pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
 pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
 
@@ -51,6 +54,7 @@ pub const ALL: &[Feature] = &[
     CONTROLLER_VERSION,
     ELIGIBLE_LEADER_REPLICAS_VERSION,
     GROUP_VERSION,
+    SCHEMA_VERSION,
     SECURITY_VERSION,
     STORAGE_VERSION,
     TRANSACTION_VERSION,

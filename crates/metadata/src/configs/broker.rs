@@ -625,6 +625,12 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(16_777_216)
         .honoured()
         .doc("A request that would take more memory to serve is refused. All large requests together take at most twice this."),
+    string("vltava.schema.registry.listener", "", Medium)
+        .honoured()
+        .doc("Where this broker serves the schema registry, as host:port. Empty disables it."),
+    string("vltava.schema.registry.listener.name", "", Low)
+        .honoured()
+        .doc("The client listener whose TLS and SASL settings the schema registry uses. By default the most secure one."),
     long("vltava.scrub.bytes.per.second", "4194304", Low)
         .at_least(1)
         .honoured()

@@ -182,7 +182,21 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .synonyms(from![same_unit("vltava.durability")])
         .honoured()
         .doc("Whether a replica acknowledges a batch once it is on disk, or once it is in the page cache."),
+    boolean("vltava.key.schema.validation", "false", Low)
+        .honoured()
+        .doc("Whether the leader refuses a record whose key has no schema id that is registered under its subject."),
+    string("vltava.key.subject.name.strategy", "TopicNameStrategy", Low)
+        .one_of(&["TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"])
+        .honoured()
+        .doc("How schema validation derives the subject of a key."),
     int("vltava.target.replication.factor", "-1", Low).at_least(-1).honoured().doc(
         "The controller adds replicas as brokers join, up to this many, and then removes this config; -1 for off.",
     ),
+    boolean("vltava.value.schema.validation", "false", Low)
+        .honoured()
+        .doc("Whether the leader refuses a record whose value has no schema id that is registered under its subject."),
+    string("vltava.value.subject.name.strategy", "TopicNameStrategy", Low)
+        .one_of(&["TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"])
+        .honoured()
+        .doc("How schema validation derives the subject of a value."),
 ];

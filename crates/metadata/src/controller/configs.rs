@@ -11,6 +11,7 @@ use crate::configs::{
     ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
     topic_config, validate_topic_overrides,
 };
+use crate::features::SCHEMA_VERSION;
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -50,6 +51,18 @@ pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<
     Ok(())
 }
 
+/// An older broker would ignore the configs of schema validation, and an older controller would refuse every further change
+/// of the topic's configs.
+pub(super) fn check_topic_features(image: &ClusterImage, configs: &ConfigImage) -> Result<(), ControllerError> {
+    match configs.keys().find(|name| name.starts_with("vltava.key.") || name.starts_with("vltava.value.")) {
+        Some(name) if SCHEMA_VERSION.level(image) < 1 => Err(error(
+            ErrorCode::InvalidConfig,
+            format!("{name} needs schema.version 1. Run `vltava features upgrade`."),
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Checks operations as if they were applied to a topic that has no configs of its own.
 pub fn check_topic_operations(operations: &[ConfigOperation]) -> Result<(), ControllerError> {
     check_topic_configs(&altered(&ConfigResource::Topic(TopicId::ZERO), &ConfigImage::new(), operations, false)?)
@@ -67,6 +80,9 @@ fn alter_resource(
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let changed: Vec<&String> = names.into_iter().filter(|name| before.get(*name) != after.get(*name)).collect();
     check_configs(resource, &after, &changed)?;
+    if let ConfigResource::Topic(_) = resource {
+        check_topic_features(&draft.image, &after)?;
+    }
     for name in &changed {
         let (resource, value) = (resource.clone(), after.get(*name).cloned());
         draft.push(MetadataRecord::Config { resource, name: (*name).clone(), value });

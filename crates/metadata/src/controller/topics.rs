@@ -2,7 +2,7 @@
 
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
-use super::configs::check_topic_configs;
+use super::configs::{check_topic_configs, check_topic_features};
 use super::draft::{Draft, error};
 use super::growth;
 use super::metric_names::MetricNames;
@@ -85,6 +85,7 @@ fn create_topic(
         return Err(error(ErrorCode::InvalidRequest, "The topic id must be a new one."));
     }
     check_topic_configs(&request.configs)?;
+    check_topic_features(&draft.image, &request.configs)?;
 
     let assignments = if request.assignments.is_empty() {
         let (count, replication_factor) = check_counts(draft, request)?;
