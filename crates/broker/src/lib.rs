@@ -14,6 +14,7 @@ pub mod metrics;
 mod network;
 mod producer_ids;
 pub mod quotas;
+pub mod schemas;
 pub mod security;
 mod shards;
 pub mod topic_creation;
@@ -77,6 +78,7 @@ pub struct Broker {
     recently_fenced: RecentlyFenced,
     fetch_sessions: Mutex<FetchSessions>,
     producer_ids: ProducerIds,
+    schemas: schemas::Schemas,
     transactions: TransactionCoordinators,
     large_frames: LargeFrames,
     login_frames: LargeFrames,
@@ -117,6 +119,7 @@ impl Broker {
             topic_creation: TopicCreation::default(),
             metrics: Metrics::default(),
             producer_ids: ProducerIds::default(),
+            schemas: schemas::Schemas::default(),
         });
         task::spawn(group_lag::refresh_periodically(Arc::downgrade(&broker)));
         broker

@@ -3,6 +3,7 @@
 pub(crate) mod connection;
 pub mod controller_listener;
 pub mod server;
+pub(crate) mod stream;
 
 use tokio::sync::watch;
 

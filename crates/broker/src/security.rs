@@ -161,11 +161,8 @@ impl Security {
 }
 
 /// A user's credential in the metadata log.
-pub(crate) fn scram_credential(
-    image: &ClusterImage,
-    mechanism: sasl::ScramMechanism,
-    user: &str,
-) -> Option<ScramCredential> {
+#[must_use]
+pub fn scram_credential(image: &ClusterImage, mechanism: sasl::ScramMechanism, user: &str) -> Option<ScramCredential> {
     let stored = image.scram_credentials.get(user, scram::ScramMechanism::from_code(mechanism.code())?)?;
     Some(ScramCredential {
         salt: stored.salt.clone(),

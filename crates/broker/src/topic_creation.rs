@@ -16,6 +16,9 @@ pub use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_
 /// Kafka's third internal topic. Clients see all three flagged, and may not write to them.
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 
+/// The schema registry's topic. It is not internal: clients may copy it, and another registry may use it instead.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
 /// The name of the metadata log. A topic of this name would share its directory.
 pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -109,7 +112,7 @@ impl Drop for Claim<'_> {
 }
 
 /// The partition count, replication factor and configs of an automatically created topic.
-fn default_topic(config: &BrokerConfig, name: &str) -> CreateTopic {
+pub(crate) fn default_topic(config: &BrokerConfig, name: &str) -> CreateTopic {
     let mut topic = CreateTopic {
         name: name.to_owned(),
         topic_id: TopicId::from_random(random::bytes()),
@@ -129,10 +132,27 @@ fn default_topic(config: &BrokerConfig, name: &str) -> CreateTopic {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .into();
     }
+    if name == SCHEMAS_TOPIC {
+        configure_schemas(config, &mut topic);
+    }
     if name == TRANSACTION_STATE_TOPIC {
         configure_transaction_state(config, &mut topic);
     }
     topic
+}
+
+/// Losing an acknowledged record would give its id to another schema, so the cluster's defaults for durability do not apply.
+fn configure_schemas(config: &BrokerConfig, topic: &mut CreateTopic) {
+    topic.partition_count = 1;
+    topic.replication_factor = config.groups.offsets_topic_replication_factor;
+    topic.clamp_replication_factor = true;
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("max.message.bytes", "8388608"),
+        ("unclean.leader.election.enable", "false"),
+        ("vltava.durability", "flush"),
+    ];
+    topic.configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
 }
 
 /// The defaults work on a single broker: the replication factor is clamped, and the effective `min.insync.replicas`

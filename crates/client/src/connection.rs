@@ -3,6 +3,7 @@
 mod login;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 use vltava_host::net;
 use vltava_protocol::messages::{
@@ -61,6 +62,12 @@ impl Connection {
         let mut connection = Self { transport, options, received: BytesMut::new(), next_correlation_id: 0, next_login };
         connection.log_in_if_due().await?;
         Ok(connection)
+    }
+
+    /// Uses a stream that is already connected to a broker and needs no login, such as a tunnel.
+    pub fn from_stream(stream: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static, options: Options) -> Self {
+        let transport = Transport::Given(Box::new(stream));
+        Self { transport, options, received: BytesMut::new(), next_correlation_id: 0, next_login: None }
     }
 
     /// Sends a request in `version` and waits for its response. Re-authenticates first if the session is about to

@@ -1,9 +1,9 @@
-//! The bytes of one connection: TCP, or TLS on top of it.
+//! The bytes of one connection: TCP, TLS on top of it, or a stream that the caller opened.
 
 use std::io;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use vltava_host::net::TcpStream;
 use vltava_security::tls::{CertificateInfo, ClientStream, Connector, HandshakeError};
 
@@ -12,7 +12,12 @@ use crate::ClientError;
 pub(crate) enum Transport {
     Plain(TcpStream),
     Tls(Box<ClientStream<TcpStream>>),
+    Given(Box<dyn Stream>),
 }
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 impl Transport {
     pub(crate) async fn new(stream: TcpStream, host: &str, tls: Option<&Connector>) -> Result<Self, ClientError> {
@@ -31,6 +36,10 @@ impl Transport {
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
         match self {
             Self::Plain(stream) => Ok(stream.write_all(bytes).await?),
+            Self::Given(stream) => {
+                stream.write_all(bytes).await?;
+                Ok(stream.flush().await?)
+            }
             Self::Tls(stream) => {
                 stream.write_all(bytes).await.map_err(tls_failure)?;
                 stream.flush().await.map_err(tls_failure)
@@ -42,6 +51,7 @@ impl Transport {
     pub(crate) async fn read(&mut self, received: &mut BytesMut) -> Result<(), ClientError> {
         let count = match self {
             Self::Plain(stream) => stream.read_buf(received).await?,
+            Self::Given(stream) => stream.read_buf(received).await?,
             Self::Tls(stream) => stream.read_buf(received).await.map_err(tls_failure)?,
         };
         if count == 0 { Err(ClientError::Closed) } else { Ok(()) }
@@ -49,7 +59,7 @@ impl Transport {
 
     pub(crate) fn peer_certificates(&self) -> Vec<CertificateInfo> {
         match self {
-            Self::Plain(_) => vec![],
+            Self::Plain(_) | Self::Given(_) => vec![],
             Self::Tls(stream) => CertificateInfo::of_server(stream),
         }
     }

@@ -16,12 +16,12 @@ use vltava_host::{fs, random, task};
 use vltava_security::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step};
 use vltava_security::{AUDIT, Principal};
 
-use crate::callback;
 use crate::handshake::{self, Message};
 use crate::listener::SecuredListener;
 use crate::security::Throttle;
 use crate::server::{Acceptor, plane_of, read_first_bytes};
 use crate::transport::Transport;
+use crate::{callback, registry};
 
 /// A node that has not logged in after this is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,11 +80,12 @@ impl Gate {
         let _pending = pending.map_err(|_| io::Error::other("too many connections have not authenticated yet"))?;
         let (mut connection, principal) = self.listener.accept(stream, from).await?;
         let mut first_bytes = read_first_bytes(&mut connection).await?;
-        let is_grpc = plane_of(&first_bytes).is_some() || first_bytes == callback::PREAMBLE;
+        let is_for_nodes =
+            plane_of(&first_bytes).is_some() || first_bytes == callback::PREAMBLE || first_bytes == registry::PREAMBLE;
         if first_bytes == handshake::PREAMBLE {
             timeout(LOGIN_TIMEOUT, Box::pin(self.log_in(&mut connection, &principal, from))).await??;
             first_bytes = read_first_bytes(&mut connection).await?;
-        } else if !is_grpc {
+        } else if !is_for_nodes {
             return Ok(Some((connection, principal, first_bytes)));
         } else if self.nodes.is_some() {
             return Err(self.refusal(from, "the peer did not authenticate"));
@@ -92,6 +93,9 @@ impl Gate {
         match plane_of(&first_bytes) {
             Some(plane) => self.acceptor.hand_over(plane, connection)?,
             None if first_bytes == callback::PREAMBLE => callback::keep(connection).await?,
+            None if first_bytes == registry::PREAMBLE => {
+                self.acceptor.registry.as_ref().ok_or(io::ErrorKind::Unsupported)?(connection, from);
+            }
             None => return Err(io::Error::other("the peer named no plane")),
         }
         Ok(None)

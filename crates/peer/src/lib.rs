@@ -23,6 +23,7 @@ mod handshake;
 pub mod listener;
 pub mod positions;
 pub mod raft;
+pub mod registry;
 pub mod replica;
 pub mod security;
 pub mod server;

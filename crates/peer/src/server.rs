@@ -28,7 +28,7 @@ use vltava_host::{data_threads, task};
 use crate::gate::Gate;
 pub use crate::transport::DATA_PREAMBLE;
 use crate::transport::{DetachedTransport, Transport};
-use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES};
+use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, registry};
 
 /// How every HTTP/2 connection begins (RFC 9113, section 3.4). As the length of a Kafka frame it would be 1.3 GB.
 const HTTP2_PREFACE: &[u8; 8] = b"PRI * HT";
@@ -120,6 +120,7 @@ pub fn serve(plane: Plane, routes: Routes) -> PlaneServer {
 pub struct Acceptor {
     control: Option<Arc<PlaneServer>>,
     data: Option<Arc<PlaneServer>>,
+    pub(crate) registry: Option<registry::Handler>,
 }
 
 /// The outcome of offering a connection.
@@ -134,7 +135,13 @@ impl Acceptor {
     /// An acceptor for these servers; connections to a plane without one are closed.
     #[must_use]
     pub fn new(control: Option<Arc<PlaneServer>>, data: Option<Arc<PlaneServer>>) -> Self {
-        Self { control, data }
+        Self { control, data, registry: None }
+    }
+
+    /// Also takes the connections of other brokers' schema registries that a [`Gate`] admits.
+    #[must_use]
+    pub fn with_registry(self, handler: registry::Handler) -> Self {
+        Self { registry: Some(handler), ..self }
     }
 
     /// Reads a connection's first bytes and takes it if another node opened it. Waits for those bytes, so call this

@@ -3,6 +3,7 @@
 //! A request waits for all its partitions concurrently, with one deadline.
 
 mod join;
+mod schemas;
 mod transactional;
 
 use std::sync::Arc;
@@ -286,8 +287,11 @@ async fn append(
         verification.ok_or(ErrorCode::TransactionalIdAuthorizationFailed)?.check(partition.id(), &header)?;
     }
     let options = AppendOptions { origin: Origin::Client, acks, leader_epoch: None };
-    let appended =
-        partition.append_from_client(&records, &options).await.map_err(|error| Failure::from(error).at(&partition))?;
+    let appended = match schemas::Condition::of(context, topic) {
+        None => partition.append_from_client(&records, &options).await.map_err(Failure::from),
+        Some(condition) => Box::pin(condition.append(context, &partition, &records, &options)).await,
+    };
+    let appended = appended.map_err(|failure| failure.at(&partition))?;
     Ok(Written { partition, appended, is_acknowledged: false })
 }
 

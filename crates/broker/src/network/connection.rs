@@ -44,6 +44,7 @@ pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{ResponseQueue, WriteError, response_queue};
 use crate::network::stopped;
+use crate::network::stream::Stream;
 use crate::quotas::Meter;
 
 /// A connection starts no further request while more response bytes than this are unwritten.
@@ -54,7 +55,7 @@ const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client's connection after its TLS handshake, if it has one.
 pub(crate) struct Accepted {
-    pub(crate) transport: Transport,
+    pub(crate) transport: Stream,
     /// Read from `transport` already.
     pub(crate) first_bytes: BytesMut,
     /// The certificate's principal on an SSL listener. Otherwise anonymous.
@@ -136,12 +137,12 @@ async fn exchange(
     let Accepted { transport, first_bytes, principal, sasl } = accepted;
     let (responses, queued) = response_queue(network.max_requests_in_flight);
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
-        Transport::Plain(stream) => {
+        Stream::Socket(Transport::Plain(stream)) => {
             let (read_half, write_half) = stream.into_split();
             (Box::new(read_half), task::spawn(writer::write_responses(queued, write_half, idle)))
         }
-        encrypted @ Transport::Tls(_) => {
-            let (read_half, mut write_half) = tokio::io::split(encrypted);
+        copied => {
+            let (read_half, mut write_half) = tokio::io::split(copied);
             let writer = async move {
                 let written = writer::write_responses(queued, EncryptedSink::new(&mut write_half), idle).await;
                 if !matches!(written, Err(WriteError::SlowReader)) {
@@ -224,7 +225,9 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             }
             Ok(Incoming::Request { header, body }) => {
                 let (image, client_id) = (broker.image(), header.client_id.as_deref());
-                meter = broker.quotas.meter(&image.client_quotas, &principal, client_id);
+                if !info.is_schema_registry() {
+                    meter = broker.quotas.meter(&image.client_quotas, &principal, client_id);
+                }
                 let version = header.version;
                 let context =
                     RequestContext { broker, image, version, client_id, connection: info, patience: &catch_up_timeout };

@@ -29,6 +29,7 @@ use crate::api::ConnectionInfo;
 use crate::config::{BrokerConfig, HostPort, Listener};
 use crate::network::connection::Accepted;
 use crate::network::server::limits::{Bounds, ConnectionLimits, Slot, TooMany};
+use crate::network::stream::Stream;
 use crate::network::{connection, stopped};
 use crate::security::Security;
 
@@ -130,6 +131,12 @@ impl Server {
         }
         broker.security.get_or_init(|| Arc::clone(&self.security));
         self.broker.send_replace(Some(broker));
+    }
+
+    /// Completes after [`Server::open`], or when the server is dropped.
+    pub fn opened(&self) -> impl Future<Output = ()> + use<> {
+        let mut broker = self.broker.subscribe();
+        async move { drop(opened(&mut broker).await) }
     }
 
     /// Stops accepting, lets each connection finish its in-flight requests, and closes all connections.
@@ -259,6 +266,7 @@ async fn receive(
         }
     };
     let first_bytes = BytesMut::from(&first_bytes[..]);
+    let transport = Stream::Socket(transport);
     let accepted = Accepted { transport, first_bytes, principal, sasl: listener_security.listener.sasl().cloned() };
     Ok(Some((accepted, slot)))
 }

@@ -1,4 +1,4 @@
-//! The writing half of a TLS connection, which must copy records instead of using `sendfile`.
+//! The writing half of a TLS or in-process connection, which must copy records instead of using `sendfile`.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,21 +7,21 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, WriteHalf};
 use vltava_host::fs::{File, FileExt as _};
 use vltava_host::net::FileSink;
-use vltava_peer::transport::{TLS_BUFFER_BYTES, Transport};
+use vltava_peer::transport::TLS_BUFFER_BYTES;
 
-pub(super) struct EncryptedSink<'a> {
-    stream: &'a mut WriteHalf<Transport>,
+pub(super) struct EncryptedSink<'a, S> {
+    stream: &'a mut WriteHalf<S>,
     /// Part of a file, at most [`TLS_BUFFER_BYTES`]. Freed by a flush, so that an idle connection holds none.
     buffer: Vec<u8>,
 }
 
-impl<'a> EncryptedSink<'a> {
-    pub(super) const fn new(stream: &'a mut WriteHalf<Transport>) -> Self {
+impl<'a, S> EncryptedSink<'a, S> {
+    pub(super) const fn new(stream: &'a mut WriteHalf<S>) -> Self {
         Self { stream, buffer: Vec::new() }
     }
 }
 
-impl FileSink for EncryptedSink<'_> {
+impl<S: AsyncWrite + Send> FileSink for EncryptedSink<'_, S> {
     /// Writes all that it has read, so that no byte is read twice. After a cancellation the connection must be closed.
     async fn send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
         let length = length.min(TLS_BUFFER_BYTES);
@@ -34,7 +34,7 @@ impl FileSink for EncryptedSink<'_> {
     }
 }
 
-impl AsyncWrite for EncryptedSink<'_> {
+impl<S: AsyncWrite> AsyncWrite for EncryptedSink<'_, S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

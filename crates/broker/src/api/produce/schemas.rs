@@ -1,0 +1,73 @@
+//! The appends that have a further condition: the schema registry's own, and those to a topic that validates schema ids.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use tokio::time::Instant;
+use vltava_metadata::TopicImage;
+use vltava_types::{ErrorCode, Offset};
+
+use super::Failure;
+use crate::api::RequestContext;
+use crate::partition::{AppendOptions, Appended, Partition, ProduceError};
+use crate::schemas::Validation;
+
+pub(super) enum Condition<'a> {
+    /// The log ends at the batch's base offset, as proposed in KIP-27.
+    LogEnd,
+    Registered(Validation<'a>),
+}
+
+impl<'a> Condition<'a> {
+    pub(super) fn of(context: &RequestContext<'_>, topic: &'a TopicImage) -> Option<Self> {
+        if context.connection.is_schema_registry() {
+            return Some(Self::LogEnd);
+        }
+        Validation::of(&context.image, topic).map(Self::Registered)
+    }
+
+    pub(super) async fn append(
+        self,
+        context: &RequestContext<'_>,
+        partition: &Arc<Partition>,
+        records: &Bytes,
+        options: &AppendOptions,
+    ) -> Result<Appended, Failure> {
+        let Self::Registered(validation) = self else { return append_at(context, partition, records, options).await };
+        let mut ids = validation.collector();
+        let batch = partition.validate_from_client(records, options, Some(&mut ids)).await?;
+        let record_errors = validation.rejections(context.broker, &ids).await.map_err(|cause| {
+            partition.on_interrupted();
+            // Producers retry this code, and know that nothing was appended.
+            Failure {
+                message: Some(format!("Cannot validate schema ids: {cause}")),
+                ..ErrorCode::NotEnoughReplicas.into()
+            }
+        })?;
+        if let Some(first) = record_errors.first() {
+            let message = Some(first.message.clone());
+            return Err(Failure { message, record_errors, ..ErrorCode::InvalidRecord.into() });
+        }
+        Ok(partition.append_checked(batch, options, None)?)
+    }
+}
+
+async fn append_at(
+    context: &RequestContext<'_>,
+    partition: &Arc<Partition>,
+    records: &Bytes,
+    options: &AppendOptions,
+) -> Result<Appended, Failure> {
+    // The base offset is the header's first field, and the CRC does not cover it.
+    let expected_end = Offset((&records[..]).get_i64());
+    let mut records = BytesMut::from(&records[..]);
+    records[..size_of::<i64>()].fill(0);
+    let batch = partition.validate_from_client(&records.freeze(), options, None).await?;
+    let (writers, writer) = (&context.broker.schemas.writers, context.connection.peer);
+    if !writers.lock().is_next(writer, Instant::now()) {
+        return Err(ProduceError::Conflict.into());
+    }
+    let appended = partition.append_checked(batch, options, Some(expected_end))?;
+    writers.lock().remove(writer);
+    Ok(appended)
+}

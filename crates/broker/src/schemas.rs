@@ -1,0 +1,34 @@
+//! What a broker does for the schema registry, which is a Kafka client in the same process (ADR 15).
+//!
+//! The broker connects it to the leader of its topic, decides the ACLs of subjects, and asks it about the schema ids of
+//! produced records. The broker itself parses no schema.
+
+mod acls;
+mod approvals;
+mod topic;
+mod validation;
+mod writers;
+
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock};
+
+pub use acls::{Scope, authorize, is_audited};
+pub use topic::{Location, connect, locate, prepare_write, serve_peer};
+pub(crate) use validation::Validation;
+pub use validation::{Catalog, SchemaUse, Strategy};
+pub use vltava_protocol::batch::{Part, SchemaId};
+
+use crate::Broker;
+
+#[derive(Default)]
+pub(crate) struct Schemas {
+    catalog: OnceLock<Arc<dyn Catalog>>,
+    approvals: RwLock<approvals::Approvals>,
+    pub(crate) writers: Mutex<writers::WriterQueue>,
+}
+
+/// Until this is called, topics that validate schema ids refuse records with a retriable error.
+pub fn install(broker: &Broker, catalog: Arc<dyn Catalog>) {
+    assert!(broker.schemas.catalog.set(catalog).is_ok(), "a broker has one schema registry");
+}

@@ -1,0 +1,110 @@
+//! Checks the schema ids of a batch against the registry, as its topic's configs ask.
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use vltava_metadata::{ClusterImage, ConfigResource, TopicImage};
+use vltava_protocol::batch::{IdCollector, MAX_SCHEMA_IDS, Part, Rejection, SchemaId};
+
+use crate::Broker;
+
+/// The registry, as the broker needs it.
+pub trait Catalog: Send + Sync {
+    /// Until when a use stays registered, if a later call of [`Catalog::unregistered`] finds it to be.
+    fn lease_end(&self) -> Option<Instant>;
+
+    /// The position of each use that is not registered, with the reason. Fails if the registry cannot tell.
+    fn unregistered<'a>(
+        &'a self,
+        topic: &'a str,
+        uses: &'a [SchemaUse],
+    ) -> BoxFuture<'a, Result<Vec<(usize, String)>, String>>;
+}
+
+/// A schema id in a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SchemaUse {
+    pub id: SchemaId,
+    pub part: Part,
+    pub strategy: Strategy,
+}
+
+/// Confluent's subject name strategies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Strategy {
+    Topic,
+    Record,
+    TopicRecord,
+}
+
+/// What one topic validates.
+pub(crate) struct Validation<'a> {
+    topic: &'a TopicImage,
+    /// For keys and for values.
+    strategies: [Option<Strategy>; 2],
+}
+
+impl<'a> Validation<'a> {
+    /// `None` if the topic validates nothing. These configs have no broker-wide defaults.
+    pub(crate) fn of(image: &ClusterImage, topic: &'a TopicImage) -> Option<Self> {
+        let configs = image.configs.get(&ConfigResource::Topic(topic.topic_id))?;
+        let read = |enable: &str, strategy: &str| {
+            let is_enabled = configs.get(enable)?.trim().eq_ignore_ascii_case("true");
+            is_enabled.then(|| match configs.get(strategy).map(|name| name.trim()) {
+                Some("RecordNameStrategy") => Strategy::Record,
+                Some("TopicRecordNameStrategy") => Strategy::TopicRecord,
+                _ => Strategy::Topic,
+            })
+        };
+        let strategies = [
+            read("vltava.key.schema.validation", "vltava.key.subject.name.strategy"),
+            read("vltava.value.schema.validation", "vltava.value.subject.name.strategy"),
+        ];
+        (strategies != [None, None]).then_some(Self { topic, strategies })
+    }
+
+    pub(crate) fn collector(&self) -> IdCollector {
+        IdCollector::new(self.strategies.map(|strategy| strategy.is_some()))
+    }
+
+    /// The first record with each fault, in order. Fails if the registry cannot tell.
+    pub(crate) async fn rejections(&self, broker: &Broker, ids: &IdCollector) -> Result<Vec<Rejection>, String> {
+        let mut rejections = Vec::new();
+        let mut reject = |batch_index, reason: String| {
+            let message = format!("Record {batch_index} of the batch failed schema validation: {reason}.");
+            rejections.push(Rejection { batch_index, message });
+        };
+        if let Some(index) = ids.overflow {
+            reject(index, format!("a batch may have at most {MAX_SCHEMA_IDS} different schema ids"));
+        }
+        let (mut uses, mut indexes) = (Vec::new(), Vec::new());
+        let (approvals, topic_id, now) = (&broker.schemas.approvals, self.topic.topic_id, Instant::now());
+        for (&(part, id), &index) in &ids.first_records {
+            let strategy = self.strategies[part as usize].expect("only validated parts are collected");
+            match id.map(|id| SchemaUse { id, part, strategy }) {
+                Some(schema) if approvals.read().contains(topic_id, schema, now) => {}
+                Some(schema) => {
+                    uses.push(schema);
+                    indexes.push(index);
+                }
+                None => reject(index, format!("its {part} has no schema id")),
+            }
+        }
+        if !uses.is_empty() {
+            let catalog = broker.schemas.catalog.get().ok_or("the schema registry is starting")?;
+            let lease_end = catalog.lease_end();
+            let faults = catalog.unregistered(&self.topic.name, &uses).await?;
+            if let Some(lease_end) = lease_end.filter(|end| faults.is_empty() && now < *end) {
+                approvals.write().insert(topic_id, &uses, lease_end);
+            }
+            for (position, reason) in faults {
+                reject(indexes[position], format!("its {} has {reason}", uses[position].part));
+            }
+        }
+        rejections.sort_by_key(|rejection| rejection.batch_index);
+        rejections.dedup_by_key(|rejection| rejection.batch_index);
+        if let Some(first) = rejections.first() {
+            tracing::debug!(topic = %self.topic.name, "{}", first.message);
+        }
+        Ok(rejections)
+    }
+}
