@@ -1,0 +1,131 @@
+//! One authenticated request, and the registry as its user may use it.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{Method, Uri};
+use bytes::Bytes;
+use vltava_acl::{Operation, Requester};
+use vltava_host::task;
+use vltava_security::{AUDIT, Principal};
+
+use super::input::{self, Query};
+use crate::Registry;
+use crate::decide::{Decision, Submission};
+use crate::error::{Code, Result};
+use crate::reader::{LEASE, Reader};
+use crate::state::State;
+
+#[derive(Clone)]
+pub struct Call {
+    pub registry: Registry,
+    pub query: Query,
+    pub body: Bytes,
+    principal: Principal,
+    peer: SocketAddr,
+    method: Method,
+    uri: Uri,
+}
+
+impl Call {
+    pub fn new(registry: Registry, principal: Principal, peer: SocketAddr, head: &Parts, body: Bytes) -> Self {
+        let query = Query::parse(head.uri.query().unwrap_or_default());
+        Self { registry, query, body, principal, peer, method: head.method.clone(), uri: head.uri.clone() }
+    }
+
+    pub fn reader(&self) -> &Reader {
+        &self.registry.0.reader
+    }
+
+    /// For listings, so a denial is not recorded.
+    pub fn may_read(&self, subject: &str) -> bool {
+        self.allows(Operation::Describe, Some(subject))
+    }
+
+    /// `None` is the whole registry.
+    pub fn authorize(&self, operation: Operation, scope: Option<&str>) -> Result<()> {
+        if self.allows(operation, scope) {
+            return Ok(());
+        }
+        self.deny(operation, &scope.map_or_else(|| "the cluster".to_owned(), |subject| format!("subject '{subject}'")))
+    }
+
+    pub fn deny(&self, operation: Operation, resource: &str) -> Result<()> {
+        let (principal, operation) = (self.principal.as_str(), operation.name());
+        tracing::info!(target: AUDIT, principal, peer = %self.peer, api = "SchemaRegistry", operation, resource, "denied");
+        Err(Code::Forbidden.error(format!("{principal} is denied the operation {operation} on {resource}.")))
+    }
+
+    /// Checks and authorizes the subject of a path.
+    pub fn subject(&self, name: &str, operation: Operation) -> Result<String> {
+        let subject = input::subject(name)?;
+        self.authorize(operation, Some(subject))?;
+        Ok(subject.to_owned())
+    }
+
+    /// The schema in the body. Its references must be readable, because messages and descriptors reveal their content.
+    pub fn submission(&self, name: &str) -> Result<Submission> {
+        let subject = self.subject(name, Operation::Describe)?;
+        let submission = input::submission(subject, &self.body, self.query.flag("normalize")?)?;
+        for reference in &submission.definition.references {
+            self.authorize(Operation::Describe, Some(&reference.subject))?;
+        }
+        Ok(submission)
+    }
+
+    /// Runs a query that parses schemas or visits many, on the current state.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Self, &State) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (call, snapshot) = (self.clone(), self.reader().current().await?);
+        self.registry.0.workers.run(move || query(&call, &snapshot.state)).await
+    }
+
+    /// Commits a change and records it in the audit log, even if the client disconnects.
+    pub async fn change<T: Send + 'static>(
+        &self,
+        decide: impl Fn(&State) -> Result<Decision<T>> + Send + Sync + 'static,
+    ) -> Result<T> {
+        let call = Self { body: Bytes::new(), ..self.clone() };
+        let task = task::spawn(async move {
+            let outcome = call.registry.0.writer.commit(call.reader(), decide).await;
+            match &outcome {
+                Ok(outcome) if outcome.has_changed => call.audit("OK", "changed"),
+                Err(error) if error.code == Code::Unavailable => call.audit("UNKNOWN", "change interrupted"),
+                Ok(_) | Err(_) => {}
+            }
+            outcome
+        });
+        let outcome = task.await.map_err(|_| Code::Internal.error("The registry failed; see the broker's log."))??;
+        if self.method == Method::DELETE {
+            tokio::time::sleep(LEASE).await;
+        }
+        Ok(outcome.response)
+    }
+
+    fn allows(&self, operation: Operation, scope: Option<&str>) -> bool {
+        self.registry.0.host.allows(
+            Requester { principal: self.principal.as_str(), address: self.peer.ip() },
+            operation,
+            scope,
+        )
+    }
+
+    fn audit(&self, outcome: &str, event: &str) {
+        if self.registry.0.host.is_audited() {
+            let (principal, change) = (self.principal.as_str(), format!("{} {}", self.method, self.uri));
+            tracing::info!(target: AUDIT, principal, peer = %self.peer, api = "SchemaRegistry", change, outcome, "{event}");
+        }
+    }
+}
+
+impl FromRequestParts<()> for Call {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Self, Infallible> {
+        Ok(parts.extensions.remove().expect("the server attaches a call to each request"))
+    }
+}

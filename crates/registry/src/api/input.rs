@@ -1,0 +1,137 @@
+//! Reads the paths, queries and bodies of requests.
+
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use vltava_schema::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES};
+
+use crate::decide::Submission;
+use crate::definition::Definition;
+use crate::error::{Code, Error, Result};
+use crate::limits::{MAX_ATTACHMENT_BYTES, MAX_SUBJECT_BYTES};
+use crate::state::{Visible, Which};
+
+const DEFAULT_CONTEXT: &str = ":.:";
+const ANY_CONTEXT: &str = ":*:";
+
+#[derive(Clone)]
+pub struct Query(Vec<(String, String)>);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaBody {
+    #[serde(flatten)]
+    definition: Definition,
+    id: Option<i32>,
+    version: Option<i32>,
+    guid: Option<String>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+}
+
+impl Query {
+    pub fn parse(text: &str) -> Self {
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
+    }
+
+    pub fn all(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
+    }
+
+    pub fn get(&self, name: &'static str) -> Option<&str> {
+        self.all(name).find(|value| !value.is_empty())
+    }
+
+    pub fn flag(&self, name: &'static str) -> Result<bool> {
+        let parsed = self.get(name).map_or(Ok(false), |value| value.to_ascii_lowercase().parse());
+        parsed.map_err(|_| Code::BadRequest.error(format!("The parameter {name} must be true or false.")))
+    }
+
+    pub fn visible(&self) -> Result<Visible> {
+        Ok(match (self.flag("deletedOnly")?, self.flag("deleted")?) {
+            (true, _) => Visible::Deleted,
+            (false, true) => Visible::All,
+            (false, false) => Visible::Live,
+        })
+    }
+
+    pub fn subject_prefix(&self) -> &str {
+        let prefix = self.get("subjectPrefix").unwrap_or_default();
+        prefix.strip_prefix(ANY_CONTEXT).or_else(|| prefix.strip_prefix(DEFAULT_CONTEXT)).unwrap_or(prefix)
+    }
+
+    /// Applies `offset` and `limit`. A negative number means none.
+    pub fn page<T>(&self, items: impl IntoIterator<Item = T>) -> Result<Vec<T>> {
+        let count = |name| match self.get(name).map(str::parse::<i64>).transpose() {
+            Ok(number) => Ok(number.and_then(|number| usize::try_from(number).ok())),
+            Err(_) => Err(Code::BadRequest.error(format!("The parameter {name} must be a whole number."))),
+        };
+        Ok(items.into_iter().skip(count("offset")?.unwrap_or(0)).take(count("limit")?.unwrap_or(usize::MAX)).collect())
+    }
+}
+
+/// A name without its context. It is empty if only the context was named.
+pub fn unqualified(name: &str) -> Result<&str> {
+    let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
+    if name.starts_with(":.") || name.starts_with(ANY_CONTEXT) {
+        return Err(Code::InvalidSubject.error("The subject names a context. Only the default context is supported."));
+    }
+    Ok(name)
+}
+
+pub fn subject(name: &str) -> Result<&str> {
+    let name = unqualified(name)?;
+    if name.is_empty() || name.len() > MAX_SUBJECT_BYTES || name.contains(char::is_control) {
+        return Err(Code::InvalidSubject
+            .error(format!("A subject has 1 to {MAX_SUBJECT_BYTES} bytes and no control characters.")));
+    }
+    Ok(name)
+}
+
+pub fn version(text: &str) -> Result<Which> {
+    match text.parse() {
+        Ok(number @ 1..) => Ok(Which::Number(number)),
+        Ok(-1) => Ok(Which::Latest),
+        Err(_) if text.eq_ignore_ascii_case("latest") => Ok(Which::Latest),
+        _ => Err(Code::InvalidVersion
+            .error(format!("The version '{text}' is not 'latest' or a number from 1 to {}.", i32::MAX))),
+    }
+}
+
+/// `invalid` is the code for JSON of the wrong shape.
+pub fn json<T: DeserializeOwned>(body: &[u8], invalid: Code) -> Result<T> {
+    serde_json::from_slice(body).map_err(|error| {
+        let (code, cause) = (if error.is_data() { invalid } else { Code::BadRequest }, error.to_string());
+        code.error(format!("The request's body is not valid: {}", &cause[..cause.floor_char_boundary(500)]))
+    })
+}
+
+pub fn submission(subject: String, body: &[u8], normalize: bool) -> Result<Submission> {
+    let body: SchemaBody = json(body, Code::InvalidSchema)?;
+    if [body.schema_tags_to_add, body.schema_tags_to_remove].iter().flatten().any(|tags| !tags.is_empty()) {
+        return Err(Code::Unprocessable.error("Editing tags is not supported. Write them into the schema."));
+    }
+    let mut definition = body.definition;
+    for (size, limit, what) in [
+        (definition.schema.len(), MAX_SCHEMA_BYTES, "bytes"),
+        (definition.references.len(), MAX_REFERENCES, "references"),
+        (definition.attachment_bytes(), MAX_ATTACHMENT_BYTES, "bytes of references, metadata and rules"),
+    ] {
+        if size > limit {
+            return Err(Error::invalid_schema(format_args!("it has {size} {what}, and the limit is {limit}")));
+        }
+    }
+    for reference in &mut definition.references {
+        reference.subject = self::subject(&reference.subject)?.to_owned();
+    }
+    let guid = body.guid.filter(|guid| !guid.is_empty()).map(|guid| guid.parse()).transpose();
+    // Clients write an absent number as 0 or -1.
+    let given = |number: Option<i32>| number.filter(|number| *number > 0);
+    Ok(Submission {
+        subject,
+        definition,
+        normalize,
+        id: given(body.id),
+        version: given(body.version),
+        guid: guid.map_err(|_| Error::invalid_schema("its guid is not a UUID"))?,
+    })
+}

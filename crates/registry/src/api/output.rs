@@ -1,0 +1,106 @@
+//! Writes responses.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::json;
+use vltava_schema::Format;
+
+use super::Call;
+use crate::decide::Registered;
+use crate::definition::Definition;
+use crate::error::{Code, Error, Result};
+use crate::reader::Snapshot;
+
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
+pub type Reply = Result<Response>;
+
+/// A version of a subject.
+#[derive(Serialize)]
+pub struct VersionBody<'a> {
+    subject: &'a str,
+    version: i32,
+    id: i32,
+    guid: String,
+    #[serde(flatten)]
+    definition: Definition,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    deleted: bool,
+}
+
+impl<'a> VersionBody<'a> {
+    pub fn new(subject: &'a str, Registered { id, guid, version, definition }: Registered, deleted: bool) -> Self {
+        Self { subject, version, id, guid: guid.to_string(), definition, deleted }
+    }
+}
+
+pub fn reply(value: &impl Serialize) -> Reply {
+    Ok(verbatim(serde_json::to_string(value).expect("responses are plain data")))
+}
+
+pub fn verbatim(text: String) -> Response {
+    let mut response = Response::new(Body::from(text));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// A definition in the `format` that the query asks for. A format applies to one type of schema and leaves others as they are.
+pub async fn formatted<'a>(
+    call: &Call,
+    snapshot: &Arc<Snapshot>,
+    definition: &'a Definition,
+) -> Result<Cow<'a, Definition>> {
+    match (call.query.get("format"), definition.schema_type) {
+        (Some("serialized"), Format::Protobuf) => {
+            let (snapshot, definition) = (Arc::clone(snapshot), definition.clone());
+            let serialize = move || {
+                let schema =
+                    snapshot.state.parse(&definition)?.serialized().expect("a Protobuf schema has a descriptor");
+                Ok(Cow::Owned(Definition { schema, ..definition }))
+            };
+            call.registry.0.workers.run(serialize).await
+        }
+        (None | Some("default" | "serialized"), _) => Ok(Cow::Borrowed(definition)),
+        (Some("resolved"), format) if format != Format::Avro || definition.references.is_empty() => {
+            Ok(Cow::Borrowed(definition))
+        }
+        (Some(other), _) => {
+            Err(Code::Unprocessable.error(format!("The format '{other}' is not supported for this schema.")))
+        }
+    }
+}
+
+/// Gives the router's own errors the usual body. Serializers probe routes that may not exist, and parse the answer.
+pub fn with_error_body(mut response: Response) -> Response {
+    let status = response.status();
+    if response.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != MEDIA_TYPE) {
+        response.headers_mut().remove(CONTENT_LENGTH);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        *response.body_mut() = error_body(status.as_u16(), &format!("HTTP {status}")).into();
+    }
+    response
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let mut response = verbatim(error_body(self.code as u16, &self.message));
+        *response.status_mut() = StatusCode::from_u16(self.code.status()).expect("a code begins with a status");
+        if self.code == Code::Unauthenticated {
+            response
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"schema registry\""));
+        }
+        response
+    }
+}
+
+fn error_body(code: u16, message: &str) -> String {
+    json!({ "error_code": code, "message": message }).to_string()
+}

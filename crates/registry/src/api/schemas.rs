@@ -1,0 +1,128 @@
+//! `/schemas`: schemas by id. A user may read one if any subject that has it is readable.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::Path;
+use serde::Serialize;
+use serde_json::json;
+use vltava_acl::Operation;
+use vltava_schema::wire::SchemaId;
+
+use super::output::{VersionBody, formatted, verbatim};
+use super::{Call, Reply, input, reply};
+use crate::definition::Definition;
+use crate::error::{Code, Error, Result};
+use crate::reader::Snapshot;
+use crate::state::{State, Stored, Version};
+
+/// The schemas in one listing.
+const MAX_LISTED_BYTES: usize = 32 << 20;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaBody<'a> {
+    guid: String,
+    #[serde(flatten)]
+    definition: &'a Definition,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_id: Option<i32>,
+}
+
+pub async fn list(call: Call) -> Reply {
+    call.compute(|call, state| {
+        let (visible, is_latest_only) = (call.query.visible()?, call.query.flag("latestOnly")?);
+        let is_latest = |version: &Version| {
+            state.versions(&version.subject, visible).next_back().is_some_and(|latest| latest.number == version.number)
+        };
+        let all = state.all_versions(call.query.subject_prefix(), visible);
+        let page =
+            call.query.page(all.filter(|each| call.may_read(&each.subject) && (!is_latest_only || is_latest(each))))?;
+        if page.iter().map(|version| version.schema.definition.bytes()).sum::<usize>() > MAX_LISTED_BYTES {
+            return Err(Code::Unprocessable
+                .error(format!("These schemas exceed {MAX_LISTED_BYTES} bytes. Use offset and limit.")));
+        }
+        reply(
+            &page
+                .into_iter()
+                .map(|each| VersionBody::new(&each.subject, each.into(), each.is_deleted))
+                .collect::<Vec<_>>(),
+        )
+    })
+    .await
+}
+
+pub async fn by_id(call: Call, Path(id): Path<String>) -> Reply {
+    describe(&call, parse_id(&id)?).await
+}
+
+pub async fn by_guid(call: Call, Path(guid): Path<String>) -> Reply {
+    describe(&call, parse_guid(&guid)?).await
+}
+
+pub async fn ids_of_guid(call: Call, Path(guid): Path<String>) -> Reply {
+    let (_, stored) = find(&call, parse_guid(&guid)?).await?;
+    reply(&[json!({ "context": ".", "id": stored.id })])
+}
+
+pub async fn text(call: Call, Path(id): Path<String>) -> Reply {
+    let (snapshot, stored) = find(&call, parse_id(&id)?).await?;
+    Ok(verbatim(formatted(&call, &snapshot, &stored.definition).await?.into_owned().schema))
+}
+
+pub async fn subjects(call: Call, Path(id): Path<String>) -> Reply {
+    let uses = uses(&call, &id).await?;
+    reply(&call.query.page(uses.iter().map(|version| &*version.subject).collect::<BTreeSet<_>>())?)
+}
+
+pub async fn versions(call: Call, Path(id): Path<String>) -> Reply {
+    let uses = uses(&call, &id).await?;
+    reply(
+        &call
+            .query
+            .page(uses.iter().map(|version| json!({ "subject": *version.subject, "version": version.number })))?,
+    )
+}
+
+async fn describe(call: &Call, id: SchemaId) -> Reply {
+    let (snapshot, stored) = find(call, id).await?;
+    let max_id =
+        if call.query.flag("fetchMaxId")? { Some(call.reader().current().await?.state.highest_id()) } else { None };
+    let definition = formatted(call, &snapshot, &stored.definition).await?;
+    reply(&SchemaBody { guid: stored.guid.to_string(), definition: &definition, max_id })
+}
+
+async fn uses(call: &Call, id: &str) -> Result<Vec<Version>> {
+    let (id, visible) = (find(call, parse_id(id)?).await?.1.id, call.query.visible()?);
+    call.compute(move |call, state| {
+        Ok(state.uses(id).filter(|each| visible.has(each) && call.may_read(&each.subject)).cloned().collect())
+    })
+    .await
+}
+
+async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)> {
+    // The subject only selects a context, in which the id would mean another schema.
+    call.query.get("subject").map(input::unqualified).transpose()?;
+    let readable = |state: &State| {
+        let stored = state.schema(id).ok_or_else(|| not_found(&id.to_string()))?;
+        let is_readable = state.uses(stored.id).any(|version| call.may_read(&version.subject));
+        if is_readable { Ok(Arc::clone(stored)) } else { Err(Code::Forbidden.error("")) }
+    };
+    let found = call.reader().find(readable).await;
+    if found.as_ref().is_err_and(|error| error.code == Code::Forbidden) {
+        call.deny(Operation::Describe, &format!("every subject of schema {id}"))?;
+    }
+    found
+}
+
+fn parse_id(text: &str) -> Result<SchemaId> {
+    text.parse().map(SchemaId::Id).map_err(|_| not_found(text))
+}
+
+fn parse_guid(text: &str) -> Result<SchemaId> {
+    text.parse().map(SchemaId::Guid).map_err(|_| not_found(text))
+}
+
+fn not_found(id: &str) -> Error {
+    Code::SchemaNotFound.error(format!("Schema {id} not found"))
+}

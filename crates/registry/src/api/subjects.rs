@@ -1,0 +1,144 @@
+//! `/subjects`: registering, finding and deleting versions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::Path;
+use vltava_acl::Operation;
+
+use super::output::{VersionBody, formatted, verbatim};
+use super::{Call, Reply, input, reply};
+use crate::decide::{self, Registered, Submission};
+use crate::error::{Code, Result};
+use crate::reader::Snapshot;
+use crate::state::{State, Version, Visible, Which};
+
+/// A subject and a version.
+type VersionPath = Path<(String, String)>;
+
+pub async fn list(call: Call) -> Reply {
+    call.compute(|call, state| {
+        let visible = call.query.visible()?;
+        let mut subjects: Vec<&str> =
+            state.all_versions(call.query.subject_prefix(), visible).map(|each| &*each.subject).collect();
+        subjects.dedup();
+        let is_live = |subject| state.versions(subject, Visible::Live).next().is_some();
+        subjects.retain(|subject| call.may_read(subject) && (visible != Visible::Deleted || !is_live(*subject)));
+        reply(&call.query.page(subjects)?)
+    })
+    .await
+}
+
+pub async fn versions(call: Call, Path(subject): Path<String>) -> Reply {
+    let (subject, visible) = (call.subject(&subject, Operation::Describe)?, call.query.visible()?);
+    let sign_of_deleted = if call.query.flag("deletedAsNegative")? { -1 } else { 1 };
+    let state = &call.reader().current().await?.state;
+    state.version(&subject, Which::Latest, if visible == Visible::Live { visible } else { Visible::All })?;
+    let number = |version: &Version| i64::from(version.number) * if version.is_deleted { sign_of_deleted } else { 1 };
+    reply(&call.query.page(state.versions(&subject, visible).map(number))?)
+}
+
+pub async fn version(call: Call, path: VersionPath) -> Reply {
+    let (snapshot, version) = find(&call, path).await?;
+    describe(&call, &snapshot, &version).await
+}
+
+pub async fn text(call: Call, path: VersionPath) -> Reply {
+    let (snapshot, version) = find(&call, path).await?;
+    Ok(verbatim(formatted(&call, &snapshot, &version.schema.definition).await?.into_owned().schema))
+}
+
+pub async fn referenced_by(call: Call, Path((subject, version)): VersionPath) -> Reply {
+    let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
+    call.compute(move |call, state| {
+        let number =
+            state.version(&subject, which, if which == Which::Latest { Visible::Live } else { Visible::All })?.number;
+        let referrers = state.referrers(&subject, Some(number), call.query.visible()?);
+        reply(&call.query.page(referrers.map(|referrer| referrer.schema.id).collect::<BTreeSet<_>>())?)
+    })
+    .await
+}
+
+/// The latest version whose metadata has the properties that the pairs of `key` and `value` give.
+pub async fn with_metadata(call: Call, Path(subject): Path<String>) -> Reply {
+    let subject = call.subject(&subject, Operation::Describe)?;
+    let snapshot = call.reader().current().await?;
+    let found = snapshot.state.versions(&subject, call.query.visible()?).rfind(|version| {
+        let properties = version.schema.definition.metadata.as_ref().and_then(|metadata| metadata.get("properties"));
+        let mut wanted = call.query.all("key").zip(call.query.all("value"));
+        properties.is_some_and(|properties| wanted.all(|(key, value)| properties[key] == value))
+    });
+    describe(&call, &snapshot, found.ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))?).await
+}
+
+pub async fn look_up(call: Call, Path(subject): Path<String>) -> Reply {
+    let (submission, visible) = (Arc::new(call.submission(&subject)?), call.query.visible()?);
+    let mut snapshot = call.reader().recent().await;
+    let mut found = search(&call, &snapshot, &submission, visible).await;
+    // A version that was registered since then takes precedence over a deleted one.
+    if !found.as_ref().is_ok_and(|version| !version.is_deleted) {
+        snapshot = call.reader().current().await?;
+        found = search(&call, &snapshot, &submission, visible).await;
+    }
+    describe(&call, &snapshot, &found?).await
+}
+
+pub async fn register(call: Call, Path(subject): Path<String>) -> Reply {
+    let subject = call.subject(&subject, Operation::Write)?;
+    let submission = Arc::new(call.submission(&subject)?);
+    if submission.id.is_some() {
+        // All subjects share the ids, and the highest one would end all registrations.
+        call.authorize(Operation::AlterConfigs, None)?;
+    } else if submission.version.is_none() {
+        // Serializers register at each start. That must not wait for changes, or fail while the log has no leader.
+        let snapshot = call.reader().recent().await;
+        if let Ok(version) = search(&call, &snapshot, &submission, Visible::Live).await {
+            return describe(&call, &snapshot, &version).await;
+        }
+    }
+    let registered = call.change(move |state| decide::register(state, &submission)).await?;
+    let definition = formatted(&call, &call.reader().last(), &registered.definition).await?.into_owned();
+    reply(&VersionBody::new(&subject, Registered { definition, ..registered }, false))
+}
+
+pub async fn delete(call: Call, Path(subject): Path<String>) -> Reply {
+    let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
+    reply(&call.change(move |state| decide::delete_subject(state, &subject, is_permanent)).await?)
+}
+
+pub async fn delete_version(call: Call, Path((subject, version)): VersionPath) -> Reply {
+    let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
+    let which = input::version(&version)?;
+    reply(&call.change(move |state| decide::delete_version(state, &subject, which, is_permanent)).await?)
+}
+
+async fn find(call: &Call, Path((subject, version)): VersionPath) -> Result<(Arc<Snapshot>, Version)> {
+    let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
+    let visible = call.query.visible()?;
+    let query = |state: &State| state.version(&subject, which, visible).cloned();
+    if which == Which::Latest {
+        let snapshot = call.reader().current().await?;
+        return query(&snapshot.state).map(|version| (snapshot, version));
+    }
+    call.reader().find(query).await
+}
+
+async fn search(
+    call: &Call,
+    snapshot: &Arc<Snapshot>,
+    submission: &Arc<Submission>,
+    visible: Visible,
+) -> Result<Version> {
+    if let Some(version) = decide::look_up_verbatim(&snapshot.state, submission).filter(|found| visible.has(found)) {
+        return Ok(version.clone());
+    }
+    let (snapshot, submission) = (Arc::clone(snapshot), Arc::clone(submission));
+    call.registry.0.workers.run(move || decide::look_up(&snapshot.state, &submission, visible)).await
+}
+
+async fn describe(call: &Call, snapshot: &Arc<Snapshot>, version: &Version) -> Reply {
+    let definition = formatted(call, snapshot, &version.schema.definition).await?.into_owned();
+    let registered =
+        Registered { id: version.schema.id, guid: version.schema.guid, version: version.number, definition };
+    reply(&VersionBody::new(&version.subject, registered, version.is_deleted))
+}

@@ -1,0 +1,77 @@
+//! Tells the broker whether the schema ids of produced records are registered under their subjects.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_schema::wire::SchemaId;
+
+use crate::Registry;
+use crate::reader::Snapshot;
+use crate::state::Stored;
+
+/// A producer's connection starts no other request meanwhile, so this is short. The producer retries.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The subject that a schema must be registered under.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum SubjectName {
+    Exact(String),
+    /// The prefix, then the name of the schema's record or of one of its messages.
+    OfRecord {
+        prefix: String,
+    },
+}
+
+impl Registry {
+    /// No broker acknowledges a deletion that this one has not read before this time.
+    #[must_use]
+    pub fn lease_end(&self) -> Option<Instant> {
+        self.0.reader.lease_end()
+    }
+
+    /// The position of each id that is not a live version of its subject, with a description that begins "schema id".
+    /// Fails if an id is unknown here and the log cannot be read.
+    pub async fn unregistered(&self, uses: &[(SchemaId, SubjectName)]) -> Result<Vec<(usize, String)>, String> {
+        if self.faults(&self.0.reader.recent().await, uses).await.is_empty() {
+            return Ok(Vec::new());
+        }
+        let current = tokio::time::timeout(TIMEOUT, self.0.reader.current()).await;
+        let current = current.map_err(|_| "the leader of _schemas does not answer")?.map_err(|error| error.message)?;
+        Ok(self.faults(&current, uses).await)
+    }
+
+    async fn faults(&self, snapshot: &Arc<Snapshot>, uses: &[(SchemaId, SubjectName)]) -> Vec<(usize, String)> {
+        let mut faults = Vec::new();
+        for (position, (id, name)) in uses.iter().enumerate() {
+            if !self.is_registered(snapshot, *id, name).await {
+                let subject = match name {
+                    SubjectName::Exact(subject) => subject.clone(),
+                    SubjectName::OfRecord { prefix } => format!("{prefix}<record name>"),
+                };
+                faults.push((position, format!("schema id {id}, which is not registered under subject '{subject}'")));
+            }
+        }
+        faults
+    }
+
+    async fn is_registered(&self, snapshot: &Arc<Snapshot>, id: SchemaId, name: &SubjectName) -> bool {
+        let Some(stored) = snapshot.state.schema(id) else { return false };
+        let is_in = |subject: &str| snapshot.state.uses_in(stored.id, subject).any(|version| !version.is_deleted);
+        match name {
+            SubjectName::Exact(subject) => is_in(subject),
+            SubjectName::OfRecord { prefix } => {
+                self.record_names(snapshot, stored).await.iter().any(|name| is_in(&format!("{prefix}{name}")))
+            }
+        }
+    }
+
+    async fn record_names<'a>(&self, snapshot: &Arc<Snapshot>, stored: &'a Arc<Stored>) -> &'a [String] {
+        if stored.cached_summary().is_none() {
+            let (snapshot, stored) = (Arc::clone(snapshot), Arc::clone(stored));
+            self.0.workers.run(move || _ = snapshot.state.summary(&stored)).await;
+        }
+        stored.cached_summary().map_or(&[], |summary| &summary.names)
+    }
+}
