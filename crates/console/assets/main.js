@@ -10,6 +10,7 @@ import { groupPage, groupsPage } from "./groups.js";
 import { loginPage, standalone } from "./login.js";
 import { Monitor } from "./monitor.js";
 import { overviewPage } from "./overview.js";
+import { schemasPage, subjectPage } from "./schemas.js";
 import { securityPage } from "./security.js";
 import { topicPage } from "./topic.js";
 import { topicsPage } from "./topics.js";
@@ -28,6 +29,8 @@ const ROUTES = new Map([
   ["broker", ["Brokers", brokerPage]],
   ["topics", ["Topics", topicsPage]],
   ["topic", ["Topics", topicPage]],
+  ["schemas", ["Schemas", schemasPage]],
+  ["subject", ["Schemas", subjectPage]],
   ["groups", ["Groups", groupsPage]],
   ["group", ["Groups", groupPage]],
   ["transactions", ["Transactions", transactionsPage]],

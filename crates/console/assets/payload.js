@@ -27,8 +27,14 @@ export function toBase64(bytes) {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 }
 
+/** The JSON of a part that was decoded with its schema, unless the format asks for the bytes. */
+export function interpreted(part, format) {
+  return (format !== "hex" && format !== "text" && part?.schema?.json) || part;
+}
+
 /** One line for a table. */
-export function preview(part, format, length = 240) {
+export function preview(stored, format, length = 240) {
+  const part = interpreted(stored, format);
   if (!part) return h("em.muted", "null");
   if (!part.size) return h("em.muted", "empty");
   const shown = decode({ ...part, base64: part.base64.slice(0, 4 * length) });
@@ -37,7 +43,8 @@ export function preview(part, format, length = 240) {
 }
 
 /** All of a part, for a `pre` element. */
-export function expanded(part, format) {
+export function expanded(stored, format) {
+  const part = interpreted(stored, format);
   if (!part?.size) return preview(part);
   const shown = decode(part);
   if (isHex(shown, format)) return hexDump(shown.bytes);

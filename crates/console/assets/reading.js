@@ -23,6 +23,8 @@ export class Pages {
     this.isNewestFirst = this.isTail || query.from === "newest";
     /** From the first response: {offsets, unavailable}. */
     this.logs = null;
+    /** Why some records were not decoded with their schema. */
+    this.warning = null;
     this.#kept = [new Reading(this, query.from, null, { scanned: 0, matched: 0 })];
   }
 
@@ -149,6 +151,7 @@ class Reading {
       if (line.end) return;
       if (line.record) arrived.push(line.record);
       if (line.start) this.#pages.logs = line.start;
+      if (line.warning) this.#pages.warning = line.warning;
       if (line.progress) {
         const { cursor, full, remaining } = line.progress;
         [this.scanned, this.matched] = [scanned + line.progress.scanned, matched + line.progress.matched];

@@ -3,6 +3,7 @@
 import { h, render } from "./dom.js";
 import { bytes, count, plural, sentence, some, time } from "./format.js";
 import { FORMATS, decode, expanded, preview } from "./payload.js";
+import { schemaNote } from "./schemas.js";
 import { Pages } from "./reading.js";
 import { parseTime, timeField } from "./times.js";
 import { badge, button, checkbox, failure, field, href, integer, notice, remember, select, toast } from "./widgets.js";
@@ -23,7 +24,7 @@ export function recordsTab(view) {
     render(status, statusLine(pages));
     render(steps, !pages.isTail && [step("Previous page", -1), step("Next page", 1)]);
     render(problems, pages.current.error && failure(pages.current.error), unavailable.length > 0 &&
-      notice(`records are missing: no leader answers for partition ${some(unavailable)}`));
+      notice(`records are missing: no leader answers for partition ${some(unavailable)}`), pages.warning && notice(pages.warning));
     render(list, recordTable(pages, parameters, opened, show));
   };
   // A disabled button would lose the keyboard's focus while a page loads.
@@ -166,7 +167,8 @@ function recordTable(pages, parameters, opened, show) {
 function details(pages, record, format, show) {
   const { partition, offset } = record;
   const part = (name, content) => h("section", { "aria-label": name },
-    h("h3", name, content && h("span.muted", ` ${bytes(content.size)}`)), h("pre", { tabindex: 0 }, expanded(content, format)));
+    h("h3", name, content && h("span.muted", ` ${bytes(content.size)}`)), h("pre", { tabindex: 0 }, expanded(content, format)),
+    schemaNote(content?.schema));
   const whole = (content) => preview(content, format === "hex" ? format : "", Infinity);
   const headers = record.headers.map(([name, value]) => [h("dt", preview(name, "", Infinity)), h("dd", whole(value))]);
   const load = () => pages.complete(record).then(show, (error) => toast(sentence(error.message)));
@@ -178,7 +180,7 @@ function details(pages, record, format, show) {
       record.truncated && [badge("Truncated", "warn"), button("Load the whole record", load)]));
 }
 
-/** Saves the records shown, untruncated. Bytes that are not UTF-8 become {base64}. */
+/** Saves the records shown, untruncated. Bytes that are not UTF-8 become {base64}, and decoded ones {base64, json}. */
 async function download(pages) {
   const records = [...pages.current.records];
   try {
@@ -186,7 +188,10 @@ async function download(pages) {
   } catch (error) {
     return toast(sentence(`cannot export: ${error.message}`));
   }
-  const content = (part) => part && (decode(part).text ?? { base64: part.base64 });
+  const content = (part) => {
+    if (part?.schema?.json) return { base64: part.base64, json: decode(part.schema.json).text };
+    return part && (decode(part).text ?? { base64: part.base64 });
+  };
   const line = ({ partition, offset, timestamp, key, value, headers }) => JSON.stringify({
     topic: pages.query.topic, partition, offset, timestamp, key: content(key), value: content(value),
     headers: headers.map((header) => header.map(content)),

@@ -31,6 +31,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "purge.js",
     "reading.js",
     "records.js",
+    "schemas.js",
     "security.js",
     "style.css",
     "times.js",

@@ -24,6 +24,7 @@ pub struct Config {
     pub access: Result<Access, String>,
     pub hosts: Hosts,
     pub connect: Option<ConnectUrl>,
+    pub registry: Option<RegistryAccess>,
     /// Refuses every change, whatever the user's ACLs allow.
     pub is_read_only: bool,
 }
@@ -35,6 +36,13 @@ pub struct Access {
     pub(crate) settings: BTreeMap<&'static str, String>,
     /// The mechanisms that users can log in with. Empty if there is no login.
     pub(crate) mechanisms: Vec<&'static str>,
+}
+
+/// How the console reaches the schema registry. It sends the user's credentials, as to the brokers.
+pub struct RegistryAccess {
+    pub(crate) url: String,
+    /// `None` without TLS.
+    pub(crate) trust: Option<BTreeMap<&'static str, String>>,
 }
 
 /// The values of the `Host` header that are accepted besides loopback. Others could be DNS rebinding.
@@ -62,7 +70,7 @@ impl Config {
     /// A console for loopback only, without Connect.
     #[must_use]
     pub fn new(access: Result<Access, String>) -> Self {
-        Self { access, hosts: Hosts::default(), connect: None, is_read_only: false }
+        Self { access, hosts: Hosts::default(), connect: None, registry: None, is_read_only: false }
     }
 }
 
@@ -108,7 +116,21 @@ impl Access {
     }
 }
 
+impl RegistryAccess {
+    /// The registry in this process, which has the certificate of `secured_as`.
+    #[must_use]
+    pub fn local(url: String, secured_as: &Listener<'_>) -> Self {
+        // The address is this process's own socket, which the certificate need not name.
+        let any_name = ("ssl.endpoint.identification.algorithm", String::new());
+        Self { url, trust: secured_as.protocol.uses_tls().then(|| secured_as.trust().chain([any_name]).collect()) }
+    }
+}
+
 impl Listener<'_> {
+    fn trust(&self) -> impl Iterator<Item = (&'static str, String)> {
+        TRUST_SETTINGS.into_iter().filter_map(|name| Some((name, self.setting(name)?.to_owned())))
+    }
+
     fn access(&self) -> Result<Access, String> {
         let name = self.name;
         if self.client_auth() == "required" {
@@ -119,8 +141,7 @@ impl Listener<'_> {
         let mut access = Access::plaintext(&self.advertised);
         access.settings.insert("security.protocol", self.protocol.name().to_owned());
         if self.protocol.uses_tls() {
-            let trust = TRUST_SETTINGS.into_iter().filter_map(|name| Some((name, self.setting(name)?.to_owned())));
-            access.settings.extend(trust);
+            access.settings.extend(self.trust());
         }
         if self.protocol.uses_sasl() {
             let enabled = self.setting("sasl.enabled.mechanisms").unwrap_or_default().split(',');

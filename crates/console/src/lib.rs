@@ -13,6 +13,7 @@ mod cluster;
 mod config;
 mod error;
 mod guard;
+mod registry;
 mod sessions;
 
 use std::io;
@@ -28,7 +29,7 @@ use tokio::sync::Semaphore;
 use tower::ServiceExt as _;
 use vltava_host::net::TcpListener;
 
-pub use config::{Access, Config, ConnectUrl, Hosts, Listener};
+pub use config::{Access, Config, ConnectUrl, Hosts, Listener, RegistryAccess};
 use error::Error;
 use sessions::Sessions;
 

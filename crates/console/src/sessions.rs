@@ -17,6 +17,7 @@ use vltava_client::{Security, Settings};
 use vltava_host::{random, task};
 
 use crate::cluster::Cluster;
+use crate::registry::Registry;
 use crate::{Access, Error, Shared};
 
 const TOKEN_HEADER: &str = "x-vltava-session";
@@ -43,6 +44,7 @@ pub struct User {
     /// `None` on a console without login.
     pub name: Option<String>,
     pub cluster: Arc<Cluster>,
+    pub registry: Option<Registry>,
 }
 
 struct Session {
@@ -69,7 +71,8 @@ impl Shared {
         let cluster = cluster(access, &credentials)?;
         cluster.describe().await?;
         let token = URL_SAFE_NO_PAD.encode(random::bytes::<32>());
-        self.insert(token.clone(), User { name: Some(name.to_owned()), cluster })?;
+        let registry = self.config.registry.as_ref().map(|registry| registry.for_user(Some((name, password))));
+        self.insert(token.clone(), User { name: Some(name.to_owned()), cluster, registry })?;
         Ok(token)
     }
 
@@ -88,7 +91,8 @@ impl Shared {
         if let Some(user) = self.sessions.find(ANONYMOUS) {
             return Ok(user);
         }
-        let user = User { name: None, cluster: cluster(access, &[])? };
+        let registry = self.config.registry.as_ref().map(|registry| registry.for_user(None));
+        let user = User { name: None, cluster: cluster(access, &[])?, registry };
         self.insert(ANONYMOUS.to_owned(), user.clone())?;
         Ok(user)
     }
@@ -167,7 +171,7 @@ mod tests {
     use super::*;
 
     fn user(name: &str) -> User {
-        User { name: Some(name.to_owned()), cluster: Arc::new(Cluster::new("", Security::default())) }
+        User { name: Some(name.to_owned()), cluster: Arc::new(Cluster::new("", Security::default())), registry: None }
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ mod produce;
 mod purge;
 mod records;
 mod reset;
+mod schemas;
 mod security;
 mod topics;
 mod transactions;
@@ -65,6 +66,8 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/topic/purge", post(purge::apply))
             .route("/api/records", post(records::read))
             .route("/api/produce", post(produce::produce))
+            .route("/api/subjects", get(schemas::subjects))
+            .route("/api/subject", get(schemas::subject))
             .route("/api/groups", get(groups::list))
             .route("/api/group", get(groups::describe))
             .route("/api/group/preview", post(reset::preview))

@@ -14,6 +14,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::ProduceRequest;
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use vltava_protocol::messages::produce_response::PartitionProduceResponse;
+use vltava_schema_client::Version;
 use vltava_types::ErrorCode;
 
 use super::{Long, Reply};
@@ -33,10 +34,24 @@ pub struct NewRecord {
     key: Option<String>,
     value: Option<String>,
     headers: Vec<(String, String)>,
+    /// If present, the key is JSON, to be encoded with this schema.
+    key_schema: Option<SchemaChoice>,
+    value_schema: Option<SchemaChoice>,
 }
 
-pub async fn produce(User { cluster, .. }: User, Json(record): Json<NewRecord>) -> Reply {
-    let (key, value) = (decode(record.key)?, decode(record.value)?);
+#[derive(Deserialize)]
+struct SchemaChoice {
+    subject: String,
+    /// The latest if absent.
+    version: Option<i32>,
+    /// A Protobuf schema's first message if absent.
+    message: Option<String>,
+}
+
+pub async fn produce(user: User, Json(record): Json<NewRecord>) -> Reply {
+    let key = serialize(&user, "key", decode(record.key)?, record.key_schema).await?;
+    let value = serialize(&user, "value", decode(record.value)?, record.value_schema).await?;
+    let cluster = user.cluster;
     let layout = cluster.layout_of(&record.topic).await?;
     let count = layout.topics[&record.topic].partitions.len().max(1) as i32;
     let partition = match (record.partition, &key) {
@@ -60,6 +75,24 @@ pub async fn produce(User { cluster, .. }: User, Json(record): Json<NewRecord>) 
     let outcome = response.responses.first().and_then(|topic| topic.partition_responses.first());
     let offset = offset(outcome.ok_or_else(|| uncertain(ClientError::Incomplete.into()))?)?;
     Ok(Json(json!({ "partition": partition, "offset": offset })))
+}
+
+async fn serialize(
+    user: &User,
+    part: &str,
+    data: Option<Vec<u8>>,
+    schema: Option<SchemaChoice>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let (Some(text), Some(schema)) = (&data, schema) else { return Ok(data) };
+    let invalid = |cause: &dyn std::error::Error| Error::invalid(format!("the {part} cannot be encoded: {cause}"));
+    let text = str::from_utf8(text).map_err(|error| invalid(&error))?;
+    let json = vltava_schema::Json::parse(text).map_err(|error| invalid(&error))?;
+    let version = schema.version.map_or(Version::Latest, Version::Number);
+    let mut serializer = user.schemas()?.serializer(&schema.subject, version).await?;
+    if let Some(message) = &schema.message {
+        serializer = serializer.with_message(message)?;
+    }
+    serializer.serialize(&json).map(Some).map_err(|error| invalid(&error))
 }
 
 /// The record's offset, or the broker's reason for refusing it.

@@ -2,9 +2,10 @@
 //!
 //! The response is one JSON object per line: `start`, then `record`s and `progress`, then `end` or `error`. Each
 //! `progress` has a cursor after the records sent so far, or null if none are left, and the page sends the last one back
-//! to continue. Closing the connection cancels the read.
+//! to continue. A `warning` says why records were not decoded. Closing the connection cancels the read.
 
 mod backward;
+mod decoding;
 mod filter;
 mod forward;
 mod scan;
@@ -27,7 +28,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_client::consumer::{IsolationLevel, OffsetReset};
-use vltava_client::{Consumer, Start, TopicPartition};
+use vltava_client::{Consumer, ConsumerRecord, Start, TopicPartition};
 use vltava_host::task;
 use vltava_types::Offset;
 
@@ -36,6 +37,7 @@ use crate::cluster::{Cluster, lookup};
 use crate::sessions::User;
 use crate::{Body, Error, MAX_READS, Shared};
 use backward::Backward;
+use decoding::Decoder;
 use forward::Forward;
 use scan::{Range, Ranges, Scan};
 use selection::Selection;
@@ -114,13 +116,14 @@ pub async fn read(
         Origin::Newest => Box::new(Backward::new(selection, ranges)),
         from => Box::new(Forward::new(selection, ranges, from == Origin::Tail)),
     };
+    let mut decoder = Decoder::new(user.schemas().ok());
     let (lines, mut receiver) = mpsc::channel(4);
     task::spawn(async move {
         let _permit = permit;
         let work = async {
             send(&lines, json!({ "start": logs })).await;
             flush(scan.as_mut(), &lines).await;
-            let last = match run(&mut consumer, scan.as_mut(), &wanted, &lines).await {
+            let last = match run(&mut consumer, &mut decoder, scan.as_mut(), &wanted, &lines).await {
                 Ok(()) => json!({ "end": true }),
                 Err(error) => json!({ "error": error.message }),
             };
@@ -205,6 +208,7 @@ fn consumer(cluster: &Cluster, wanted: &Wanted, partitions: usize) -> Consumer {
 
 async fn run(
     consumer: &mut Consumer,
+    decoder: &mut Decoder,
     scan: &mut dyn Scan,
     wanted: &Wanted,
     lines: &mpsc::Sender<String>,
@@ -212,6 +216,7 @@ async fn run(
     let is_backward = wanted.from == Origin::Newest;
     let started = Instant::now();
     let (mut reported, mut advanced, mut awaited) = (started, started, None);
+    let mut has_warned = false;
     while !scan.is_done() {
         if started.elapsed() >= READ_TIME {
             scan.on_timeout();
@@ -222,7 +227,13 @@ async fn run(
             consumer.assign(assignment.into_iter().map(start));
         }
         let records = consumer.poll(if is_backward { BACKWARD_WAIT } else { POLL_TIMEOUT }).await?;
-        scan.take(&records);
+        if !feed(scan, decoder, &records, started + READ_TIME).await {
+            // The consumer's positions are past records that the scan has not seen.
+            continue;
+        }
+        if decoder.warning.is_some() && !std::mem::replace(&mut has_warned, true) {
+            send(lines, json!({ "warning": decoder.warning })).await;
+        }
         let is_due = reported.elapsed() >= PROGRESS_INTERVAL;
         // A forward read may have thousands of partitions assigned.
         if is_due || records.is_empty() || is_backward {
@@ -245,6 +256,22 @@ async fn run(
         tokio::task::yield_now().await;
     }
     Ok(())
+}
+
+/// Decodes the records and hands them to the scan. Returns false if the deadline left some out.
+async fn feed(scan: &mut dyn Scan, decoder: &mut Decoder, mut records: &[ConsumerRecord], deadline: Instant) -> bool {
+    while !records.is_empty() {
+        let Ok((count, decodings)) = tokio::time::timeout_at(deadline, decoder.step(records)).await else {
+            return false;
+        };
+        scan.take(&records[..count], &decodings);
+        records = &records[count..];
+        if deadline <= Instant::now() {
+            break;
+        }
+        tokio::task::yield_now().await;
+    }
+    records.is_empty()
 }
 
 async fn flush(scan: &mut dyn Scan, lines: &mpsc::Sender<String>) {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use vltava_client::ConsumerRecord;
 
+use super::decoding::Decodings;
 use super::scan::{Progress, Range, Ranges, Scan};
 use super::selection::{Selection, parts};
 
@@ -178,7 +179,7 @@ impl Scan for Backward {
         Some(self.windows.iter().map(|(index, window)| (*index, window.start)).collect())
     }
 
-    fn take(&mut self, records: &[ConsumerRecord]) {
+    fn take(&mut self, records: &[ConsumerRecord], decodings: &Decodings) {
         let remaining_records = self.remaining_records();
         for record in records {
             let (offset, timestamp) = (record.offset.value(), record.timestamp.value());
@@ -187,8 +188,8 @@ impl Scan for Backward {
                 window.scanned += 1;
                 window.cost += RECORD_COST + parts(record).map(Bytes::len).sum::<usize>();
                 window.first_timestamp.get_or_insert(timestamp);
-                if self.selection.matches(record) {
-                    let record = self.selection.encode(record);
+                if self.selection.matches(record, decodings) {
+                    let record = self.selection.encode(record, decodings);
                     window.matches.push_back(Match { offset, timestamp, scanned: window.scanned, record });
                     window.matches.drain(..window.matches.len().saturating_sub(remaining_records + 1));
                 }
@@ -287,7 +288,7 @@ mod tests {
                     let (records, rest) = rest.split_at(rest.len().min(7));
                     *position = rest.first().map_or(end(log), |record| record.offset.value());
                     outcome.fetched += records.len();
-                    scan.take(records);
+                    scan.take(records, &Decodings::default());
                     !scan.advance(*index, *position)
                 });
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use vltava_client::ConsumerRecord;
 
+use super::decoding::Decodings;
 use super::scan::{Progress, Ranges, Scan};
 use super::selection::Selection;
 
@@ -37,7 +38,7 @@ impl Scan for Forward {
         (!was_assigned).then(|| self.unread.iter().map(|(partition, range)| (*partition, range.start)).collect())
     }
 
-    fn take(&mut self, records: &[ConsumerRecord]) {
+    fn take(&mut self, records: &[ConsumerRecord], decodings: &Decodings) {
         let mut matches = Vec::new();
         for record in records {
             if self.is_full() {
@@ -47,7 +48,7 @@ impl Scan for Forward {
             let is_wanted = self.unread.get(&record.partition).is_some_and(|r| (r.start..r.end).contains(&offset));
             self.advance(record.partition, offset.saturating_add(1));
             self.scanned += u64::from(is_wanted);
-            if is_wanted && self.selection.matches(record) {
+            if is_wanted && self.selection.matches(record, decodings) {
                 self.matched += 1;
                 matches.push(record);
             }
@@ -57,7 +58,7 @@ impl Scan for Forward {
         for record in matches.into_iter().rev() {
             let key = (record.timestamp.value(), record.partition, record.offset.value());
             if self.found.len() < limit || self.found.first_key_value().is_some_and(|(oldest, _)| *oldest < key) {
-                self.found.insert(key, self.selection.encode(record));
+                self.found.insert(key, self.selection.encode(record, decodings));
             }
             if self.found.len() > limit {
                 self.found.pop_first();
@@ -105,7 +106,7 @@ mod tests {
         let mut scan = Forward::new(selection(query, limit), [(0, Range { start: 0, end: 5 })].into(), is_tail);
         let log = (0..6).map(|offset| record(0, offset, offset, if offset % 2 == 1 { "Ódd." } else { "even" }));
         for records in log.collect::<Vec<_>>().chunks(4) {
-            scan.take(records);
+            scan.take(records, &Decodings::default());
             scan.advance(0, records[records.len() - 1].offset.value() + 1);
         }
         let offsets = scan.found.keys().map(|(_, _, offset)| *offset).collect();

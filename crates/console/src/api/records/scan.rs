@@ -6,13 +6,14 @@ use serde_json::Value;
 use vltava_client::ConsumerRecord;
 
 use super::Long;
+use super::decoding::Decodings;
 
 /// Decides what a consumer reads, and collects the matches. Performs no I/O.
 pub trait Scan: Send {
     /// The partitions to read from now on, each with its first offset. `None` keeps the current ones.
     fn next_assignment(&mut self) -> Option<Vec<(i32, i64)>>;
 
-    fn take(&mut self, records: &[ConsumerRecord]);
+    fn take(&mut self, records: &[ConsumerRecord], decodings: &Decodings);
 
     /// Notes the consumer's position, which also passes markers, aborted records and what compaction removed. Returns
     /// whether the scan needs no more of the partition under this assignment.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use vltava_client::ConsumerRecord;
 
+use super::decoding::{Decoding, Decodings};
 use super::filter::{self, Filter};
 use super::search::Search;
 use super::{Long, Wanted};
@@ -46,13 +47,16 @@ impl Selection {
         })
     }
 
-    pub fn matches(&self, record: &ConsumerRecord) -> bool {
+    pub fn matches(&self, record: &ConsumerRecord, decodings: &Decodings) -> bool {
+        let decoded = decodings.apply(record);
+        let record = decoded.as_ref().unwrap_or(record);
         self.search.as_ref().is_none_or(|search| parts(record).any(|part| search.is_in(part)))
             && self.filter.as_ref().is_none_or(|filter| filter.matches(record))
     }
 
-    /// Keys, values and headers are `{base64, size}` or null.
-    pub fn encode(&self, record: &ConsumerRecord) -> Value {
+    /// Keys, values and headers are `{base64, size}` or null. A key or value with a schema id also has `schema`, which is
+    /// `{id, format, json}` or `{id, error}`.
+    pub fn encode(&self, record: &ConsumerRecord, decodings: &Decodings) -> Value {
         let max_bytes = self.preview_bytes;
         let part = |bytes: &Bytes| json!({ "base64": STANDARD.encode(&bytes[..bytes.len().min(max_bytes)]), "size": bytes.len() });
         let mut header_bytes = 0;
@@ -62,14 +66,27 @@ impl Selection {
             header_bytes <= max_bytes
         });
         let headers: Vec<_> = headers.map(|header| (part(&header.key), header.value.as_ref().map(part))).collect();
-        let is_cut = |bytes: &Option<Bytes>| bytes.as_ref().is_some_and(|bytes| bytes.len() > max_bytes);
+        let mut is_cut = headers.len() < record.headers.len();
+        let [key, value] = [(0, &record.key), (1, &record.value)].map(|(slot, bytes)| {
+            let bytes = bytes.as_ref()?;
+            let mut content = part(bytes);
+            is_cut |= bytes.len() > max_bytes;
+            if let Some(Decoding { id, json }) = decodings.of(record).and_then(|parts| parts[slot].as_ref()) {
+                is_cut |= json.as_ref().is_ok_and(|(_, json)| json.len() > max_bytes);
+                content["schema"] = match json {
+                    Ok((format, json)) => json!({ "id": id.to_string(), "format": format, "json": part(json) }),
+                    Err(error) => json!({ "id": id.to_string(), "error": error }),
+                };
+            }
+            Some(content)
+        });
         json!({
             "partition": record.partition,
             "offset": Long(record.offset.value()),
             "timestamp": Long(record.timestamp.value()),
-            "key": record.key.as_ref().map(part),
-            "value": record.value.as_ref().map(part),
-            "truncated": is_cut(&record.key) || is_cut(&record.value) || headers.len() < record.headers.len(),
+            "key": key,
+            "value": value,
+            "truncated": is_cut,
             "headers": headers,
         })
     }
