@@ -2,6 +2,7 @@
 #   first:               deploy/compose/make-secrets
 #   from the host:       localhost:9092,localhost:9093,localhost:9094, with secrets/admin.properties
 #   from a container:    broker-1:19092,broker-2:19092,broker-3:19092
+#   schema registry:     https://localhost:8081 (SCHEMA_REGISTRY_PORT changes it), or port 8081 of any broker
 
 x-broker: &broker
   image: vltava
@@ -20,6 +21,7 @@ x-environment: &environment
   KAFKA_LOG_DIRS: /var/lib/vltava/data
   # Metrics and probes have no authentication. The port is not published.
   KAFKA_VLTAVA_HTTP_LISTENER: 0.0.0.0:9644
+  KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER: 0.0.0.0:8081
 
   KAFKA_SSL_KEYSTORE_FILENAME: keystore.p12
   KAFKA_SSL_KEYSTORE_CREDENTIALS: keystore.password
@@ -37,7 +39,7 @@ services:
   broker-1:
     <<: *broker
     hostname: broker-1
-    ports: ["9092:9092"]
+    ports: ["9092:9092", "${SCHEMA_REGISTRY_PORT:-8081}:8081"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1

@@ -1,6 +1,7 @@
 # Three brokers, each of which votes in the metadata quorum.
 #   from the host:       localhost:9092,localhost:9093,localhost:9094
 #   from a container:    broker-1:19092,broker-2:19092,broker-3:19092
+#   schema registry:     http://localhost:8081 (SCHEMA_REGISTRY_PORT changes it), or port 8081 of any broker
 
 x-broker: &broker
   image: vltava
@@ -18,12 +19,13 @@ x-environment: &environment
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_LOG_DIRS: /var/lib/vltava/data
   KAFKA_VLTAVA_HTTP_LISTENER: 0.0.0.0:9644
+  KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER: 0.0.0.0:8081
 
 services:
   broker-1:
     <<: *broker
     hostname: broker-1
-    ports: ["9092:9092"]
+    ports: ["9092:9092", "${SCHEMA_REGISTRY_PORT:-8081}:8081"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1

@@ -29,7 +29,7 @@ def environment(service: dict, directory: Path, ports: dict[str, list[int]]) -> 
     return variables | {
         "KAFKA_LISTENERS": ",".join(listeners), "KAFKA_ADVERTISED_LISTENERS": ",".join(listeners[:2]),
         "KAFKA_CONTROLLER_QUORUM_VOTERS": voters, "KAFKA_LOG_DIRS": str(directory / host),
-        "KAFKA_VLTAVA_HTTP_LISTENER": "",
+        "KAFKA_VLTAVA_HTTP_LISTENER": "", "KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER": "127.0.0.1:0",
     }
 
 

@@ -6,10 +6,11 @@
 //! (see `serve`).
 
 mod directory;
+mod registry;
 mod secure;
 
 use std::io::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -51,7 +52,8 @@ pub fn run(arguments: &ClusterArguments) -> anyhow::Result<()> {
         check_ports(arguments).await?;
         let (plans, security) = prepare(arguments)?;
         let mut brokers = Vec::with_capacity(plans.len());
-        for plan in plans {
+        for mut plan in plans {
+            registry::avoid_taken_port(&mut plan).await;
             brokers.push(Broker::start(plan).await?);
         }
         let outcome = supervise(arguments, &mut brokers, &security, &mut signals).await;
@@ -85,6 +87,8 @@ pub struct Plan {
     node_id: u16,
     client_port: u16,
     properties: String,
+    /// Where the schema registry listens in this run, unless `--override` sets that.
+    registry: Option<SocketAddr>,
     directory: PathBuf,
     log_file: PathBuf,
     rotation: Rotation,
@@ -94,7 +98,7 @@ pub struct Plan {
 
 impl Plan {
     fn address(&self, host: IpAddr) -> String {
-        std::net::SocketAddr::new(host, self.client_port).to_string()
+        SocketAddr::new(host, self.client_port).to_string()
     }
 }
 
@@ -142,6 +146,9 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
             // With three or more brokers, an acknowledged record is on at least two.
             ("min.insync.replicas", if count >= 3 { "2" } else { "1" }.to_owned()),
         ];
+        let registry =
+            registry::address(arguments, index).filter(|_| overrides.iter().all(|(name, _)| name != registry::SETTING));
+        settings.extend(registry.map(|address| (registry::SETTING, address.to_string())));
         settings.extend(secrets.into_iter().flat_map(Secrets::node_settings));
         settings.retain(|(name, _)| !overrides.iter().any(|(other, _)| other == name));
         let mut properties = String::from("# Written by `vltava cluster` at each start; change it with --override.\n");
@@ -156,6 +163,7 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
             node_id,
             client_port,
             properties,
+            registry,
             directory,
             log_file,
             rotation: arguments.rotation,
@@ -229,6 +237,7 @@ impl Broker {
             .arg(&plan.log_file)
             .arg(format!("--log-max-bytes={}", plan.rotation.log_max_bytes))
             .arg(format!("--log-max-files={}", plan.rotation.log_max_files))
+            .args(plan.registry.map(|address| format!("--override={}={address}", registry::SETTING)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -335,7 +344,11 @@ async fn supervise(
     let _ = tokio::time::timeout(PRINT_TIMEOUT, task::blocking(move || writeln!(std::io::stdout(), "{line}"))).await;
     // Each broker serves its own console, so the others remain available when one is killed.
     for broker in brokers.iter() {
-        if let Some(url) = crate::console::url(&broker.plan.directory.join("server.properties")) {
+        let file = broker.plan.directory.join("server.properties");
+        if let Some(url) = registry::url(&broker.plan, &file) {
+            tracing::info!(node_id = broker.plan.node_id, "schema registry at {url}");
+        }
+        if let Some(url) = crate::console::url(&file) {
             tracing::info!(node_id = broker.plan.node_id, "console at {url}");
         }
     }
@@ -451,6 +464,7 @@ mod tests {
             brokers,
             data_dir: "/d".into(),
             base_port,
+            schema_registry_port: 8081,
             host: [127, 0, 0, 1].into(),
             overrides: overrides.iter().map(|pair| (*pair).to_owned()).collect(),
             start_timeout: 1,
@@ -477,6 +491,7 @@ mod tests {
             vltava.http.listener=127.0.0.1:9100
             default.replication.factor=3
             vltava.controlled.shutdown.timeout.ms=5000
+            vltava.schema.registry.listener=127.0.0.1:8281
             min.insync.replicas=1
             log.retention.hours=1
         "#]]

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{anyhow, ensure};
 use vltava_broker::config::{BrokerConfig, HostPort};
-use vltava_console::{Access, Config, Console, Hosts, Listener};
+use vltava_console::{Access, Config, Console, Hosts, Listener, RegistryAccess};
 use vltava_security::SecurityProtocol;
 
 const CONNECT_URL: &str = "vltava.console.connect.url";
@@ -28,12 +28,17 @@ pub fn from_config(config: &BrokerConfig) -> anyhow::Result<Option<Console>> {
         is_inter_broker: listener.name == config.inter_broker_listener,
         properties: &config.properties,
     });
+    let listeners: Vec<_> = listeners.collect();
     let has_authorizer = config.properties.get("authorizer.class.name").is_some_and(|name| !name.trim().is_empty());
-    let mut console = Config::new(Access::choose(&listeners.collect::<Vec<_>>(), named.as_deref(), has_authorizer));
+    let mut console = Config::new(Access::choose(&listeners, named.as_deref(), has_authorizer));
     if let Err(problem) = &console.access {
         tracing::info!("the console cannot be used: {problem}");
     }
     console.connect = connect;
+    console.registry = config.schema_registry().ok().flatten().and_then(|registry| {
+        let secured_as = listeners.iter().find(|listener| listener.name == registry.secured_as.name)?;
+        Some(RegistryAccess::local(crate::schema_registry::url(&registry), secured_as))
+    });
     console.is_read_only = values.boolean("vltava.console.read.only");
     console.hosts = Hosts { names: values.list("vltava.console.hosts"), any_ip_address: !is_local };
     if !is_local {

@@ -24,6 +24,7 @@ use vltava_console::{Body, Console};
 use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{net, task};
+use vltava_registry::Registry;
 use vltava_storage::LoadProgress;
 
 /// Probes and a scraper need a few connections, and each browser needs six.
@@ -57,7 +58,7 @@ pub enum Phase {
     /// Logs are being opened, or the quorum is being formed.
     Starting(LoadProgress),
     /// The node is running, but may not be ready.
-    Up(NodeView),
+    Up(NodeView, Option<Registry>),
     Stopping,
 }
 
@@ -157,7 +158,7 @@ async fn answer_for_console(
         return text(StatusCode::TOO_MANY_REQUESTS, message).map(Body::new);
     };
     let mut response = console.answer(request.map(Body::new)).await;
-    if matches!(&*phase.borrow(), Phase::Up(view) if view.is_quorum_lost()) {
+    if matches!(&*phase.borrow(), Phase::Up(view, _) if view.is_quorum_lost()) {
         response.headers_mut().insert(QUORUM_LOST, HeaderValue::from_static("true"));
     }
     response.map(|body| {
@@ -177,12 +178,15 @@ async fn answer(method: &Method, path: &str, phase: &watch::Receiver<Phase>) -> 
         "/livez" => text(StatusCode::OK, "live\n".to_owned()),
         "/readyz" => readiness(&phase),
         "/metrics" => {
-            let view = if let Phase::Up(view) = phase { Some(view) } else { None };
+            let (view, schemas) =
+                if let Phase::Up(view, schemas) = phase { (Some(view), schemas) } else { (None, None) };
             let permit = SCRAPES.acquire().await.expect("the semaphore is never closed");
             // Many partitions take a while, and a log directory may hang.
             let encoding = task::blocking(move || {
                 let _permit = permit;
-                metrics::encode(view.as_ref())
+                metrics::encode_with(view.as_ref(), |all| {
+                    schemas.iter().for_each(|schemas| schemas.register_metrics(all))
+                })
             });
             let mut response = text(StatusCode::OK, encoding.await);
             response.headers_mut().insert(CONTENT_TYPE, OPENMETRICS.parse().expect("a header value"));
@@ -203,7 +207,7 @@ fn readiness(phase: &Phase) -> Response<Full<Bytes>> {
             let forming = || "the node is starting: loading its logs or forming the metadata quorum".to_owned();
             (Some(progress.loading().map_or_else(forming, |loading| loading.to_string())), vec![])
         }
-        Phase::Up(view) => {
+        Phase::Up(view, _) => {
             let health = view.health();
             (health.problem, health.warnings)
         }

@@ -15,6 +15,7 @@ mod http;
 mod log_command;
 mod logging;
 mod ready;
+mod schema_registry;
 mod serve;
 mod settings;
 mod signals;
@@ -55,7 +56,7 @@ enum Command {
     #[command(flatten)]
     Connect(connect::Command),
     #[command(flatten)]
-    Client(commands::Command),
+    Client(Box<commands::Command>),
     /// Write a completion script for a shell to standard output.
     Completions { shell: clap_complete::Shell },
     /// Write man pages into a directory.
@@ -121,6 +122,9 @@ pub struct ClusterArguments {
     /// The first broker's port. The others follow, and after them the ports that brokers use among themselves.
     #[arg(long, default_value_t = local_cluster::DEFAULT_BASE_PORT)]
     base_port: u16,
+    /// The first broker's schema registry port. Each further broker's is 100 higher. 0 turns the registry off.
+    #[arg(long, default_value_t = 8081, value_name = "PORT")]
+    schema_registry_port: u16,
     /// The address that brokers listen on and are reached at.
     #[arg(long, default_value = "127.0.0.1")]
     host: IpAddr,
@@ -169,7 +173,7 @@ fn main() -> ExitCode {
             Ok(code) => return ExitCode::from(code),
             Err(error) => Err(error),
         },
-        Command::Client(command) => return run_client(async |console| commands::run(command, console).await),
+        Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));

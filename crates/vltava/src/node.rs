@@ -129,7 +129,8 @@ impl Node {
         let late_broker = Arc::new(LateBroker::default());
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
-        let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane));
+        let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane))
+            .with_registry(Arc::clone(&late_broker).registry_handler());
         security.follow_users(quorum.images());
         let listeners = Listeners::bind(&config, security, acceptor).await?;
         let directories = tokio::select! {
@@ -191,6 +192,23 @@ impl Node {
             reason = self.quorum.failed() => anyhow::anyhow!("the metadata quorum member failed: {reason}"),
             reason = logs_failed => anyhow::anyhow!("{reason}"),
         }
+    }
+
+    /// The broker and its state, for services that run beside it. `None` on a controller.
+    #[must_use]
+    pub fn broker(&self) -> Option<(&Arc<Broker>, watch::Receiver<BrokerState>)> {
+        self.broker.as_ref().map(|running| (&running.broker, running.lifecycle.state()))
+    }
+
+    /// Completes when the broker begins to serve clients, or when the node has stopped.
+    pub fn opened(&self) -> impl Future<Output = ()> + use<> {
+        self.listeners.clients.opened()
+    }
+
+    /// The certificates and logins of the listeners.
+    #[must_use]
+    pub fn security(&self) -> &Security {
+        &self.listeners.security
     }
 
     /// What probes and metrics see of the node.

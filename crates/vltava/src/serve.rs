@@ -8,8 +8,8 @@ use vltava_broker::config::{BrokerConfig, Durability};
 use crate::ServeArguments;
 use crate::http::{self, Phase};
 use crate::logging::{self, LogFile};
-use crate::settings;
 use crate::signals::Signals;
+use crate::{schema_registry, settings};
 use tokio::sync::watch;
 use vltava::node::Node;
 use vltava_host::data_threads;
@@ -45,13 +45,14 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     outcome
 }
 
-async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
+async fn serve(mut config: BrokerConfig) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     crate::zookeeper_copies::check(&config).await?;
     let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
     let is_broker = config.roles.broker;
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
+    let registry_listener = schema_registry::bind(&mut config).await?;
     http::start(config.http.as_ref(), phases, crate::console::from_config(&config)?).await?;
     let mut node = tokio::select! {
         biased;
@@ -61,7 +62,7 @@ async fn serve(config: BrokerConfig) -> anyhow::Result<()> {
         }
         node = Node::start_observed(config, progress) => node?,
     };
-    phase.send_replace(Phase::Up(node.view()));
+    phase.send_replace(Phase::Up(node.view(), schema_registry::start(&node, registry_listener)));
     if !is_broker {
         // Start scripts wait for this phrase. A broker logs it when it opens to clients.
         tracing::info!("the controller is up: Kafka Server started");

@@ -55,6 +55,10 @@ console:
   # Further names under which browsers open it, such as that of an Ingress.
   hosts: []
 
+schemaRegistry:
+  # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image newer than 0.1.2.
+  enabled: true
+
 resources:
   requests:
     cpu: 250m

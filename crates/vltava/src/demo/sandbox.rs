@@ -64,6 +64,7 @@ async fn run_in(
     let mut signals = Signals::new()?;
     let cluster = ClusterArguments {
         brokers: BROKERS,
+        schema_registry_port: 0,
         data_dir: data_dir.to_owned(),
         base_port: match arguments.base_port {
             Some(port) => port,

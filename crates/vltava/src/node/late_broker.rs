@@ -1,10 +1,10 @@
-//! Answers transaction calls from other brokers, which may arrive before this node's broker exists.
+//! Answers transaction calls and schema registries of other brokers, which may arrive before this node's broker exists.
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use vltava_broker::Broker;
-use vltava_peer::CallError;
+use vltava_broker::{Broker, schemas};
 use vltava_peer::transactions::{Results, TransactionsHandler, Verify, WriteMarkers};
+use vltava_peer::{CallError, registry};
 
 /// Refuses calls while no broker runs; the caller retries.
 #[derive(Default)]
@@ -15,6 +15,14 @@ pub struct LateBroker {
 impl LateBroker {
     pub fn set(&self, broker: &Arc<Broker>) {
         assert!(self.broker.set(Arc::downgrade(broker)).is_ok(), "a node has one broker");
+    }
+
+    pub fn registry_handler(self: Arc<Self>) -> registry::Handler {
+        Arc::new(move |connection, peer| {
+            if let Ok(broker) = self.get() {
+                schemas::serve_peer(broker, connection, peer);
+            }
+        })
     }
 
     fn get(&self) -> Result<Arc<Broker>, CallError> {

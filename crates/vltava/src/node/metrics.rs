@@ -27,7 +27,14 @@ use state::{ClusterState, ReplicaState};
 /// Encodes all metrics. Without a view, while the node starts or stops, only those of the process are published.
 #[must_use]
 pub fn encode(view: Option<&NodeView>) -> String {
+    encode_with(view, |_| ())
+}
+
+/// As [`encode`], with the metrics that `register` adds for services beside the node.
+#[must_use]
+pub fn encode_with(view: Option<&NodeView>, register: impl FnOnce(&mut Registry)) -> String {
     let mut registry = Registry::default();
+    register(&mut registry);
     registry.register("vltava_build", "The running release", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
     registry.register("vltava_commit", "The commit of the running build", Info::new([("commit", crate::COMMIT)]));
     if let Some(broker) = view.and_then(|view| view.broker.as_ref()) {

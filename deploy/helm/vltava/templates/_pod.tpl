@@ -82,6 +82,10 @@ spec:
         {{- end }}
         - name: http
           containerPort: 9644
+        {{- if (.Values.schemaRegistry).enabled }}
+        - name: schema-registry
+          containerPort: 8081
+        {{- end }}
       env:
         - name: POD_NAME
           valueFrom:

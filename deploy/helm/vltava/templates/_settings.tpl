@@ -23,6 +23,10 @@ vltava.console.enable: {{ .Values.console.enabled }}
 vltava.console.hosts: {{ concat $hosts .Values.console.hosts | join "," }}
 vltava.console.listener.name: INTERNAL
 {{- end }}
+{{- if (.Values.schemaRegistry).enabled }}
+vltava.schema.registry.listener: 0.0.0.0:8081
+vltava.schema.registry.listener.name: INTERNAL
+{{- end }}
 {{- if $tls.secretName }}
 listener.name.controller.ssl.client.auth: required
 ssl.truststore.type: PEM

@@ -32,6 +32,10 @@ spec:
   ports:
     - name: kafka
       port: 9092
+    {{- if (.Values.schemaRegistry).enabled }}
+    - name: schema-registry
+      port: 8081
+    {{- end }}
 {{- if .Values.console.enabled }}
 ---
 apiVersion: v1

@@ -1,0 +1,92 @@
+//! Adapts the broker and the registry to each other. Neither crate depends on the other.
+
+use std::sync::{Arc, Weak};
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use vltava_acl::{Operation, Requester};
+use vltava_broker::schemas::{self, Catalog, Location, SchemaUse, Scope, Strategy};
+use vltava_broker::{Broker, security};
+use vltava_client::{Connection, Options};
+use vltava_registry::{Guid, Host, Leader, LogError, Registry, SchemaId, SubjectName};
+use vltava_security::sasl::{ScramCredential, ScramMechanism};
+use vltava_types::BrokerId;
+
+/// Weak, because the broker holds the registry.
+pub struct BrokerHost(pub Weak<Broker>);
+
+pub struct RegistryCatalog(pub Registry);
+
+impl BrokerHost {
+    fn broker(&self) -> Result<Arc<Broker>, LogError> {
+        self.0.upgrade().ok_or_else(|| LogError::Permanent("the broker has stopped".to_owned()))
+    }
+}
+
+impl Host for BrokerHost {
+    fn cluster_id(&self) -> String {
+        self.broker().map(|broker| broker.image().cluster_id.clone()).unwrap_or_default()
+    }
+
+    fn leader(&self) -> BoxFuture<'_, Result<Option<Leader>, LogError>> {
+        Box::pin(async {
+            match schemas::locate(&*self.broker()?).await {
+                Location::Led { topic_id, leader } => Ok(Some(Leader { topic_id, broker: leader })),
+                Location::Absent => Ok(None),
+                Location::Unknown(cause) => Err(LogError::Transient(cause.to_owned())),
+                Location::Unusable(cause) => Err(LogError::Permanent(cause.to_owned())),
+            }
+        })
+    }
+
+    fn connect(&self, leader: BrokerId, options: Options) -> BoxFuture<'_, Result<Connection, LogError>> {
+        Box::pin(async move {
+            let stream = schemas::connect(&self.broker()?, leader).await.map_err(LogError::Transient)?;
+            Ok(Connection::from_stream(stream, options))
+        })
+    }
+
+    fn prepare_write(&self) -> BoxFuture<'_, Result<(), LogError>> {
+        Box::pin(async { schemas::prepare_write(&*self.broker()?).await.map_err(LogError::Permanent) })
+    }
+
+    fn allows(&self, requester: Requester<'_>, operation: Operation, subject: Option<&str>) -> bool {
+        let scope = subject.map_or(Scope::Registry, Scope::Subject);
+        self.broker().is_ok_and(|broker| schemas::authorize(&broker, requester, operation, scope))
+    }
+
+    fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
+        security::scram_credential(&self.0.upgrade()?.image(), mechanism, user)
+    }
+
+    fn is_audited(&self) -> bool {
+        self.broker().is_ok_and(|broker| schemas::is_audited(&broker))
+    }
+}
+
+impl Catalog for RegistryCatalog {
+    fn lease_end(&self) -> Option<Instant> {
+        self.0.lease_end()
+    }
+
+    fn unregistered<'a>(
+        &'a self,
+        topic: &'a str,
+        uses: &'a [SchemaUse],
+    ) -> BoxFuture<'a, Result<Vec<(usize, String)>, String>> {
+        let translate = |SchemaUse { id, part, strategy }: &SchemaUse| {
+            let id = match *id {
+                schemas::SchemaId::Id(id) => SchemaId::Id(id),
+                schemas::SchemaId::Guid(guid) => SchemaId::Guid(Guid(guid)),
+            };
+            let subject = match strategy {
+                Strategy::Topic => SubjectName::Exact(format!("{topic}-{part}")),
+                Strategy::Record => SubjectName::OfRecord { prefix: String::new() },
+                Strategy::TopicRecord => SubjectName::OfRecord { prefix: format!("{topic}-") },
+            };
+            (id, subject)
+        };
+        let uses: Vec<_> = uses.iter().map(translate).collect();
+        Box::pin(async move { self.0.unregistered(&uses).await })
+    }
+}
