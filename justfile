@@ -68,6 +68,10 @@ dist:
 bench-console *arguments:
     cargo xtask bench-console {{arguments}}
 
+# Measure the schema registry with 10,000 schemas, and what validation costs.
+bench-schemas *arguments:
+    cargo xtask bench-schemas {{arguments}}
+
 # Fuzz one target, or all of them.
 fuzz *arguments:
     cargo xtask fuzz {{arguments}}

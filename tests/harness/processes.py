@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -119,6 +120,11 @@ class Broker:
     @property
     def address(self) -> str:
         return f"{self.home.host}:{self.port}"
+
+    @property
+    def registry_url(self) -> str:
+        """Where the running process serves the schema registry. With port 0 in its setting, a restart changes this."""
+        return wait_for("the registry's address", lambda: re.findall(r"schema registry at (\S+),", self.log_text()))[-1]
 
     def connect(self, timeout: float = 10.0) -> wire.Connection:
         return wire.Connection(self.port, timeout, self.home.host)

@@ -121,6 +121,13 @@ def test_tools_do_not_wait_for_a_broker_that_is_not_running(machine):
         assert b"is one running? try `vltava serve`" in process.communicate()[0], tool
 
 
+def test_the_schema_registrys_page(machine, type_page):
+    machine.install_built_binary()
+    machine.start("vltava cluster")
+    output = type_page("docs/schemas.md")
+    assert '"version":1,"id":1,' in output and '"version":3,"id":1042,' in output and "error_code" not in output
+
+
 def test_links_resolve():
     for page in (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")):
         for target in re.findall(r"\]\((?!https?:)([^)#]+)", page.read_text()):

@@ -29,6 +29,16 @@ pub const OLD_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.6.1"];
 pub const OLD_SCRAM_CONFLUENT: &[&str] = &["confluent-kafka==2.5.3"];
 /// Playwright drives the Chromium on the PATH, and downloads no browser.
 pub const BROWSER: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.16.1", "playwright==1.66.1"];
+/// grpcio-tools has the Protobuf compiler.
+pub const SCHEMAS: &[&str] = &[
+    "pytest==9.2.0",
+    "confluent-kafka[avro,json,protobuf]==2.16.1",
+    "fastavro==1.14.0",
+    "jsonschema==4.26.0",
+    "protobuf==7.37.1",
+    "grpcio-tools==1.86.0",
+    "playwright==1.66.1",
+];
 pub const AIOKAFKA: &[&str] = &["pytest==9.2.0", "aiokafka==0.14.0", "cramjam==2.14.0"];
 pub const PYTHON_LINTS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
 
@@ -49,8 +59,17 @@ pub fn python(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
 
 /// The tests for kafkajs beside their installed packages, where node looks for them; returns the directory.
 pub fn kafkajs() -> anyhow::Result<PathBuf> {
-    let source = root().join("tests/clients/node");
-    let directory = target().join("clients/kafkajs");
+    node_project("tests/clients/node", "kafkajs")
+}
+
+/// Confluent's JavaScript serializers, and the script that drives them; returns the directory.
+pub fn schema_serializers() -> anyhow::Result<PathBuf> {
+    node_project("tests/schemas/node", "schemas-node")
+}
+
+fn node_project(source: &str, name: &str) -> anyhow::Result<PathBuf> {
+    let source = root().join(source);
+    let directory = target().join("clients").join(name);
     std::fs::create_dir_all(&directory)?;
     for entry in std::fs::read_dir(&source)? {
         let entry = entry?;
@@ -85,6 +104,11 @@ pub fn kafka_tools() -> anyhow::Result<PathBuf> {
 /// The Apache Kafka of the differential test; returns a file with its class path.
 pub fn kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/differential/pom.xml", "kafka-broker")
+}
+
+/// Java's Avro library; returns a file with its class path.
+pub fn avro() -> anyhow::Result<PathBuf> {
+    maven_class_path("tests/schemas/pom.xml", "avro")
 }
 
 fn maven_class_path(pom: &str, name: &str) -> anyhow::Result<PathBuf> {

@@ -144,6 +144,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure the schema registry with 10,000 schemas, and what validation costs.
+    BenchSchemas {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Build the container image without a registry.
     Image,
     /// Run the compose files and the image in containers. Needs a docker engine and docker-compose.
@@ -248,6 +254,7 @@ fn main() -> ExitCode {
         Task::BenchAcls { arguments } => bench_acls(&arguments),
         Task::BenchGrowth { arguments } => bench("performance.growth", &arguments),
         Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
+        Task::BenchSchemas { arguments } => bench("performance.schema_registry", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::BenchStreams { arguments } => bench_streams(&arguments),

@@ -44,6 +44,8 @@ pub enum Suite {
     Deploy,
     /// The web console, in headless Chromium.
     Console,
+    /// The schema registry with the serializers of three languages, and schemas in the broker, the console and the tools.
+    Schemas,
     /// The same requests and settings, sent to Vltava and to Apache Kafka.
     Differential,
     /// The commands of the README and the quick start, typed in order, and the tarball.
@@ -76,6 +78,8 @@ pub enum Suite {
     LongPatterns,
     /// More seeds of the file source's model test.
     LongFiles,
+    /// The schema suite with more kills and more seeds.
+    LongSchemas,
 }
 
 impl Suite {
@@ -90,6 +94,7 @@ impl Suite {
         Self::Differential,
         // Long before chaos, whose new network interfaces make Chromium abort its requests.
         Self::Console,
+        Self::Schemas,
         Self::Connect,
         Self::Readme,
         Self::Java,
@@ -116,6 +121,7 @@ impl Suite {
         Self::LongStreams,
         Self::LongPatterns,
         Self::LongFiles,
+        Self::LongSchemas,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -149,6 +155,8 @@ impl Suite {
             Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
             Self::LongPatterns => "Patterns and host names beside Java",
             Self::LongFiles => "File rotation, more seeds",
+            Self::Schemas => "Schema registry and serializers",
+            Self::LongSchemas => "Schema registry, more kills and seeds",
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
@@ -209,6 +217,8 @@ impl Suite {
                 tests.arg("--basetemp").arg(target().join("console-tests"));
                 run(tests.env("VLTAVA_BINARY", build_for_tests()?))
             }
+            Self::Schemas => schemas(&[]),
+            Self::LongSchemas => schemas(&["--long"]),
             Self::Streams => streams(&[]),
             Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
             Self::LongPatterns => run(cargo()
@@ -281,6 +291,15 @@ pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
 fn streams(arguments: &[&str]) -> anyhow::Result<()> {
     Suite::WorkspaceBuild.run()?;
     run(process_tests("streams")?.env("VLTAVA_EXAMPLES", target().join("debug/examples")).args(arguments))
+}
+
+fn schemas(arguments: &[&str]) -> anyhow::Result<()> {
+    run(pytest(install::python("schemas", install::SCHEMAS)?, "tests/schemas", arguments)
+        .arg("--basetemp")
+        .arg(target().join("schemas-tests"))
+        .env("VLTAVA_BINARY", build_for_tests()?)
+        .env("NODE_SERIALIZERS", install::schema_serializers()?)
+        .env("AVRO_CLASS_PATH", install::avro()?))
 }
 
 /// The pytest suite in `tests/<name>`, given the broker's binary and Apache Kafka's jars.

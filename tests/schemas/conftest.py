@@ -1,0 +1,50 @@
+"""Clusters that serve the registry, and the console suite's browser."""
+
+import pytest
+
+from console.conftest import browser, page  # noqa: F401
+from harness.processes import Cluster
+from schemas.rest import SETTINGS, Registry
+
+
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true", help="more kills and more seeds")
+
+
+@pytest.fixture(scope="session")
+def long(request):
+    return request.config.getoption("--long")
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    """One broker that the tests share. Each uses topics and subjects of its own, and no global config or mode."""
+    cluster = Cluster(tmp_path_factory.mktemp("shared"), 1, **SETTINGS)
+    try:
+        yield cluster.start()
+    finally:
+        cluster.destroy()
+
+
+@pytest.fixture(scope="session")
+def broker(cluster):
+    return cluster.brokers[0]
+
+
+@pytest.fixture(scope="session")
+def registry(broker):
+    return Registry(broker)
+
+
+@pytest.fixture
+def make_cluster(tmp_path):
+    """Makes a cluster for one test, and does not start it."""
+    clusters = []
+
+    def make(brokers=1, kind=Cluster, **settings):
+        clusters.append(kind(tmp_path / f"cluster-{len(clusters)}", brokers, **SETTINGS | settings))
+        return clusters[-1]
+
+    yield make
+    for cluster in clusters:
+        cluster.destroy()

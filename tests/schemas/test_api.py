@@ -1,0 +1,161 @@
+"""The REST API on one broker."""
+
+import json
+import socket
+
+import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+
+from schemas.rest import Registry, record
+
+
+def test_equal_schemas_share_an_id_however_they_are_written(registry):
+    first = registry.register("same-a", {"schema": '{"type": "string"}'})
+    assert registry.register("same-a", {"schema": '"string"', "schemaType": None, "references": None}) == first
+    assert registry.register("same%2Fb", {"schema": '"string"', "id": -1, "version": 0}) == first
+    assert registry.get("/subjects/?subjectPrefix=same") == ["same-a", "same/b"]
+    assert registry.get("/subjects?subjectPrefix=:*:same&offset=1&limit=-1") == ["same/b"]
+    assert {"subject": "same/b", "version": 1} in registry.get(f"/schemas/ids/{first}/versions")
+    latest = registry.get("/subjects/:.:same-a/versions/latest")
+    assert (latest["version"], latest["schema"]) == (1, '"string"')
+    assert registry.get(f"/schemas/guids/{latest['guid']}") == registry.get(f"/schemas/ids/{first}")
+    assert registry.get("/subjects/same-a/versions/1/schema") == "string"
+
+
+def test_normalization_by_parameter_or_config_ignores_the_order_of_keys(registry):
+    one = {"schemaType": "JSON", "schema": '{"type": "string", "minLength": 1, "title": "N"}'}
+    other = {"schemaType": "JSON", "schema": '{"title": "N", "type": "string", "minLength": 1}'}
+    first = registry.call("POST", "/subjects/normal/versions?normalize=True", one)["id"]
+    assert registry.refusal("POST", "/subjects/normal", other).code == 40403
+    assert registry.call("POST", "/subjects/normal?normalize=true", other)["id"] == first
+    registry.call("PUT", "/config/normal", {"normalize": True})
+    assert registry.register("normal", other) == first
+
+
+@pytest.mark.parametrize("level, accepted", [
+    ("NONE", "adds drops retypes"), ("BACKWARD", "drops retypes"), ("FORWARD", "adds retypes"), ("FULL", "retypes"),
+    ("BACKWARD_TRANSITIVE", "drops"), ("FORWARD_TRANSITIVE", "adds"), ("FULL_TRANSITIVE", ""),
+])
+def test_each_level_refuses_its_changes_and_names_the_field(registry, level, accepted):
+    registry.call("PUT", f"/config/{level}", {"compatibility": "none"})
+    old = [{"name": "kept", "type": "int"}, {"name": "reused", "type": "string", "default": ""}]
+    registry.register(level, {"schema": json.dumps({"type": "record", "name": "R", "fields": old})})
+    registry.register(level, record("R", kept="int"))
+    assert registry.call("PUT", f"/config/{level}", {"compatibility": level}) == {"compatibility": level}
+    for change, field, body in [("adds", "added", record("R", kept="int", added="int")), ("drops", "kept", record("R")),
+                                ("retypes", "reused", record("R", "reused", kept="int"))]:
+        verdict = registry.call("POST", f"/compatibility/subjects/{level}/versions?verbose=true", body)
+        assert verdict["is_compatible"] == (change in accepted), (change, verdict)
+        if change not in accepted:
+            refused = registry.refusal("POST", f"/subjects/{level}/versions", body)
+            assert refused.code == 40901 and field in refused.message and field in verdict["messages"][0]
+    assert registry.call("DELETE", f"/config/{level}") == {"compatibilityLevel": level}
+    assert registry.get(f"/config/{level}?defaultToGlobal=true") == {"compatibilityLevel": "BACKWARD"}
+
+
+def test_soft_deletion_keeps_the_id_and_permanent_deletion_retires_it(registry):
+    first, second = (registry.register("gone", record("Gone", field)) for field in "ab")
+    assert registry.refusal("DELETE", "/subjects/gone/versions/2?permanent=true").code == 40407
+    assert registry.call("DELETE", "/subjects/gone/versions/latest") == 2
+    assert registry.refusal("DELETE", "/subjects/gone/versions/2").code == 40406
+    assert registry.refusal("GET", "/subjects/gone/versions/2").code == 40402
+    assert registry.get("/subjects/gone/versions/2?deleted=true")["id"] == second
+    assert registry.register("gone", record("Gone", "b")) == second
+    assert registry.refusal("DELETE", "/subjects/gone?permanent=true").code == 40405
+    assert registry.call("DELETE", "/subjects/gone") == [1, 3]
+    assert registry.refusal("DELETE", "/subjects/gone").code == 40404
+    assert "gone" not in registry.get("/subjects") and "gone" in registry.get("/subjects?deleted=true")
+    assert "Gone" in registry.get(f"/schemas/ids/{first}")["schema"]
+    assert registry.call("DELETE", "/subjects/gone?permanent=true") == [1, 2, 3]
+    assert registry.refusal("GET", f"/schemas/ids/{first}").code == 40403
+    assert registry.register("gone", record("Other")) == second + 1
+
+
+def test_an_import_keeps_ids_and_skips_compatibility(make_cluster):
+    registry = Registry(make_cluster().start().brokers[0])
+    old, new = record("R", a="int") | {"id": 500, "version": 7}, record("R", b="int") | {"id": 20, "version": 9}
+    assert registry.refusal("POST", "/subjects/s/versions", old).code == 42205
+    registry.call("PUT", "/mode", {"mode": "IMPORT"})
+    assert [registry.register("s", body) for body in (old, new, old)] == [500, 20, 500]
+    for body in (record("X"), record("X") | {"id": 500}, record("X") | {"id": 21, "version": 9}):
+        assert registry.refusal("POST", "/subjects/s/versions", body).code == 42205
+    registry.call("PUT", "/mode", {"mode": "READONLY"})
+    assert registry.register("s", record("R", a="int")) == 500
+    for request in [("POST", "/subjects/t/versions", record("X")), ("DELETE", "/subjects/s"),
+                    ("PUT", "/config", {"compatibility": "NONE"}), ("PUT", "/mode", {"mode": "IMPORT"})]:
+        assert registry.refusal(*request).code == 42205
+    registry.call("PUT", "/mode/t", {"mode": "READWRITE"})
+    assert registry.register("t", record("X")) == 501
+    assert [(each["version"], each["id"]) for each in registry.get("/schemas?latestOnly=true")] == [(9, 20), (1, 501)]
+    registry.call("PUT", "/mode?force=true", {"mode": "IMPORT"})
+    assert registry.call("DELETE", "/mode/t") == {"mode": "READWRITE"}
+    assert registry.get("/mode/t?defaultToGlobal=true") == {"mode": "IMPORT"}
+
+
+def test_a_new_version_inherits_the_data_contract(registry):
+    contract = {"metadata": {"properties": {"major": "1"}}, "ruleSet": {"domainRules": [{"name": "positive"}]}}
+    first = registry.register("contract", record("C") | contract)
+    assert registry.register("contract", record("C")) == first
+    registry.register("contract", record("C", "a") | {"metadata": {"properties": {"major": "2"}}})
+    assert registry.get("/subjects/contract/versions/2")["ruleSet"] == contract["ruleSet"]
+    assert registry.get("/subjects/contract/metadata?key=major&value=1")["id"] == first
+
+
+def test_confluents_client_administers_a_subject(broker):
+    with SchemaRegistryClient({"url": broker.registry_url}) as client:
+        schema = Schema(record("Managed")["schema"], "AVRO")
+        assert client.test_compatibility("managed", schema)
+        schema_id = client.register_schema("managed", schema)
+        client.set_compatibility("managed", "FULL")
+        assert client.get_compatibility("managed") == "FULL"
+        assert not client.test_compatibility("managed", Schema('"int"', "AVRO"))
+        assert client.get_latest_version("managed").schema_id == schema_id
+        assert client.get_subjects_by_schema_id(schema_id) == ["managed"]
+        assert client.delete_subject("managed") == [1]
+
+
+def test_bad_requests_get_a_code_and_a_cause(registry):
+    register = ("POST", "/subjects/bad/versions")
+    reference = {"name": "N", "subject": "absent", "version": 1}
+    for request, code, cause in [
+        (("GET", "/associations/resources/-/orders"), 404, "Not Found"),
+        (("PUT", "/subjects"), 405, "Not Allowed"),
+        (("GET", "/subjects/%ff/versions"), 400, "Bad Request"),
+        (("GET", "/subjects?deleted=yes"), 400, "true or false"),
+        (("GET", "/subjects/bad/versions"), 40401, "'bad'"),
+        (("GET", "/subjects/bad/versions/0"), 42202, "latest"),
+        (("GET", "/schemas/ids/99999999999"), 40403, "not found"),
+        (("GET", "/config/bad"), 40408, "'bad'"),
+        (("GET", "/subjects/:.other:s/versions"), 42208, "context"),
+        (("GET", f"/subjects/{'x' * 513}/versions"), 42208, "512"),
+        (("PUT", "/config/bad", {"compatibility": "SIDEWAYS"}), 42203, "FULL_TRANSITIVE"),
+        (("PUT", "/config/bad", {"alias": "other"}), 422, "alias"),
+        (("PUT", "/mode/bad", {"mode": "OFF"}), 42204, "READONLY"),
+        ((*register, b"{"), 400, "line 1"),
+        ((*register, {}), 42201, "schema"),
+        ((*register, {"schema": "{}", "schemaType": "XML"}), 42201, "PROTOBUF"),
+        ((*register, record("R", a="Unknown")), 42201, "Unknown"),
+        ((*register, {"schema": "[" * 100_000}), 42201, "Invalid schema"),
+        ((*register, {"schema": " " * (2**20 + 1)}), 42201, "1048576"),
+        ((*register, b" " * (2**22 + 1)), 413, "4194304"),
+        ((*register, record("R") | {"references": [reference]}), 42201, "absent"),
+        ((*register, record("R") | {"references": [reference] * 101}), 42201, "100"),
+    ]:
+        refused = registry.refusal(*request)
+        assert refused.code == code and cause in refused.message, (request[:2], refused)
+    page = Registry(registry.broker, Origin="https://other.example")
+    assert page.refusal(*register, record("R")).code == 40301
+
+
+def test_a_reference_opens_no_url_and_no_file(registry, tmp_path):
+    (tmp_path / "a.json").write_text("{}")
+    (tmp_path / "a.proto").write_text('syntax = "proto3";')
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        for kind, schema in [("JSON", json.dumps({"$ref": f"http://127.0.0.1:{server.getsockname()[1]}/a.json"})),
+                             ("JSON", json.dumps({"$ref": (tmp_path / "a.json").as_uri()})),
+                             ("PROTOBUF", f'syntax = "proto3"; import "{tmp_path}/a.proto"; message M {{}}')]:
+            body = {"schemaType": kind, "schema": schema}
+            assert registry.refusal("POST", "/subjects/outside/versions", body).code == 42201
+        server.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            server.accept()

@@ -1,0 +1,110 @@
+"""The registry's topic, ports, metrics and feature level."""
+
+import json
+import os
+import re
+import socket
+import subprocess
+import tarfile
+import urllib.request
+from pathlib import Path
+
+import pytest
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient, ConfigResource
+
+from console.pages import create_topic, produce
+from harness.processes import binary, free_ports, wait_for
+from harness.startup import command
+from schemas.rest import Registry, record
+from schemas.topics import configure, read
+from upgrade import fixture
+
+
+def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
+    cluster = make_cluster().start()
+    registry = Registry(cluster.brokers[0])
+    assert (registry.get("/subjects"), registry.get("/mode")) == ([], {"mode": "READWRITE"})
+    assert registry.refusal("POST", "/subjects/s/versions", {"schema": "{"}).code == 42201
+    assert not cluster.topic("_schemas")
+
+    create_topic(cluster, "_schemas")
+    produce(cluster, "_schemas", [
+        {"key": '{"keytype":"NOOP","magic":0}', "value": None},
+        {"key": '{"keytype":"SCHEMA","subject":"s","version":4,"magic":1}',
+         "value": json.dumps({"subject": "s", "version": 4, "id": 100_001, "deleted": False} | record("R"))},
+        {"key": '{"keytype":"CONFIG","subject":null,"magic":0}', "value": '{"compatibilityLevel":"FULL"}'},
+        {"key": "stray", "value": "text"},
+    ])
+    assert registry.register("s", record("R")) == 100_001
+    assert registry.get("/config") == {"compatibilityLevel": "FULL"}
+    assert "cleanup.policy=compact" in registry.refusal("POST", "/subjects/s/versions", record("R", "a")).message
+    configure(cluster, "_schemas", {"cleanup.policy": "compact"})
+    assert registry.register("s", record("R", "a")) == 100_002
+    last = read(cluster, "_schemas")[-1]
+    assert last.key() == b'{"keytype":"SCHEMA","subject":"s","version":5,"magic":1}'
+    assert json.loads(last.value()) == registry.get("/subjects/s/versions/5") | {"deleted": False}
+
+    metrics = cluster.brokers[0].get("/metrics", 60)[1]
+    assert "vltava_schema_registry_versions 2\n" in metrics and "vltava_schema_registry_skipped_records 1\n" in metrics
+    manual = (Path(__file__).parents[2] / "docs/schemas.md").read_text()
+    name = r"(vltava_schema_registry_\w+)"
+    assert set(re.findall(f"# TYPE {name}", metrics)) == set(re.findall(name, manual))
+
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.delete_topics(["_schemas"])["_schemas"].result(60)
+    wait_for("an empty registry", lambda: registry.get("/subjects") == [])
+    create_topic(cluster, "_schemas", 2)
+    assert "several partitions" in registry.refusal("GET", "/subjects").message
+
+
+def test_an_upgraded_cluster_writes_nothing_new_until_it_is_finalized(tmp_path):
+    with tarfile.open(Path(fixture.__file__).with_name("865f5ab.tar.gz")) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
+    cluster = fixture.single_broker(tmp_path / "stopped")
+    (broker,) = cluster.brokers
+    broker.settings["vltava.schema.registry.listener"] = "127.0.0.1:0"
+    try:
+        cluster.start()
+        registry, validation = Registry(broker), {"vltava.value.schema.validation": "true"}
+        assert "vltava features upgrade" in registry.refusal("POST", "/subjects/s/versions", record("R")).message
+        with pytest.raises(KafkaException, match="vltava features upgrade"):
+            configure(cluster, "events", validation)
+        command(broker, "features", "upgrade")
+        configure(cluster, "events", validation)
+        assert registry.register("s", record("R")) == 1
+    finally:
+        cluster.destroy()
+
+
+def test_a_taken_port_is_a_warning_and_is_not_reported_to_tools(make_cluster):
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        address = f"127.0.0.1:{other.getsockname()[1]}"
+        broker = make_cluster(vltava_schema_registry_listener=address).start().brokers[0]
+    wait_for("the warning", lambda: f"the schema registry is not served at {address}" in broker.log_text())
+    admin, resource = AdminClient({"bootstrap.servers": broker.address}), ConfigResource("broker", "1")
+    assert not admin.describe_configs([resource])[resource].result(60)["vltava.schema.registry.listener"].value
+
+
+def test_a_local_cluster_moves_its_registry_off_a_taken_port(tmp_path):
+    output = tmp_path / "output"
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        for attempt in range(5):
+            with output.open("w") as file:
+                process = subprocess.Popen(
+                    [binary(), "cluster", "--brokers=1", f"--data-dir={tmp_path}/{attempt}",
+                     f"--base-port={free_ports(1)[0]}", f"--schema-registry-port={port}"],
+                    stdout=file, stderr=file, env=os.environ | {"NO_COLOR": "1"})
+            wait_for("the addresses", lambda p=process: "console at" in output.read_text() or p.poll() is not None, 90)
+            if process.poll() is None:
+                break
+    try:
+        assert f"the schema registry cannot use port {port}" in output.read_text()
+        url = re.search(r"schema registry at (http://[\d.:]+)", output.read_text())[1]
+        with urllib.request.urlopen(f"{url}/subjects", timeout=60) as response:
+            assert json.load(response) == []
+    finally:
+        process.terminate()
+        process.wait(60)
