@@ -19,6 +19,7 @@ pub mod peer_messages;
 pub mod record_batches;
 pub mod request_frames;
 pub mod sasl;
+pub mod schemas;
 pub mod segment_recovery;
 pub mod settings;
 mod stored_log;
@@ -39,4 +40,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("settings", settings::run),
     ("sasl", sasl::run),
     ("jaas", jaas::run),
+    ("avro", schemas::avro),
+    ("protobuf", schemas::protobuf),
+    ("json_schema", schemas::json_schema),
 ];

@@ -55,11 +55,6 @@ impl Pattern {
         self.whole.is_match(text).map_err(PatternError::of_engine)
     }
 
-    /// Whether the pattern matches anywhere in the text.
-    pub fn try_find(&self, text: &str) -> Result<bool, PatternError> {
-        self.anywhere.is_match(text).map_err(PatternError::of_engine)
-    }
-
     /// Parses a replacement. A reference to a group that this pattern lacks stays literal text.
     #[must_use]
     pub fn replacement(&self, text: &str) -> Replacement {

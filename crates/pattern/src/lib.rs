@@ -8,10 +8,12 @@
 
 mod java;
 mod re2;
+mod search;
 mod translation;
 
 pub use java::{Pattern, Replacement, linear_regex, separator_regex};
 pub use re2::Re2Pattern;
+pub use search::SearchPattern;
 
 /// Why a pattern cannot be compiled or matched.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

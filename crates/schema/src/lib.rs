@@ -14,6 +14,7 @@ pub mod json_schema;
 pub mod limits;
 pub mod protobuf;
 mod schema;
+pub mod time;
 mod varint;
 pub mod wire;
 

@@ -1,16 +1,14 @@
 //! Avro's logical types, and their values as text.
 
 use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::Offset;
-use jiff::{SignedDuration, Timestamp};
 
 use super::{Kind, Type, Value};
 use crate::limits::MAX_DECIMAL_DIGITS;
+use crate::time::{EPOCH, civil, format_instant, has_offset, parse_instant};
 use crate::wire::Guid;
 use crate::{DataError, Decimal, Json, Members};
 
 const NANOS_PER_DAY: i128 = 86_400_000_000_000;
-const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -70,12 +68,11 @@ impl Logical {
     }
 
     fn format_time(self, nanos: i128) -> Option<String> {
-        let since_epoch = SignedDuration::new((nanos / 1_000_000_000).try_into().ok()?, (nanos % 1_000_000_000) as i32);
-        let time = EPOCH.checked_add(since_epoch).ok()?;
+        let time = civil(nanos)?;
         Some(match self {
             Self::Date => time.date().to_string(),
             Self::Time(_) => (0..NANOS_PER_DAY).contains(&nanos).then(|| time.time().to_string())?,
-            Self::Timestamp(_) => Offset::UTC.to_timestamp(time).ok()?.to_string(),
+            Self::Timestamp(_) => format_instant(nanos)?,
             _ => time.to_string(),
         })
     }
@@ -84,16 +81,13 @@ impl Logical {
     pub(super) fn parse_time(self, text: &str) -> Result<Value, DataError> {
         // The parsers of civil times would drop an offset, a date or a time of day that the type cannot hold.
         let clock = text.split_once(['T', 't', ' ']).map_or("", |(_, clock)| clock);
-        let has_offset = |clock: &str| clock.contains(['+', '-', '[']);
         let (time, example) = match self {
             Self::Date => (text.parse::<Date>().ok().filter(|_| clock.is_empty()).map(DateTime::from), "2024-05-31"),
             Self::Time(_) => {
                 let time = text.parse::<Time>().ok().filter(|_| clock.is_empty() && !has_offset(text));
                 (time.map(|time| EPOCH.date().to_datetime(time)), "14:30:00")
             }
-            Self::Timestamp(_) => {
-                (text.parse::<Timestamp>().ok().map(|time| Offset::UTC.to_datetime(time)), "2024-05-31T14:30:00Z")
-            }
+            Self::Timestamp(_) => (parse_instant(text).and_then(civil), "2024-05-31T14:30:00Z"),
             _ => (text.parse().ok().filter(|_| !has_offset(clock)), "2024-05-31T14:30:00"),
         };
         let time = time.ok_or_else(|| DataError::new(format!("expected a number, or a string such as {example}")))?;

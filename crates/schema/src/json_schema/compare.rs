@@ -230,14 +230,12 @@ impl Comparison<'_> {
         let mut problems = Problems::default();
         let removed = writer.properties.keys().filter(|name| !reader.properties.contains_key(*name));
         for name in reader.properties.keys().chain(removed) {
-            self.effort.spend(reader.pattern_properties.len() + writer.pattern_properties.len() + name.len() / 64)?;
-            let applied = |schema: &Schema, node: &Node| {
-                schema
-                    .declarations(node, name)
-                    .map(|ids| if ids.is_empty() { vec![node.additional_properties] } else { ids })
+            let applied = |side: &mut Side<'_>, node: &Node| {
+                let declared = side.validator.declarations(node, name);
+                declared.map(|ids| if ids.is_empty() { vec![node.additional_properties] } else { ids })
             };
-            let written = applied(self.writer.schema, writer)?;
-            for read in applied(self.reader.schema, reader)? {
+            let written = applied(&mut self.writer, writer)?;
+            for read in applied(&mut self.reader, reader)? {
                 let found = self.any_written(read, written.iter().copied())?;
                 let Roles { reader: reading, writer: writing } = self.roles;
                 let found = match (read, &*written) {

@@ -12,9 +12,9 @@ use std::ops::Index;
 use std::sync::OnceLock;
 
 use indexmap::{IndexMap, IndexSet};
-use vltava_pattern::{Pattern, PatternError};
+use vltava_pattern::{PatternError, SearchPattern};
 
-use crate::error::invalid;
+use crate::limits::MAX_PATTERN_BYTES;
 use crate::{DataError, Decimal, Json, Members, SchemaError};
 pub(crate) use compare::compare;
 
@@ -24,7 +24,7 @@ pub struct Schema {
     nodes: Vec<Node>,
     root: NodeId,
     /// Compiled at first use.
-    patterns: HashMap<String, OnceLock<Result<Pattern, PatternError>>>,
+    patterns: HashMap<String, OnceLock<Result<SearchPattern, PatternError>>>,
 }
 
 /// An index into a [`Schema`]. The default is the schema `true`.
@@ -99,28 +99,13 @@ impl Schema {
     }
 
     pub(crate) fn check_patterns(&self) -> Result<(), SchemaError> {
-        for pattern in self.patterns.keys() {
-            if let Err(error) = Pattern::new(pattern) {
-                invalid!("invalid pattern {pattern:?}: {error}");
-            }
-        }
-        Ok(())
+        Ok(self.patterns.keys().try_for_each(|pattern| self.compiled(pattern).map(drop))?)
     }
 
-    /// Whether a pattern of this schema matches anywhere in the text.
-    fn finds(&self, pattern: &str, text: &str) -> Result<bool, DataError> {
-        let failed = |error: &PatternError| DataError::limit(format!("pattern {pattern:?}: {error}"));
-        let compiled = self.patterns[pattern].get_or_init(|| Pattern::new(pattern));
-        compiled.as_ref().map_err(failed)?.try_find(text).map_err(|error| failed(&error))
-    }
-
-    /// The subschemas that `properties` and `patternProperties` apply to a property.
-    fn declarations(&self, node: &Node, name: &str) -> Result<Vec<NodeId>, DataError> {
-        let mut found: Vec<_> = node.properties.get(name).copied().into_iter().collect();
-        for (pattern, id) in &node.pattern_properties {
-            found.extend(self.finds(pattern, name)?.then_some(*id));
-        }
-        Ok(found)
+    fn compiled(&self, pattern: &str) -> Result<&SearchPattern, DataError> {
+        let compiled =
+            self.patterns[pattern].get_or_init(|| SearchPattern::new(pattern, MAX_PATTERN_BYTES / self.patterns.len()));
+        compiled.as_ref().map_err(|error| DataError::limit(format!("invalid pattern {pattern:?}: {error}")))
     }
 }
 

@@ -9,6 +9,8 @@ use crate::{DataError, Json, Members};
 const MAX_STEPS: usize = 5_000_000;
 /// The bytes of text that count as one step.
 const STEP_BYTES: usize = 32;
+/// The cost of a search with look-around or backreferences.
+const BACKTRACKING_STEPS: usize = 500;
 
 /// The indexes of the items or members that a subschema has evaluated.
 type Evaluated = Vec<usize>;
@@ -37,6 +39,24 @@ impl<'a> Validator<'a> {
             Err(error) if error.is_limit() => Err(error),
             outcome => Ok(outcome),
         }
+    }
+
+    /// The subschemas that `properties` and `patternProperties` apply to a property.
+    pub(super) fn declarations(&mut self, node: &Node, name: &str) -> Result<Vec<NodeId>, DataError> {
+        self.spend(1 + name.len() / STEP_BYTES)?;
+        let mut found: Vec<_> = node.properties.get(name).copied().into_iter().collect();
+        for (pattern, id) in &node.pattern_properties {
+            found.extend(self.finds(pattern, name)?.then_some(*id));
+        }
+        Ok(found)
+    }
+
+    fn finds(&mut self, pattern: &str, text: &str) -> Result<bool, DataError> {
+        let compiled = self.schema.compiled(pattern)?;
+        self.spend(
+            (pattern.len() + text.len()) / STEP_BYTES + if compiled.backtracks() { BACKTRACKING_STEPS } else { 1 },
+        )?;
+        compiled.is_found(text).map_err(|error| DataError::limit(format!("pattern {pattern:?}: {error}")))
     }
 
     fn check(&mut self, id: NodeId, value: &Json) -> Result<Evaluated, DataError> {
@@ -90,7 +110,7 @@ impl<'a> Validator<'a> {
             Json::String(text) => {
                 node.length.check(text.chars().count(), "characters")?;
                 let Some(pattern) = &node.pattern else { return Ok(()) };
-                require(self.schema.finds(pattern, text)?, || format!("expected a match of the pattern {pattern:.200}"))
+                require(self.finds(pattern, text)?, || format!("expected a match of the pattern {pattern:.200}"))
             }
             _ => Ok(()),
         }
@@ -195,9 +215,8 @@ impl<'a> Validator<'a> {
         evaluated.sort_unstable();
         let earlier = std::mem::take(evaluated);
         for (index, (name, member)) in members.iter().enumerate() {
-            self.spend((1 + node.pattern_properties.len()) * (1 + name.len() / STEP_BYTES))?;
             let was_evaluated = earlier.binary_search(&index).is_ok();
-            let mut ids = self.schema.declarations(node, name)?;
+            let mut ids = self.declarations(node, name)?;
             if ids.is_empty() {
                 let additional = node.evaluates_properties.then_some(node.additional_properties);
                 ids.extend(additional.or(node.unevaluated_properties.filter(|_| !was_evaluated)));

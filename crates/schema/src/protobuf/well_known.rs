@@ -3,7 +3,7 @@
 use prost_reflect::prost_types::{Duration, Timestamp};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
 
-use crate::{DataError, Decimal};
+use crate::{DataError, Decimal, time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -73,13 +73,12 @@ pub fn message(
 /// `None` if the fields are out of range.
 pub(super) fn format_timestamp(message: &DynamicMessage) -> Option<String> {
     let Timestamp { seconds, nanos: nanos @ 0..1_000_000_000 } = message.transcode_to().ok()? else { return None };
-    jiff::Timestamp::new(seconds, nanos).ok().map(|time| time.to_string())
+    time::format_instant(i128::from(seconds) * 1_000_000_000 + i128::from(nanos))
 }
 
 pub(super) fn parse_timestamp(text: &str) -> Result<[Value; 2], DataError> {
-    let time: jiff::Timestamp =
-        text.parse().map_err(|_| DataError::new("expected a time such as 2024-05-31T14:30:00Z"))?;
-    let nanos = time.as_nanosecond();
+    let nanos =
+        time::parse_instant(text).ok_or_else(|| DataError::new("expected a time such as 2024-05-31T14:30:00Z"))?;
     Ok([Value::I64(nanos.div_euclid(1_000_000_000) as i64), Value::I32(nanos.rem_euclid(1_000_000_000) as i32)])
 }
 

@@ -1,0 +1,143 @@
+use expect_test::expect;
+use vltava_schema::Format::Avro;
+
+use super::*;
+
+fn record(fields: &str) -> Schema {
+    parse(Avro, &format!("{{'type':'record','name':'R','fields':[{fields}]}}"))
+}
+
+#[test]
+fn the_canonical_form_keeps_defaults_and_names_its_references() {
+    let text = "/* License. */ {'z':1,'a':'//','name':'shop.Order','type':'record','fields':[ // The only line comment.
+        {'default':'x','type':{'type':'string'},'name':'s'}, {'name':'id','type':'shop.Id'}]}";
+    let schema = parse_with(Avro, text, &[("shop.Id", "{'type':'fixed','name':'shop.Id','size':2}")]).unwrap();
+    expect![[r#"{"type":"record","name":"Order","namespace":"shop","fields":[{"name":"s","type":"string","default":"x"},{"name":"id","type":"Id"}],"z":1,"a":"//"}"#]].assert_eq(schema.canonical());
+    assert!(schema.normalized().ends_with(r#""a":"//","z":1}"#));
+}
+
+#[test]
+fn invalid_schemas_name_the_cause() {
+    expect![[r#"
+        invalid JSON: expected value at line 2 column 8
+        record R: field a: unknown type "integer": define it before its use, or add a reference to its schema
+        record R: invalid name "a-b": use letters, digits and underscores, and no digit first
+        invalid default for field a of R: expected string, not null
+        the union has int twice
+        nested more than 128 levels deep
+        the schema has 2097152 bytes, and the limit is 1048576
+    "#]]
+    .assert_eq(&refusals(
+        Avro,
+        &[
+            "{'type':'record',\n'name':}",
+            "{'type':'record','name':'R','fields':[{'name':'a','type':'integer'}]}",
+            "{'type':'record','name':'R','fields':[{'name':'a-b','type':'int'}]}",
+            "{'type':'record','name':'R','fields':[{'name':'a','type':'string','default':null}]}",
+            "['int','int']",
+            &format!("{}'int'{}", "{'type':'array','items':".repeat(10_000), "}".repeat(10_000)),
+            &" ".repeat(2 << 20),
+        ],
+    ));
+}
+
+#[test]
+fn values_are_exact_or_refused() {
+    let one = |kind: &str, values: &[&str]| copies(&parse(Avro, kind), values);
+    expect![[r#"
+        -9223372036854775808
+        expected a whole number in the range of i64
+        expected a whole number in the range of i64
+        1000
+        0.1
+        outside the range of f32
+        outside the range of f32
+        "NaN"
+        "a\u0000\u009B"
+        expected one character from \u0000 to \u00FF per byte
+        "-1234567890123456789012.30"
+        the number has more than 2 decimal places
+        the number has more than 24 digits
+        "1969-12-31T23:59:59.999Z"
+        "2024-05-31T12:30:00Z"
+        the time is more precise than its type
+        9223372036854775807
+        "9999-12-31"
+        expected a number, or a string such as 2024-05-31
+        null
+        {"long":16777217}
+        {"float":1.0}
+        the value does not fit one of null, float, long
+        {"a":"x","b":7}
+        field a: it is missing and has no default
+        field c: the schema has no such field
+    "#]]
+    .assert_eq(
+        &[
+            one("'long'", &["-9223372036854775808", "9223372036854775808", "1.5", "1e3"]),
+            one("'float'", &["0.1", "1e39", "1e-60", "'NaN'"]),
+            one("'bytes'", &[r"'a\u0000\u009b'", "'ž'"]),
+            one(
+                "{'type':'fixed','name':'D','size':16,'logicalType':'decimal','precision':24,'scale':2}",
+                &["-1234567890123456789012.3", "'0.001'", "1e22"],
+            ),
+            one(
+                "{'type':'long','logicalType':'timestamp-millis'}",
+                &["-1", "'2024-05-31T14:30:00+02:00'", "'2024-05-31T14:30:00.0001Z'", "9223372036854775807"],
+            ),
+            one("{'type':'int','logicalType':'date'}", &["'9999-12-31'", "'2024-05-31T14:30'"]),
+            one("['null','float','long']", &["null", "16777217", "{'float':1}", "true"]),
+            copies(
+                &record("{'name':'a','type':['null','string']},{'name':'b','type':'int','default':7}"),
+                &["{'a':{'string':'x'}}", "{}", "{'a':null,'c':1}"],
+            ),
+        ]
+        .concat(),
+    );
+}
+
+#[test]
+fn the_last_day_of_the_calendar_is_a_timestamp() {
+    let (schema, never) =
+        (parse(Avro, "{'type':'long','logicalType':'timestamp-millis'}"), r#""9999-12-31T23:59:59.999Z""#);
+    assert_eq!(copies(&schema, &[never, "253402300799999"]), format!("{never}\n{never}\n"));
+}
+
+#[test]
+fn a_few_bytes_cannot_take_much_memory_or_stack() {
+    let huge = [0xfe, 0xff, 0xff, 0xff, 0xff, 0x7f];
+    let failures = [
+        parse(Avro, "{'type':'array','items':'null'}").decode(&huge),
+        parse(Avro, "'string'").decode(&huge),
+        record("{'name':'r','type':'R'}").decode(&[]),
+        parse(Avro, "'int'").decode(&[0, 0, 0]),
+    ];
+    expect![[r#"
+        the value expands to more than 64 MiB
+        the record ends too early
+        nested more than 128 levels deep
+        2 bytes follow the end of the record
+    "#]]
+    .assert_eq(&failures.map(|outcome| outcome.unwrap_err().to_string() + "\n").concat());
+    let deepest = format!("{}null{}", "{\"r\":".repeat(64), "}".repeat(64));
+    assert_eq!(copies(&record("{'name':'r','type':['null','R']}"), &[&deepest]).trim(), deepest);
+}
+
+#[test]
+fn a_break_names_its_field() {
+    let nested = |kind| {
+        format!(
+            "{{'name':'c','type':['null',{{'type':'record','name':'C','fields':[{{'name':'zip','type':'{kind}'}}]}}]}}"
+        )
+    };
+    expect![[r#"
+        'a': the field has no default value in the new schema and is missing in the old schema (READER_FIELD_MISSING_DEFAULT_VALUE)
+        compatible
+        'c.zip': the type is int in the new schema and long in the old schema (TYPE_MISMATCH)
+    "#]].assert_eq(&changes(
+        record,
+        &[("", "{'name':'a','type':'int'}"), (&nested("int"), &nested("long")), (&nested("long"), &nested("int"))],
+    ));
+    let (old, new) = (record("{'name':'a','type':'int'}"), record(""));
+    assert_eq!(Level::ALL.map(|level| level.check(&new, &old).len()), [0, 0, 0, 1, 1, 1, 1]);
+}

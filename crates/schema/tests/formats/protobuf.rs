@@ -1,0 +1,175 @@
+use expect_test::expect;
+use vltava_schema::Format::Protobuf;
+
+use super::*;
+
+fn message(fields: &str) -> Schema {
+    let imports = ["any", "duration", "struct", "timestamp", "wrappers"]
+        .map(|name| format!("import 'google/protobuf/{name}.proto';"));
+    parse(
+        Protobuf,
+        &format!(
+            "syntax = 'proto3'; {} import 'confluent/type/decimal.proto'; message M {{ {fields} }}",
+            imports.concat()
+        ),
+    )
+}
+
+#[test]
+fn every_construct_is_printed() {
+    let text = r"package p; import public 'other.proto'; option java_package = 'x'; // A comment.
+        message M { reserved 9, 20 to 30; reserved 'old'; extensions 100 to max; message First {}
+          map<string, Other> by_name = 2; required bytes b = 1 [default = '\001\377', json_name = 'B'];
+          oneof choice { E e = 4 [(confluent.field_meta).tags = 'PII']; group G = 5 { optional double d = 1 [default = -inf]; } }
+          enum E { option allow_alias = true; B = 1; A = -1; C = 1 [deprecated = true]; } message Last {} }
+        extend M { repeated int32 more = 100 [packed = true]; } service S { rpc Get (M) returns (stream M); }";
+    expect![[r#"
+        syntax = "proto2";
+        package p;
+
+        import public "other.proto";
+        import "confluent/meta.proto";
+
+        option java_package = "x";
+
+        message M {
+          reserved 9;
+          reserved 20 to 30;
+          reserved "old";
+
+          message First {}
+          map<string, Other> by_name = 2;
+          required bytes b = 1 [default = "\001\377", json_name = "B"];
+
+          oneof choice {
+            E e = 4 [(confluent.field_meta) = { tags: ["PII"] }];
+            group G = 5 {
+              optional double d = 1 [default = -inf];
+            }
+          }
+
+          extensions 100 to max;
+
+          message Last {}
+          enum E {
+            option allow_alias = true;
+
+            B = 1;
+            A = -1;
+            C = 1 [deprecated = true];
+          }
+        }
+
+        extend .p.M {
+          repeated int32 more = 100 [packed = true];
+        }
+
+        service S {
+          rpc Get (.p.M) returns (stream .p.M);
+        }
+    "#]]
+    .assert_eq(parse_with(Protobuf, text, &[("other.proto", "message Other {}")]).unwrap().canonical());
+}
+
+#[test]
+fn a_map_as_javas_serializer_writes_it_is_a_map() {
+    let java = "repeated .M.TagsEntry tags = 1; message TagsEntry { option map_entry = true; string key = 1; int32 value = 2; }";
+    assert_eq!(message(java).canonical(), message("map<string, int32> tags = 1;").canonical());
+}
+
+#[test]
+fn invalid_schemas_name_the_cause() {
+    expect![[r#"
+        line 2:25: expected ';' or '[', but found '}'
+        name 'Missing' is not defined
+        import 'Cargo.toml' not found: add a reference with this name; URLs and files are never opened
+        Protobuf editions are not supported: use the syntax proto2 or proto3
+        the schema is neither Protobuf source text nor a file descriptor in base64
+        line 1:342: reached maximum recursion limit for nested messages
+        an option is nested more than 16 levels deep
+    "#]]
+    .assert_eq(&refusals(
+        Protobuf,
+        &[
+            "syntax = 'proto3';\nmessage M { int32 a = 1 }",
+            "syntax = 'proto3';\nmessage M { Missing a = 1; }",
+            "syntax = 'proto3'; import 'Cargo.toml';",
+            "edition = '2023';",
+            "abcd",
+            &"message M {".repeat(10_000),
+            &format!("option (a) = {}{};", "{a:".repeat(10_000), "}".repeat(10_000)),
+        ],
+    ));
+}
+
+#[test]
+fn values_are_exact_or_refused() {
+    let known = "google.protobuf.Timestamp t = 1; google.protobuf.Duration d = 2; google.protobuf.Struct s = 3;
+        google.protobuf.Any a = 4; google.protobuf.Int64Value w = 5; confluent.type.Decimal n = 6;";
+    expect![[r#"
+        {"big_id":18446744073709551615,"a":"AP8=","m":{"9":"NaN","10":0.1}}
+        field big_id: expected a whole number in the range of u64
+        field b: the oneof o already has a value
+        field c: the schema has no such field
+        {"big_id":0,"m":{},"@unknown":"SAE="}
+        {"t":"1969-12-31T23:59:59.000000001Z","d":"-0.500s","s":{"x":[1.0,null]},"w":0,"n":"-12345678901234567890.10"}
+        {"t":{"seconds":0,"nanos":-1},"a":{"@type":"x/M","w":1}}
+    "#]].assert_eq(&[
+        copies(&message("uint64 big_id = 1; oneof o { bytes a = 2; bool b = 3; } map<int32, float> m = 4;"),
+            &["{'bigId':'18446744073709551615','a':'AP8','m':{'10':0.1,'9':'NaN'}}", "{'big_id':-1}", "{'a':'','b':true}", "{'c':1}", "{'@unknown':'SAE='}"]),
+        copies(&message(known), &[
+            "{'t':'1969-12-31T23:59:59.000000001Z','d':'-0.5s','s':{'x':[1,null]},'w':0,'n':-12345678901234567890.10}",
+            "{'a':{'@type':'x/M','w':1},'t':{'nanos':-1}}",
+        ]),
+    ].concat());
+}
+
+#[test]
+fn indexes_select_the_message() {
+    let schema = parse(
+        Protobuf,
+        "syntax = 'proto3'; package p; message A {} message B { map<bool, bool> m = 1; message C { int32 n = 1; } }",
+    );
+    let value = Json::parse(r#"{"n":5}"#).unwrap();
+    assert_eq!(schema.encode(&value, Some("B.C")).unwrap(), [4, 2, 2, 8, 5]);
+    assert_eq!([2, 0].map(|index| schema.decode(&[4, 2, index, 8, 5]).unwrap()), [value.clone(), value]);
+    assert_eq!(schema.decode(&[2, 4]).unwrap_err().to_string(), "the schema has no message at index 2");
+}
+
+#[test]
+fn a_record_cannot_take_much_memory_or_stack() {
+    let schema = message("repeated M m = 1; M next = 2;");
+    let failures = [[10, 0].repeat(200_000), vec![27; 100_000]].map(|bytes| schema.decode(&[vec![0], bytes].concat()));
+    expect![[r#"
+        the value expands to more than 64 MiB
+        nested more than 128 levels deep
+    "#]]
+    .assert_eq(&failures.map(|outcome| outcome.unwrap_err().to_string() + "\n").concat());
+    let deep = format!("{}{{}}{}", "{'next':".repeat(99), "}".repeat(99));
+    assert_eq!(copies(&schema, &[&deep]).matches("next").count(), 99);
+}
+
+#[test]
+fn a_break_names_its_field() {
+    expect![[r#"
+        compatible
+        'M.a': field 1 is sint32 in the new schema and int32 in the old schema (FIELD_SCALAR_KIND_CHANGED)
+        'M.a': field 1 is int32 in the new schema and repeated int32 in the old schema (FIELD_NUMERIC_LABEL_CHANGED)
+        'M.N': the new schema lacks this message, which the old schema has (MESSAGE_REMOVED)
+        'M.b': the new schema lacks this member of the oneof o, which the old schema has (ONEOF_FIELD_REMOVED)
+        'M.a': it shares the oneof o with b in the new schema, and the old schema can set both (FIELD_MOVED_TO_EXISTING_ONEOF)
+    "#]].assert_eq(&changes(
+        message,
+        &[
+            (
+                "int32 a = 1; string b = 2; map<bool, int32> m = 4;",
+                "optional uint64 c = 1; bool d = 3; map<bool, int64> n = 4;",
+            ),
+            ("int32 a = 1;", "sint32 a = 1;"),
+            ("repeated int32 a = 1;", "int32 a = 1;"),
+            ("message N {}", ""),
+            ("oneof o { int32 a = 1; int32 b = 2; }", "oneof o { int32 a = 1; }"),
+            ("int32 a = 1; oneof o { int32 b = 2; }", "oneof o { int32 a = 1; int32 b = 2; }"),
+        ],
+    ));
+}

@@ -1,0 +1,78 @@
+"""Verdicts and canonical text against Java's Avro library, on seeded schemas."""
+
+import json
+import os
+import subprocess
+from collections import Counter
+from pathlib import Path
+
+from harness.kafka import QUICK_START_JVM
+from schemas.seeded import Choices, verdict
+
+DEFAULTS = {"null": None, "boolean": True, "int": 1, "long": 2, "float": 0.5, "double": 1.5, "bytes": "b", "string": ""}
+
+
+def named(pick, place):
+    original = f"T{place}"
+    extras = [{}, {"aliases": [original]}, {"aliases": [f"a.{original}"]}, {"x": 1, "doc": "d"}]
+    return {"name": pick(f"{place} name", [original] * 3 + [f"Renamed{place}"]),
+            "namespace": pick(f"{place} namespace", ["a", "a", "b.c"]),
+            **pick(f"{place} extra", extras)}
+
+
+def avro_type(pick, place, enclosing, kinds=None):
+    """A type, and a list with its default if it has one."""
+    nested = ["record", "array", "map", "union", "union"] if len(place) < 4 else []
+    kind = pick(f"{place} kind", kinds or ["plain"] * 3 + ["logical", "enum", "fixed", "recursive", *nested])
+    if kind == "plain":
+        name = pick(f"{place} plain", pick(f"{place} family", [["int", "long", "float", "double"], list(DEFAULTS)]))
+        return pick(f"{place} spelling", [name, {"type": name}]), [DEFAULTS[name]]
+    if kind == "logical":
+        decimals = [{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale} for scale in (1, 2)]
+        times = [{"logicalType": "date", "type": "int"}, {"type": "long", "logicalType": "timestamp-micros"}]
+        return pick(f"{place} logical", decimals + times), []
+    if kind == "enum":
+        symbols = list(pick(f"{place} symbols", ["A", "AB", "BA", "ABC"]))
+        default = pick(f"{place} fallback", [{}, {"default": "A"}])
+        return {"type": kind, **named(pick, place), **default, "symbols": symbols}, ["A"]
+    if kind == "fixed":
+        return {"type": kind, **named(pick, place), "size": pick(f"{place} size", [1, 2])}, []
+    if kind == "recursive":
+        return ["null", enclosing], [None]
+    if kind in ("array", "map"):
+        keyword, empty = ("items", []) if kind == "array" else ("values", {})
+        return {"type": kind, keyword: avro_type(pick, place + "i", enclosing)[0]}, [empty]
+    if kind == "union":
+        groups = [["plain"], ["record", "enum"], ["array", "map", "fixed"]]
+        branches = [avro_type(pick, place + index, enclosing, groups[int(index)])
+                    for index in pick(f"{place} branches", ["0", "01", "10", "012", "12"])]
+        return [branch for branch, _ in branches], branches[0][1]
+    name, fields = named(pick, place), []
+    for index in pick(f"{place} fields", ["0", "01", "10", "012", "12"]):
+        inner, default = avro_type(pick, place + index, f"{name['namespace']}.{name['name']}")
+        spellings = [{"name": f"f{index}"}, {"name": f"g{index}"}, {"aliases": [f"f{index}"], "name": f"h{index}"}]
+        has_default = default and pick(f"{place} {index} default", [True, True, False])
+        fields.append({**({"default": default[0]} if has_default else {}), "type": inner,
+                       **pick(f"{place} {index} field", spellings)})
+    return {"fields": fields, "type": kind, **name}, []
+
+
+def test_verdicts_and_canonical_text_equal_javas(registry, long):
+    pairs = []
+    for seed in range(500 if long else 100):
+        texts = [json.dumps(avro_type(Choices(seed, variant, 0.12), "_", "", ["record"])[0]) for variant in range(16)]
+        pairs += [(f"avro-{seed}", texts[0], reader) for reader in sorted(set(texts) - {texts[0]})]
+    class_path = Path(os.environ["AVRO_CLASS_PATH"]).read_text().strip()
+    java = subprocess.run(["java", *QUICK_START_JVM, "-cp", class_path, Path(__file__).with_name("AvroOracle.java")],
+                          input="".join(f"{writer}\t{reader}\n" for _, writer, reader in pairs),
+                          stdout=subprocess.PIPE, text=True, check=True)
+    counts, registered = Counter(), set()
+    for (subject, writer, reader), line in zip(pairs, java.stdout.splitlines(), strict=True):
+        expected, canonical = line.split("\t")
+        if subject not in registered:
+            registered.add(subject)
+            assert registry.get(f"/schemas/ids/{registry.register(subject, {'schema': writer})}")["schema"] == canonical
+        assert verdict(registry, subject, "AVRO", reader) == expected, f"writer {writer}\nreader {reader}"
+        counts[expected] += 1
+    print(counts)
+    assert min(counts["COMPATIBLE"], counts["INCOMPATIBLE"]) > len(pairs) / 5
