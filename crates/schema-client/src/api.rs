@@ -133,10 +133,11 @@ impl Client {
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
     }
 
-    /// The id of the Kafka cluster that stores the schemas.
-    pub async fn cluster_id(&self) -> Result<Option<String>, Error> {
-        let response: serde_json::Value = self.get("/v1/metadata/id".to_owned()).await?;
-        Ok(response["scope"]["clusters"]["kafka-cluster"].as_str().map(str::to_owned))
+    /// Whether this Kafka cluster stores the schemas. Vltava's registry confirms that without a login.
+    pub async fn belongs_to(&self, cluster_id: &str) -> Result<bool, Error> {
+        let path = format!("/v1/metadata/id?clusterId={}", utf8_percent_encode(cluster_id, ESCAPED));
+        let response: serde_json::Value = self.get(path).await?;
+        Ok(response["scope"]["clusters"]["kafka-cluster"] == cluster_id)
     }
 
     async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T, Error> {

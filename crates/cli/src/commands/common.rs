@@ -108,7 +108,11 @@ impl Common {
 
     /// Settings of a producer or consumer: those of the file, then these `NAME=VALUE` pairs.
     pub(super) fn client_settings(&self, pairs: &[String]) -> anyhow::Result<Settings> {
-        Ok(self.settings(pairs)?.into_iter().collect())
+        Ok(self
+            .settings(pairs)?
+            .into_iter()
+            .filter(|(name, _)| !vltava_schema_client::Config::is_setting(name))
+            .collect())
     }
 
     /// The settings of the file, then `--bootstrap-server`, then the pairs. They always have `bootstrap.servers`.

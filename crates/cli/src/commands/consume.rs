@@ -8,6 +8,7 @@ mod last;
 mod output;
 mod progress;
 mod range;
+mod schemas;
 mod template;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,9 +29,13 @@ use crate::place::{Place, place};
 use output::Output;
 use progress::ProgressTimer;
 use range::{Range, Verdict};
+use schemas::{Decoder, SchemaOptions};
 use template::Template;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Decoded records can be far larger than the fetch that held them.
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// The search for the last records keeps this many offsets of a partition in memory.
 const MAX_LAST: i64 = 1_000_000;
@@ -67,7 +72,7 @@ pub struct Consume {
     /// Skip aborted transactions, and do not read past an open one.
     #[arg(long)]
     read_committed: bool,
-    /// Print only the values, unchanged, each followed by a newline.
+    /// Print only the values, unchanged unless --decode is given, each followed by a newline.
     #[arg(long, conflicts_with_all = ["format", "output"])]
     values: bool,
     /// Print each record in this format, such as '%p:%o %k %v\n'. The placeholders are listed below.
@@ -76,6 +81,8 @@ pub struct Consume {
     /// Set one setting of the consumer by Kafka's name. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
+    #[command(flatten)]
+    schemas: SchemaOptions,
     #[command(flatten)]
     common: Common,
 }
@@ -195,6 +202,7 @@ async fn show(
 ) -> Outcome {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let output = arguments.output(console.colours);
+    let mut decoder = Decoder::new(arguments);
     let is_endless = arguments.is_endless();
     let mut remaining = arguments.max.unwrap_or(u64::MAX);
     pause_finished(consumer, &mut ranges);
@@ -208,22 +216,33 @@ async fn show(
         // With `--follow`, successful fetches without records count as progress.
         let has_progressed =
             !records.is_empty() || has_moved(consumer, &positions) || (is_endless && is_fetching(consumer));
-        let mut bytes = Vec::new();
+        let (mut bytes, mut outcome) = (Vec::new(), Ok(()));
         for record in records {
             let partition = TopicPartition::new(&*record.topic, record.partition);
             let verdict = ranges.get_mut(&partition).map(|range| range.on_record(record.offset, record.timestamp));
-            if remaining == 0 || verdict == Some(Verdict::After) {
-                // Seek back, so that a record that was not shown is not committed.
-                if consumer.position(&partition).is_some_and(|position| record.offset < position) {
-                    consumer.seek(partition, Start::Offset(record.offset));
+            let is_due = remaining > 0 && outcome.is_ok() && verdict != Some(Verdict::After);
+            if is_due && verdict != Some(Verdict::Before) {
+                match decoder.select(&record, console).await {
+                    Ok(Some(contents)) => {
+                        remaining -= 1;
+                        output.write(&record, &contents, &mut bytes);
+                    }
+                    Ok(None) => {}
+                    Err(error) => outcome = Err(error),
                 }
-            } else if verdict != Some(Verdict::Before) {
-                remaining -= 1;
-                output.write(&record, &mut bytes);
+            }
+            // Seek back, so that a record that was not shown is not committed.
+            if (!is_due || outcome.is_err()) && consumer.position(&partition).is_some_and(|next| record.offset < next) {
+                consumer.seek(partition, Start::Offset(record.offset));
+            }
+            if bytes.len() >= MAX_BUFFERED_BYTES {
+                console.out.write_all(&bytes)?;
+                bytes.clear();
             }
         }
         console.out.write_all(&bytes)?;
         console.out.flush()?;
+        outcome?;
         pause_finished(consumer, &mut ranges);
         if has_progressed {
             timer.on_progress();

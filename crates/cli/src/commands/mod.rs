@@ -16,7 +16,9 @@ mod probe;
 mod produce;
 mod quotas;
 mod rebalance;
+mod registry;
 pub mod report;
+mod schemas;
 mod stall;
 mod streams;
 mod topics;
@@ -40,6 +42,9 @@ pub enum Command {
     Produce(produce::Produce),
     /// Show records.
     Consume(consume::Consume),
+    /// List, get, register, check and delete schemas.
+    #[command(subcommand)]
+    Schemas(schemas::Command),
     /// Measure how fast records are written and read.
     #[command(subcommand)]
     Perf(perf::Perf),
@@ -96,6 +101,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Topics(command) => topics::run(command, console).await,
         Command::Produce(arguments) => produce::run(arguments, console).await,
         Command::Consume(arguments) => consume::run(arguments, console).await,
+        Command::Schemas(command) => schemas::run(command, console).await,
         Command::Perf(command) => perf::run(command, console).await,
         Command::Groups(command) => groups::run(command, console).await,
         Command::Streams(command) => streams::run(command, console).await,

@@ -1,5 +1,7 @@
 //! `vltava produce`: writes values from the command line, or lines of standard input.
 
+mod schemas;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,6 +48,8 @@ pub struct Produce {
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
+    schemas: schemas::SchemaOptions,
+    #[command(flatten)]
     common: Common,
 }
 
@@ -57,7 +61,8 @@ struct Written {
     last_offset: Option<i64>,
 }
 
-pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
+pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
+    arguments.values.splice(..0, arguments.schemas.take_misplaced_value());
     let headers = arguments.headers.iter().map(|pair| header(pair)).collect::<anyhow::Result<Vec<_>>>()?;
     let mut settings = arguments.common.client_settings(&arguments.settings)?;
     if let Some(id) = &arguments.transactional_id {
@@ -76,6 +81,7 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
         bail!("{name} is not a setting of the producer");
     }
     let mut waited = transfer.check_cluster(console).await?;
+    let encoder = arguments.schemas.encoder(topic, common, &arguments.settings).await?;
     let watchdog = Watchdog::default();
     let is_transactional = transaction.is_some();
     let starting = Writer::start(config, transaction, security);
@@ -101,8 +107,12 @@ pub async fn run(arguments: Produce, console: &mut Console<'_>) -> Outcome {
             if number == 1 && lines.is_some() && value.starts_with(UTF8_BOM) {
                 value.drain(..UTF8_BOM.len());
             }
+            if lines.is_some() && encoder.skips(&value) {
+                continue;
+            }
             let place = move || format!("{unit} {number}");
-            let record = record(&arguments, &headers, value).with_context(place)?;
+            let record =
+                record(&arguments, &headers, value).and_then(|record| encoder.encode(record)).with_context(place)?;
             let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
             let taken = producer.produce(record, move |outcome| {
                 drop(pending);

@@ -111,7 +111,7 @@ impl Report {
 }
 
 /// The value as JSON, which YAML contains, except for the characters that YAML forbids or takes for line breaks.
-pub(super) fn yaml_value(value: &Value) -> String {
+pub(super) fn yaml_value(value: &impl ToString) -> String {
     let mut text = String::new();
     for character in value.to_string().chars() {
         match character {

@@ -1,11 +1,16 @@
 //! Records as table rows, JSON, YAML or in a format string.
 
+use std::borrow::Cow;
+
 use anstyle::{AnsiColor, Style};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use vltava_client::ConsumerRecord;
+use vltava_schema::wire::SchemaId;
+use vltava_schema_client::Decoded;
 
 use super::encoding::{hex, iso_8601};
+use super::schemas::Contents;
 use super::template::Template;
 use crate::commands::report::{Format, yaml_value};
 
@@ -31,16 +36,18 @@ impl Output {
         }
     }
 
-    pub fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) {
+    pub fn write(&self, record: &ConsumerRecord, contents: &Contents, out: &mut Vec<u8>) {
         let line = match self {
-            Self::Template(template) => return template.write(record, out),
-            Self::Table { topic_width, colours } => row(record, *topic_width, *colours),
+            Self::Template(template) => return template.write(&with_json(record, contents), out),
+            Self::Table { topic_width, colours } => row(&with_json(record, contents), *topic_width, *colours),
             Self::Json => {
-                format!("{{{}}}", fields(record).map(|(name, value)| format!("\"{name}\": {value}")).join(", "))
+                let fields: Vec<_> =
+                    fields(record, contents).map(|(name, value)| format!("\"{name}\": {value}")).collect();
+                format!("{{{}}}", fields.join(", "))
             }
             Self::Yaml => {
-                let fields = fields(record).map(|(name, value)| format!("{name}: {}", yaml_value(&value)));
-                format!("- {}", fields.join("\n  "))
+                let fields = fields(record, contents).map(|(name, value)| format!("{name}: {}", yaml_value(&value)));
+                format!("- {}", fields.collect::<Vec<_>>().join("\n  "))
             }
         };
         out.extend(line.as_bytes());
@@ -48,7 +55,36 @@ impl Output {
     }
 }
 
-fn fields(record: &ConsumerRecord) -> [(&'static str, Value); 11] {
+/// The record with JSON text in place of the bytes that were decoded.
+fn with_json<'a>(record: &'a ConsumerRecord, contents: &Contents) -> Cow<'a, ConsumerRecord> {
+    let mut record = Cow::Borrowed(record);
+    if let Some(key) = &contents.key {
+        record.to_mut().key = Some(key.json.to_string().into());
+    }
+    if let Some(value) = &contents.value {
+        record.to_mut().value = Some(value.json.to_string().into());
+    }
+    record
+}
+
+/// Each field as JSON text, which keeps the digits of decoded numbers.
+fn fields(record: &ConsumerRecord, contents: &Contents) -> impl Iterator<Item = (&'static str, String)> {
+    let Contents { key, value } = contents;
+    let fields = raw_fields(record).map(|(name, raw)| match (name, key, value) {
+        ("key", Some(decoded), _) | ("value", _, Some(decoded)) => (name, decoded.json.to_string()),
+        ("key_encoding", Some(decoded), _) | ("value_encoding", _, Some(decoded)) => {
+            (name, json!(decoded.format.name().to_lowercase()).to_string())
+        }
+        _ => (name, raw.to_string()),
+    });
+    let id = |name, decoded: &Option<Decoded>| match decoded.as_ref()?.id {
+        SchemaId::Id(id) => Some((name, id.to_string())),
+        SchemaId::Guid(guid) => Some((name, format!("\"{guid}\""))),
+    };
+    fields.into_iter().chain(id("key_schema_id", key)).chain(id("value_schema_id", value))
+}
+
+fn raw_fields(record: &ConsumerRecord) -> [(&'static str, Value); 11] {
     let headers = |show: fn(&Bytes) -> String| -> Value {
         record.headers.iter().map(|header| json!([show(&header.key), header.value.as_ref().map(show)])).collect()
     };
@@ -125,7 +161,7 @@ pub(super) mod tests {
     fn check(format: Format, topics: &[&str], expected: Expect) {
         let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
         let mut out = vec![];
-        Output::new(format, &topics, false).write(&record(), &mut out);
+        Output::new(format, &topics, false).write(&record(), &Contents::default(), &mut out);
         expected.assert_eq(String::from_utf8(out).unwrap().trim_end());
     }
 

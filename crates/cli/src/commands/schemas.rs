@@ -1,0 +1,255 @@
+//! `vltava schemas`: the subjects and versions of the schema registry.
+
+mod file;
+
+use anyhow::{Context as _, bail};
+use clap::{Args, Subcommand};
+use futures::{StreamExt as _, stream};
+use serde_json::{Value, json};
+use vltava_schema::Level;
+use vltava_schema::wire::SchemaId;
+use vltava_schema_client::{Client, Error, Registered, Version};
+
+use super::registry::Registry;
+use super::report::{Format, Report};
+use super::{Common, Outcome};
+use crate::console::Console;
+use crate::failures::together;
+use file::SchemaFile;
+
+const CONCURRENT_REQUESTS: usize = 8;
+const COLUMNS: &[&str] = &["subject", "version", "id", "type"];
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the subjects with their latest versions, or all versions of one subject.
+    List(List),
+    /// Print a schema.
+    #[command(alias = "describe")]
+    Get(Get),
+    /// Register a schema as the next version of a subject.
+    #[command(alias = "create")]
+    Register(Candidate),
+    /// Check whether a subject would accept a schema. Exits with 1 if not.
+    Check(Candidate),
+    /// Show or set which changes a subject accepts.
+    Compatibility(Compatibility),
+    /// Delete a subject, or one of its versions.
+    Delete(Delete),
+}
+
+#[derive(Debug, Args)]
+struct Connection {
+    #[command(flatten)]
+    registry: Registry,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+pub struct List {
+    /// The subject whose versions to list.
+    subject: Option<String>,
+    /// Include what is soft-deleted.
+    #[arg(long)]
+    deleted: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Args)]
+#[command(disable_version_flag = true)]
+pub struct Get {
+    /// The subject, such as orders-value.
+    #[arg(required_unless_present = "id")]
+    subject: Option<String>,
+    /// A version number, or latest.
+    #[arg(long, default_value_t)]
+    version: Version,
+    /// The schema with this id, instead of a subject's.
+    #[arg(long, conflicts_with_all = ["subject", "version"])]
+    id: Option<i32>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub struct Candidate {
+    /// The subject: usually TOPIC-value or TOPIC-key.
+    subject: String,
+    #[command(flatten)]
+    file: SchemaFile,
+    /// Ignore differences of order that have no meaning.
+    #[arg(long)]
+    normalize: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub struct Compatibility {
+    /// The subject.
+    subject: String,
+    /// The new level: NONE, or BACKWARD, FORWARD or FULL with an optional _TRANSITIVE.
+    level: Option<Level>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Args)]
+#[command(disable_version_flag = true)]
+pub struct Delete {
+    /// The subject.
+    subject: String,
+    /// Only this version: a number, or latest.
+    #[arg(long)]
+    version: Option<Version>,
+    /// Also remove the schemas, so that their records can no longer be decoded.
+    #[arg(long)]
+    permanent: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
+    match command {
+        Command::List(arguments) => list(arguments, console).await,
+        Command::Get(arguments) => get(arguments, console).await,
+        Command::Register(arguments) => register(arguments, console).await,
+        Command::Check(arguments) => check(arguments, console).await,
+        Command::Compatibility(arguments) => compatibility(arguments, console).await,
+        Command::Delete(arguments) => delete(arguments, console).await,
+    }
+}
+
+impl Connection {
+    async fn open(&self) -> anyhow::Result<Client> {
+        self.registry.connect(&self.common, &[]).await
+    }
+
+    fn show(&self, columns: &[&'static str], row: Vec<Value>, console: &mut Console<'_>) -> Outcome {
+        let mut report = Report::new(columns);
+        report.push(row);
+        self.common.show(&report, console)
+    }
+}
+
+async fn list(List { subject, deleted, connection }: List, console: &mut Console<'_>) -> Outcome {
+    let client = &connection.open().await?;
+    let wanted: Vec<_> = match subject {
+        None => client.subjects(deleted).await?.into_iter().map(|subject| (subject, Version::Latest)).collect(),
+        Some(subject) => {
+            let versions = client.versions(&subject, deleted).await?;
+            versions.into_iter().map(|number| (subject.clone(), Version::Number(number))).collect()
+        }
+    };
+    let fetch = |(subject, version): (String, Version)| async move {
+        if deleted { client.any_version(&subject, version).await } else { client.version(&subject, version).await }
+    };
+    let mut versions = stream::iter(wanted).map(fetch).buffered(CONCURRENT_REQUESTS);
+    let (mut report, mut denials) = (Report::new(COLUMNS), Vec::new());
+    while let Some(outcome) = versions.next().await {
+        match outcome {
+            // It was deleted after it was listed.
+            Err(error) if matches!(error.code(), Some(Error::SUBJECT_NOT_FOUND | Error::VERSION_NOT_FOUND)) => {}
+            Err(error) if error.status() == Some(403) => denials.push(Err(error.into())),
+            outcome => report.push(row(&outcome?)),
+        }
+    }
+    connection.common.show(&report, console)?;
+    together(denials)
+}
+
+async fn get(Get { subject, version, id, connection }: Get, console: &mut Console<'_>) -> Outcome {
+    let client = connection.open().await?;
+    let (mut cells, definition) = if let Some(id) = id {
+        let definition = client.definition(SchemaId::Id(id)).await?;
+        (vec![Value::Null, Value::Null, json!(id), json!(definition.format)], definition)
+    } else {
+        let found = client.version(&subject.unwrap_or_default(), version).await?;
+        (row(&found), found.definition)
+    };
+    if connection.common.output != Format::Table {
+        cells.extend([json!(definition.references), json!(definition.text)]);
+        return connection.show(&[COLUMNS, &["references", "schema"]].concat(), cells, console);
+    }
+    let text = vltava_schema::Json::parse(&definition.text).map_or(definition.text, |json| json.pretty());
+    Ok(console.text(format!("{}\n", text.trim_end()))?)
+}
+
+async fn register(Candidate { subject, file, normalize, connection }: Candidate, console: &mut Console<'_>) -> Outcome {
+    let source = file.read()?;
+    let client = connection.open().await?;
+    let definition = file.with_references(source, &client).await?;
+    let id =
+        client.register(&subject, &definition, normalize).await.with_context(|| format!("cannot register {file}"))?;
+    // The schema is registered even if this user may not look it up.
+    let version = client.lookup(&subject, &definition, normalize).await.ok().map(|found| found.version);
+    connection.show(COLUMNS, vec![json!(subject), json!(version), json!(id), json!(definition.format)], console)
+}
+
+async fn check(Candidate { subject, file, normalize, connection }: Candidate, console: &mut Console<'_>) -> Outcome {
+    let source = file.read()?;
+    let client = connection.open().await?;
+    let definition = file.with_references(source, &client).await?;
+    let problems = match client.versions(&subject, false).await {
+        Err(error) if error.code() == Some(Error::SUBJECT_NOT_FOUND) => {
+            let parsed = client.parse(&definition).await.and_then(|schema| schema.validate().map_err(Error::Schema));
+            parsed.with_context(|| file.to_string())?;
+            console.complain(format_args!(
+                "warning: the subject {subject} does not exist, so it accepts any valid schema"
+            ))?;
+            Vec::new()
+        }
+        Err(error) => return Err(error.into()),
+        Ok(_) => {
+            client.check(&subject, &definition, normalize).await.with_context(|| format!("cannot check {file}"))?
+        }
+    };
+    if problems.is_empty() || connection.common.output != Format::Table {
+        let cells = vec![json!(subject), json!(problems.is_empty()), json!(problems)];
+        connection.show(&["subject", "compatible", "problems"], cells, console)?;
+    }
+    if !problems.is_empty() {
+        bail!("{file} is not compatible with {subject}:\n{}", problems.join("\n"));
+    }
+    Ok(())
+}
+
+async fn compatibility(
+    Compatibility { subject, level, connection }: Compatibility,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let client = connection.open().await?;
+    if let Some(level) = level {
+        client.set_compatibility(&subject, level).await?;
+    }
+    let level = client.compatibility(&subject).await?;
+    connection.show(&["subject", "compatibility"], vec![json!(subject), json!(level)], console)
+}
+
+async fn delete(Delete { subject, version, permanent, connection }: Delete, console: &mut Console<'_>) -> Outcome {
+    let client = connection.open().await?;
+    // Both steps must mean the same version.
+    let version = match version {
+        Some(Version::Latest) => Some(Version::Number(client.version(&subject, Version::Latest).await?.version)),
+        other => other,
+    };
+    let mut deleted = client.delete(&subject, version, false).await;
+    let code = deleted.as_ref().err().map(Error::code);
+    if permanent && matches!(code, None | Some(Some(Error::SUBJECT_SOFT_DELETED | Error::VERSION_SOFT_DELETED))) {
+        deleted = client.delete(&subject, version, true).await;
+    }
+    let result = if permanent { "deleted permanently" } else { "soft-deleted" };
+    connection.show(&["subject", "versions", "result"], vec![json!(subject), json!(deleted?), json!(result)], console)
+}
+
+fn row(found: &Registered) -> Vec<Value> {
+    vec![json!(found.subject), json!(found.version), json!(found.id), json!(found.definition.format)]
+}
+
+/// `SUBJECT` or `SUBJECT:VERSION`. A subject may itself have colons.
+pub(super) fn subject_and_version(text: &str) -> (&str, Version) {
+    let versioned = text.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
+    versioned.unwrap_or((text, Version::Latest))
+}

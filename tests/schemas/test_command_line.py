@@ -1,0 +1,113 @@
+"""`vltava schemas`, and schemas in `produce` and `consume`."""
+
+import io
+import json
+import uuid
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import fastavro
+import pytest
+
+from harness.secure import SecureCluster
+from schemas import topics
+from schemas.rest import framed, record
+from schemas.tools import attempt, failure, vltava, write
+
+WITH_REFERENCE = {
+    "avsc": ("Id", record("Id", n="long")["schema"], record("Order", id="Id")["schema"]),
+    "proto": ("id.proto", 'syntax = "proto3"; message Id { int64 n = 1; }',
+              'syntax = "proto3"; import "id.proto"; message Order { Id id = 1; }'),
+    "json": ("id.json", '{"properties": {"n": {"type": "integer"}}}', '{"properties": {"id": {"$ref": "id.json"}}}'),
+}
+
+
+def rows(cluster, *arguments, **options):
+    return json.loads(vltava(cluster, "schemas", *arguments, "-o", "json", **options))
+
+
+def consumed(cluster, *arguments):
+    return [json.loads(line) for line in vltava(cluster, "consume", *arguments, "-o", "json").splitlines()]
+
+
+def test_the_life_of_a_subject(cluster):
+    subject, first, breaking = "life/of a:subject", record("Life")["schema"], record("Life", age="int")["schema"]
+    assert rows(cluster, "check", subject, "-", lines=first)[0]["compatible"]
+    [registered] = rows(cluster, "register", subject, "-", lines=first)
+    for command in ("check", "register"):
+        assert "'age': the field has no default" in failure(cluster, "schemas", command, subject, "-", lines=breaking)
+    assert rows(cluster, "compatibility", subject, "forward")[0]["compatibility"] == "FORWARD"
+    [second] = rows(cluster, "register", subject, "-", lines=breaking)
+    assert rows(cluster, "list", subject) == [registered, second] and second in rows(cluster, "list")
+    for selection in ([subject, "--version", 1], ["--id", registered["id"]]):
+        assert json.loads(vltava(cluster, "schemas", "get", *selection)) == json.loads(first)
+    assert rows(cluster, "delete", subject, "--version", "latest", "--permanent")[0]["versions"] == [2]
+    vltava(cluster, "schemas", "delete", subject)
+    assert registered in rows(cluster, "list", "--deleted")
+    vltava(cluster, "schemas", "delete", subject, "--permanent")
+    assert "no schema with the id" in failure(cluster, "schemas", "get", "--id", registered["id"])
+    assert "add --type" in failure(cluster, "schemas", "register", subject, "-", lines='{"type": "string"}')
+
+
+@pytest.mark.parametrize("extension", WITH_REFERENCE)
+def test_records_are_encoded_decoded_and_searched(cluster, tmp_path, extension):
+    topic, file, (name, inner, outer) = f"cli-{extension}", tmp_path / f"order.{extension}", WITH_REFERENCE[extension]
+    file.write_text(outer + "\r\n", encoding="utf-16")
+    vltava(cluster, "schemas", "register", f"{topic}-key", "-", lines=inner)
+    [registered] = rows(cluster, "register", f"{topic}-value", file, "--reference", f"{name}={topic}-key")
+    first, second = ({"id": {"n": 2**63 - less}} for less in (1, 2))
+    vltava(cluster, "produce", topic, "--key-schema", "--key", '{"n": 1}', "--schema", json.dumps(first))
+    error = failure(cluster, "produce", topic, "--schema", lines=json.dumps(second) + '\n\nnull\n{"id": {"n": 0.5}}')
+    assert "line 4" in error and "field id.n" in error
+    assert [each["value"] for each in consumed(cluster, topic)] == [first, second, None]
+    [found] = consumed(cluster, topic, "--where", f"id.n={2**63 - 2}")
+    assert (found["offset"], found["value_schema_id"]) == (1, registered["id"])
+    table = vltava(cluster, "consume", topic, "--where-key", "n=1")
+    assert table.split()[2:] == ['{"n":1}', '{"id":{"n":9223372036854775807}}']
+    stored = topics.read(cluster, topic)[0].value()
+    assert vltava(cluster, "consume", topic, "-n", 1, "--format", "%v{hex}") == stored.hex()
+    assert "value_schema_id" not in consumed(cluster, topic, "--raw")[0]
+
+
+def test_logical_types_equal_fastavros_also_with_the_id_in_a_header(cluster, registry):
+    topic = "cli-logical"
+    body = record("Exact", price={"type": "bytes", "logicalType": "decimal", "precision": 25, "scale": 3},
+                  at={"type": "long", "logicalType": "timestamp-micros"}, raw=["null", "bytes"])
+    schema_id, payload = registry.register(f"{topic}-value", body), io.BytesIO()
+    shown = {"price": "-1234567890123456789012.340", "at": "1969-12-31T23:59:59.000001Z", "raw": "\0\xff"}
+    native = {"price": Decimal(shown["price"]), "at": datetime(1969, 12, 31, 23, 59, 59, 1, UTC), "raw": b"\0\xff"}
+    fastavro.schemaless_writer(payload, json.loads(body["schema"]), native)
+    vltava(cluster, "produce", topic, json.dumps(shown), "--schema", f"{topic}-value:1")
+    assert topics.read(cluster, topic)[0].value() == framed(schema_id, payload.getvalue())
+    guid = uuid.UUID(registry.get(f"/subjects/{topic}-value/versions/1")["guid"])
+    write(cluster, topic, [payload.getvalue()], {"__value_schema_id": b"\1" + guid.bytes})
+    assert [each["value"] for each in consumed(cluster, topic)] == [shown, shown]
+
+
+def test_a_bad_record_is_shown_as_bytes_or_stops_a_group_before_it(cluster, registry):
+    topic, schema_id = "cli-bad", registry.register("cli-bad-value", {"schema": '"long"'})
+    vltava(cluster, "produce", topic, "1", "--schema")
+    write(cluster, topic, [framed(schema_id, b"\xff"), framed(2**31 - 1), framed(schema_id, b"\4")])
+    done = attempt(cluster, "consume", topic)
+    assert (done.returncode, len(done.stdout.splitlines()), done.stderr.count("cannot decode the value")) == (0, 4, 2)
+    assert "at 0:1" in failure(cluster, "consume", topic, "--decode", "--group", topic)
+    assert consumed(cluster, topic, "--group", topic, "-n", 1)[0]["offset"] == 1
+
+
+def test_a_cluster_without_a_registry_shows_bytes(make_cluster, broker, registry):
+    bare = make_cluster(vltava_schema_registry_listener="").start()
+    registry.register("elsewhere-value", {"schema": '"long"'})
+    assert "--schema-registry URL" in failure(bare, "schemas", "list")
+    vltava(bare, "produce", "elsewhere", "1000", "--schema", "--schema-registry", broker.registry_url)
+    assert consumed(bare, "elsewhere")[0]["value_encoding"] == "hex"
+    assert consumed(bare, "elsewhere", "--set", f"schema.registry.url={broker.registry_url}")[0]["value"] == 1000
+
+
+def test_the_kafka_login_also_serves_the_registry(make_cluster, tmp_path):
+    secured = make_cluster(kind=SecureCluster).start()
+    login = ["--command-config", secured.access("admin").write(tmp_path / "client.properties")]
+    vltava(secured, "schemas", "register", "secret-value", "-", *login, lines='"long"')
+    vltava(secured, "produce", "secret", "7", "--schema", *login)
+    assert consumed(secured, "secret", *login)[0]["value"] == 7
+    wrong = ["--set", "basic.auth.user.info=admin:wrong"]
+    assert "40101" in failure(secured, "consume", "secret", "--where", ".=7", *login, *wrong)
