@@ -15,7 +15,8 @@ static PASSWORD_IN_URL: LazyLock<Regex> =
 
 /// The value as it may be shown, judging by the setting's name.
 pub(crate) fn mask(name: &str, value: &str) -> String {
-    const MARKS: [&str; 7] = ["password", "secret", "token", "credential", "jaas", "keystore.key", "api.key"];
+    const MARKS: [&str; 8] =
+        ["password", "secret", "token", "credential", "jaas", "keystore.key", "api.key", "user.info"];
     let name = name.to_ascii_lowercase();
     if MARKS.iter().any(|mark| name.contains(mark)) {
         return mask_password(value);

@@ -4,15 +4,21 @@ mod charset;
 pub(crate) mod header;
 pub(crate) mod json;
 mod number;
+mod registry;
 
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use vltava_protocol::batch::RecordHeader;
+use vltava_schema::Format as SchemaFormat;
+use vltava_schema::wire::Part;
 
 use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Schema, Setting, Type, Value};
 use charset::Charset;
 use json::JsonConverter;
+use registry::RegistryConverter;
+pub(crate) use registry::RegistryFailure;
 
 pub(crate) const KEY: &str = "key.converter";
 pub(crate) const VALUE: &str = "value.converter";
@@ -47,6 +53,14 @@ pub(crate) static CLASSES: [Class; 10] = [
     Class { name: STRING, settings: STRING_SETTINGS, build: string },
 ];
 
+/// Confluent's converters. They do not convert headers.
+pub(crate) static REGISTRY_CLASSES: [(&str, SchemaFormat); 3] = [
+    ("io.confluent.connect.avro.AvroConverter", SchemaFormat::Avro),
+    ("io.confluent.connect.json.JsonSchemaConverter", SchemaFormat::Json),
+    ("io.confluent.connect.protobuf.ProtobufConverter", SchemaFormat::Protobuf),
+];
+pub(crate) const REGISTRY_SETTINGS: &[Setting] = registry::SETTINGS;
+
 pub(crate) struct Class {
     pub(crate) name: &'static str,
     pub(crate) settings: &'static [Setting],
@@ -65,18 +79,19 @@ enum Format {
     Bytes(Arc<Schema>),
     Number(Arc<Schema>),
     SimpleHeader,
+    Registry(Box<RegistryConverter>),
 }
 
 impl Class {
     const fn plain(name: &'static str, build: fn(&Config) -> Result<Format, ConfigError>) -> Self {
         Self { name, settings: &[], build }
     }
+}
 
-    /// As in Kafka, `a.b.XConverter` is also found as `XConverter` and as `X`.
-    fn is_named(&self, name: &str) -> bool {
-        let simple = self.name.rsplit('.').next().unwrap_or(self.name);
-        self.name == name || simple == name || simple.strip_suffix("Converter") == Some(name)
-    }
+/// As in Kafka, `a.b.XConverter` is also found as `XConverter` and as `X`.
+fn is_named(class: &str, name: &str) -> bool {
+    let simple = class.rsplit('.').next().unwrap_or(class);
+    class == name || simple == name || simple.strip_suffix("Converter") == Some(name)
 }
 
 impl Converter {
@@ -91,15 +106,47 @@ impl Converter {
             }
         }
         let name = config.text(setting)?;
+        let with_registry = || REGISTRY_CLASSES.iter().filter(|_| setting != HEADER);
+        if let Some((_, format)) = with_registry().find(|(class, _)| is_named(class, name)) {
+            let config = config.section(&prefix).declared(REGISTRY_SETTINGS, &registry::PREFIXES.map(str::to_owned))?;
+            let part = if setting == KEY { Part::Key } else { Part::Value };
+            return Ok(Self {
+                setting,
+                format: Format::Registry(RegistryConverter::new(*format, part, &config)?.into()),
+            });
+        }
         let classes = || CLASSES.iter().filter(|class| setting == HEADER || class.name != SIMPLE_HEADER);
-        let Some(class) = classes().find(|class| class.is_named(name)) else {
-            let names = classes().filter_map(|class| class.name.rsplit('.').next()).collect::<Vec<_>>().join(", ");
+        let Some(class) = classes().find(|class| is_named(class.name, name)) else {
+            let names = classes().map(|class| class.name).chain(with_registry().map(|(class, _)| *class));
+            let names = names.filter_map(|class| class.rsplit('.').next()).collect::<Vec<_>>().join(", ");
             return Err(config.invalid(setting, format!("the available converters are {names}. {JAVA_WORKERS}")));
         };
         Ok(Self { setting, format: (class.build)(&config.section(&prefix).declared(class.settings, &[])?)? })
     }
 
-    /// `None` is a null key or value.
+    /// Encodes the key or value of a record for `topic`. `None` is null.
+    pub(crate) async fn encode_part(
+        &mut self,
+        topic: &Arc<str>,
+        data: Data,
+        headers: &mut Vec<RecordHeader>,
+    ) -> anyhow::Result<Option<Bytes>> {
+        let Format::Registry(converter) = &mut self.format else { return self.encode(data) };
+        converter.remove_schema_header(headers);
+        converter.encode(topic, data).await.context(self.setting)
+    }
+
+    /// Decodes the key or value of a record with these headers.
+    pub(crate) async fn decode_part(
+        &mut self,
+        bytes: Option<&Bytes>,
+        headers: &[RecordHeader],
+    ) -> anyhow::Result<Data> {
+        let Format::Registry(converter) = &mut self.format else { return self.decode(bytes) };
+        converter.decode(bytes, headers).await.context(self.setting)
+    }
+
+    /// For the converters that need no registry, which include all converters of headers.
     pub(crate) fn encode(&mut self, data: Data) -> anyhow::Result<Option<Bytes>> {
         self.format.encode(data).context(self.setting)
     }
@@ -113,6 +160,7 @@ impl Format {
     fn encode(&mut self, data: Data) -> anyhow::Result<Option<Bytes>> {
         const UNFIT: &str = "the text has a character that converter.encoding lacks";
         Ok(Some(match (self, data) {
+            (Self::Registry(_), _) => unreachable!("keys and values go through encode_part"),
             (Self::Json(converter), data) => return converter.encode(&data),
             (_, Data { value: Value::Null, .. }) => return Ok(None),
             (Self::SimpleHeader, data) => header::text(&data.value, data.schema.as_deref())?.into(),
@@ -130,6 +178,7 @@ impl Format {
     fn decode(&mut self, bytes: Option<&Bytes>, setting: &str) -> anyhow::Result<Data> {
         Ok(match (self, bytes) {
             (Self::SimpleHeader, _) => unreachable!("headers are passed on as bytes"),
+            (Self::Registry(_), _) => unreachable!("keys and values go through decode_part"),
             (Self::Json(_), None) => Data::default(),
             (Self::Json(converter), Some(bytes)) => converter.decode(bytes, setting)?,
             (Self::String(schema, _) | Self::Bytes(schema) | Self::Number(schema), None) => {

@@ -36,6 +36,9 @@ fn other_plugins() -> impl Iterator<Item = (String, &'static str, &'static [Sett
     transform::classes::all()
         .map(|class| (class.name, "transformation", class.settings))
         .chain(transform::predicate::classes().map(|(name, settings)| (name, "predicate", settings)))
+        .chain(
+            converter::REGISTRY_CLASSES.map(|(name, _)| (name.to_owned(), "converter", converter::REGISTRY_SETTINGS)),
+        )
         .chain(converters("converter").filter(|(name, ..)| name != converter::SIMPLE_HEADER))
         .chain(converters("header_converter"))
 }

@@ -13,6 +13,7 @@ use super::dead_letters::{self, DeadLetters, Stage};
 use super::pipeline::Stages;
 use super::sink_options::{SinkOptions, Subscription};
 use super::source_task::IDLE_COMMIT_INTERVAL;
+use crate::converter::RegistryFailure;
 use crate::plugins::AnySink;
 use crate::{Record, SinkError, SourceBatch};
 
@@ -124,7 +125,7 @@ impl SinkTask<'_> {
             if index == 0 || !Arc::ptr_eq(&polled[index - 1].topic, &consumed.topic) {
                 self.context.status.on_topic(&consumed.topic);
             }
-            match self.decode(consumed) {
+            match self.decode(consumed).await {
                 Ok(Some(record)) => {
                     records.push(record);
                     indexes.push(index);
@@ -134,6 +135,9 @@ impl SinkTask<'_> {
                     self.put(polled, &records, &indexes).await?;
                     records.clear();
                     indexes.clear();
+                    if cause.is::<RegistryFailure>() {
+                        return Err(Stopped { index, error: cause.context(dead_letters::place(consumed)) });
+                    }
                     self.reject(consumed, stage, cause).await.map_err(|error| Stopped { index, error })?;
                 }
             }
@@ -141,15 +145,21 @@ impl SinkTask<'_> {
         self.put(polled, &records, &indexes).await
     }
 
-    fn decode(&mut self, consumed: &ConsumerRecord) -> Result<Option<Record>, (Stage, anyhow::Error)> {
+    async fn decode(&mut self, consumed: &ConsumerRecord) -> Result<Option<Record>, (Stage, anyhow::Error)> {
         let Stages { key_converter, value_converter, transforms, .. } = &mut self.stages;
         let mut record = Record {
             topic: Arc::clone(&consumed.topic),
             partition: Some(consumed.partition),
             offset: Some(consumed.offset),
             timestamp: Some(consumed.timestamp).filter(|timestamp| timestamp.0 >= 0),
-            key: key_converter.decode(consumed.key.as_ref()).map_err(|error| (Stage::KeyConverter, error))?,
-            value: value_converter.decode(consumed.value.as_ref()).map_err(|error| (Stage::ValueConverter, error))?,
+            key: key_converter
+                .decode_part(consumed.key.as_ref(), &consumed.headers)
+                .await
+                .map_err(|error| (Stage::KeyConverter, error))?,
+            value: value_converter
+                .decode_part(consumed.value.as_ref(), &consumed.headers)
+                .await
+                .map_err(|error| (Stage::ValueConverter, error))?,
             headers: consumed.headers.clone(),
         };
         let is_kept = transforms.apply(&mut record).map_err(|error| (Stage::Transformation, error))?;

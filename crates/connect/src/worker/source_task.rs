@@ -20,6 +20,7 @@ use super::refusals::{Refusals, Replay};
 use super::source_options::SourceOptions;
 use super::source_output::Output;
 use crate::connector::{Positions, Rejection};
+use crate::converter::RegistryFailure;
 use crate::plugins::AnySource;
 use crate::{InvalidRecord, Offsets, Position, Record, SourceBatch};
 
@@ -125,9 +126,13 @@ impl SourceTask<'_> {
             while let Some(rejection) = rejections.next_if(|rejection| rejection.index <= index) {
                 self.reject(&mut delivery, rejection).await?;
             }
-            let encoded = match self.encode(&mut record) {
+            let encoded = match self.encode(&mut record).await {
                 Ok(Some(encoded)) => encoded,
                 Ok(None) => continue,
+                Err(error) if error.is::<RegistryFailure>() => {
+                    self.checkpoint(&mut delivery, index).await?;
+                    return Err(error);
+                }
                 Err(error) => {
                     let rejection = delivery.rejection(index, &record.topic, format!("{error:#}"));
                     self.reject(&mut delivery, rejection).await?;
@@ -165,16 +170,19 @@ impl SourceTask<'_> {
         Ok(())
     }
 
-    fn encode(&mut self, record: &mut Record) -> anyhow::Result<Option<ProducerRecord>> {
+    async fn encode(&mut self, record: &mut Record) -> anyhow::Result<Option<ProducerRecord>> {
         if !self.stages.transforms.apply(record)? {
             return Ok(None);
         }
+        let Stages { key_converter, value_converter, .. } = &mut self.stages;
         let encoded = ProducerRecord {
             topic: String::from(&*record.topic),
             partition: record.partition,
             timestamp: record.timestamp,
-            key: self.stages.key_converter.encode(std::mem::take(&mut record.key))?,
-            value: self.stages.value_converter.encode(std::mem::take(&mut record.value))?,
+            key: key_converter.encode_part(&record.topic, std::mem::take(&mut record.key), &mut record.headers).await?,
+            value: value_converter
+                .encode_part(&record.topic, std::mem::take(&mut record.value), &mut record.headers)
+                .await?,
             headers: std::mem::take(&mut record.headers),
         };
         let (size, limit) = (accepted::size(&encoded), self.context.clients.producer.max_request_size);

@@ -107,7 +107,12 @@ impl JsonConverter {
     }
 
     pub(super) fn decode(&mut self, bytes: &[u8], setting: &str) -> anyhow::Result<Data> {
-        let not_json = || format!("not JSON; for plain text, set {setting}={}", super::STRING);
+        let not_json = || match bytes {
+            [0, _, _, _, _, ..] => format!(
+                "not JSON; if it starts with a schema id, set {setting} to AvroConverter, ProtobufConverter or JsonSchemaConverter"
+            ),
+            _ => format!("not JSON; for plain text, set {setting}={}", super::STRING),
+        };
         let text = str::from_utf8(bytes).with_context(not_json)?;
         if let Some((prefix, schema)) = &self.decoded
             && let Some(payload) = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix('}'))

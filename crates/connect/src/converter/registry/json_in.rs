@@ -1,0 +1,211 @@
+//! JSON Schemas and their values as Connect's. What has no single type in Connect becomes a string of JSON.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use indexmap::IndexMap;
+use vltava_schema::json_schema::{self, Node, NodeId, Types};
+use vltava_schema::limits::Budget;
+use vltava_schema::{Decimal, Json};
+
+use super::Mapping;
+use super::metadata::{self, Expansion};
+use crate::converter::json::{holds, type_name};
+use crate::{Field, Fields, Schema, Type, Value};
+
+/// The name of the schema of such a string.
+const JSON_TEXT: &str = "vltava.Json";
+
+pub(super) fn schema(json: &json_schema::Schema, mapping: &Mapping) -> anyhow::Result<Schema> {
+    let defaults = ValueReader { mapping, budget: Budget::default() };
+    SchemaReader { json, defaults, expansion: Expansion::default(), enclosing: Vec::new() }.any(json.root())
+}
+
+pub(super) fn record(
+    json: &json_schema::Schema,
+    payload: &[u8],
+    schema: &Schema,
+    mapping: &Mapping,
+) -> anyhow::Result<Value> {
+    let value = Json::parse(str::from_utf8(payload)?)?;
+    if mapping.validates {
+        json.validate(json.root(), &value)?;
+    }
+    ValueReader { mapping, budget: Budget::default() }.value(&value, schema, "")
+}
+
+struct SchemaReader<'a> {
+    json: &'a json_schema::Schema,
+    defaults: ValueReader<'a>,
+    expansion: Expansion,
+    enclosing: Vec<NodeId>,
+}
+
+impl SchemaReader<'_> {
+    fn any(&mut self, id: NodeId) -> anyhow::Result<Schema> {
+        self.expansion.enter()?;
+        let (node, is_recursive) = (&self.json[id], self.enclosing.contains(&id));
+        self.enclosing.push(id);
+        let derived = if is_recursive { None } else { self.combined(node)? };
+        self.enclosing.pop();
+        let mut schema = derived.unwrap_or_else(|| Schema::logical(Type::String, JSON_TEXT).with_optional(true));
+        let text = |name| node.annotations.get(name).and_then(Json::as_str).map(str::to_owned);
+        schema.name = schema.name.or_else(|| text("title"));
+        schema.doc = text("description").or(schema.doc);
+        metadata::read(&node.annotations, &mut schema);
+        // JSON Schema does not require a default to be valid.
+        if let Some(Ok(default)) =
+            node.annotations.get("default").map(|default| self.defaults.value(default, &schema, ""))
+        {
+            schema.default = Some(default).filter(|default| *default != Value::Null);
+        }
+        self.expansion.leave(schema)
+    }
+
+    /// Joins a node's own type with those of its `allOf`, and of its only alternative to null.
+    fn combined(&mut self, node: &Node) -> anyhow::Result<Option<Schema>> {
+        let json = self.json;
+        let (nulls, others): (Vec<NodeId>, Vec<_>) =
+            node.any_of.iter().chain(&node.one_of).partition(|id| json[**id].types == Types::NULL);
+        let mut parts: Vec<_> = self.own(node)?.into_iter().collect();
+        for id in node.all_of.iter().chain(others.first().filter(|_| others.len() == 1)) {
+            parts.extend(Some(self.any(*id)?).filter(|part| !part.is_named(JSON_TEXT)));
+        }
+        let is_optional = !nulls.is_empty() || parts.iter().all(|part| part.optional);
+        let mut fields = IndexMap::new();
+        for field in parts.iter().flat_map(Schema::fields) {
+            fields.entry(Arc::clone(&field.name)).or_insert_with(|| field.clone());
+        }
+        let Some(mut schema) = parts.into_iter().next() else { return Ok(None) };
+        if schema.is_struct() {
+            schema.kind = Type::Struct(fields.into_values().collect());
+        }
+        Ok(Some(schema.with_optional(is_optional)))
+    }
+
+    fn own(&mut self, node: &Node) -> anyhow::Result<Option<Schema>> {
+        let types = match (node.types, &node.values) {
+            (Types::ALL, Some(values)) => values.values().map(Types::of).fold(Types::NONE, Types::with),
+            (Types::ALL, None) if !node.properties.is_empty() => Types::OBJECT,
+            (types, _) => types,
+        };
+        let kind = match (types.without(Types::NULL), node.annotations.get(metadata::TYPE).and_then(Json::as_str)) {
+            (Types::BOOLEAN, _) => Type::Boolean,
+            (Types::NUMBER | Types::STRING, Some("bytes")) => Type::Bytes,
+            (Types::INTEGER, hint) | (Types::NUMBER, hint @ Some("int8" | "int16" | "int32" | "int64")) => {
+                metadata::integer(hint, Type::Int64)
+            }
+            (Types::NUMBER, Some("float32")) => Type::Float32,
+            (Types::NUMBER, _) => Type::Float64,
+            (Types::STRING, _) => Type::String,
+            (Types::ARRAY, Some("map")) => {
+                let entry = self.any(node.items)?;
+                let (keys, values) =
+                    entry.field("key").zip(entry.field("value")).context("a map's items need a key and a value")?;
+                Type::Map { keys: Arc::clone(keys), values: Arc::clone(values) }
+            }
+            (Types::ARRAY, _) if node.prefix_items.is_empty() => Type::Array(self.any(node.items)?.into()),
+            (Types::OBJECT, _) if !node.properties.is_empty() => Type::Struct(self.fields(node)?),
+            (Types::OBJECT, _) if ![NodeId::ANY, NodeId::NEVER].contains(&node.additional_properties) => Type::Map {
+                keys: Schema::new(Type::String).into(),
+                values: self.any(node.additional_properties)?.into(),
+            },
+            _ => return Ok(None),
+        };
+        Ok(Some(Schema::new(kind).with_optional(types.contains(Types::NULL))))
+    }
+
+    fn fields(&mut self, node: &Node) -> anyhow::Result<Vec<Field>> {
+        let mut fields = Vec::new();
+        for (name, id) in &node.properties {
+            let index =
+                self.json[*id].annotations.get("connect.index").and_then(|index| index.to_integer::<u32>().ok());
+            let mut schema = self.any(*id)?;
+            // A converter's schema lists no required properties, and marks the optional ones.
+            schema.optional |= index.is_none() && !node.required.contains(name);
+            schema.default.take_if(|_| schema.optional && !self.defaults.mapping.replaces_null);
+            fields.push((index.unwrap_or(u32::MAX), Field { name: name.as_str().into(), schema: schema.into() }));
+        }
+        fields.sort_by_key(|(index, _)| *index);
+        Ok(fields.into_iter().map(|(_, field)| field).collect())
+    }
+}
+
+struct ValueReader<'a> {
+    mapping: &'a Mapping,
+    budget: Budget,
+}
+
+impl ValueReader<'_> {
+    fn value(&mut self, json: &Json, schema: &Schema, field: &str) -> anyhow::Result<Value> {
+        self.budget.value(0)?;
+        let value = match (json, &schema.kind) {
+            (Json::Null, _) if schema.optional => Value::Null,
+            (Json::Null, _) => bail!("null or absent, but the schema is not optional"),
+            (_, Type::String) if schema.is_named(JSON_TEXT) => Value::String(json.to_string()),
+            (Json::Bool(value), Type::Boolean) => Value::Boolean(*value),
+            (Json::String(text), Type::String) => Value::String(text.clone()),
+            (Json::String(text), Type::Bytes) => match BASE64_STANDARD.decode(text).context("expected base64")? {
+                bytes if schema.is_named(Schema::DECIMAL) => {
+                    Value::Decimal(Decimal::from_bytes(&bytes, metadata::scale(schema)?)?.to_string())
+                }
+                bytes => Value::Bytes(bytes.into()),
+            },
+            (Json::Number(_), Type::Bytes) => {
+                Value::Decimal(json.to_decimal()?.with_scale(metadata::scale(schema)?)?.to_string())
+            }
+            (_, Type::Float32) => Value::Float(json.to_float::<f32>()?.into()),
+            (_, Type::Float64) => {
+                let number: f64 = json.to_float()?;
+                if Json::float(number).to_decimal().ok() != json.to_decimal().ok() {
+                    self.mapping.report_loss(field, "has more digits than a double holds, and is rounded");
+                }
+                Value::Float(number)
+            }
+            (_, kind @ (Type::Int8 | Type::Int16 | Type::Int32 | Type::Int64)) => {
+                let number = json.to_integer()?;
+                ensure!(holds(kind, number), "the number is outside the range of its connect.type");
+                Value::Int(number)
+            }
+            (Json::Array(items), Type::Array(schema)) => {
+                Value::Array(items.iter().map(|item| self.value(item, schema, field)).collect::<Result<_, _>>()?)
+            }
+            (Json::Array(items), Type::Map { keys, values }) => {
+                let entries =
+                    items.iter().map(|item| Ok((self.member(item, "key", keys)?, self.member(item, "value", values)?)));
+                metadata::map(entries.collect::<anyhow::Result<_>>()?, keys)?
+            }
+            (Json::Object(members), Type::Map { keys, values }) if keys.kind == Type::String => {
+                let entries =
+                    members.iter().map(|(key, value)| Ok((key.as_str().into(), self.value(value, values, field)?)));
+                Value::Object(Box::new(entries.collect::<anyhow::Result<_>>()?))
+            }
+            (Json::Object(members), Type::Struct(fields)) => {
+                let values = fields
+                    .iter()
+                    .map(|Field { name, schema }| Ok((Arc::clone(name), self.member(json, name, schema)?)));
+                let values = values.collect::<anyhow::Result<Fields>>()?;
+                if let Some(extra) = members.keys().find(|name| !values.contains_key(name.as_str())) {
+                    self.mapping.report_loss(extra, "is not among the schema's properties, and is left out");
+                }
+                Value::Object(values.into())
+            }
+            (_, kind) => bail!("expected {}", type_name(kind)),
+        };
+        if let Value::String(text) | Value::Decimal(text) = &value {
+            self.budget.bytes(text.len())?;
+        }
+        Ok(value)
+    }
+
+    fn member(&mut self, object: &Json, name: &str, schema: &Schema) -> anyhow::Result<Value> {
+        if let (None, Some(default)) = (object.get(name), &schema.default) {
+            // The length of the debug text stands for the memory of the copy.
+            self.budget.bytes(size_of::<Value>() + 4 * format!("{default:?}").len())?;
+            return Ok(default.clone());
+        }
+        self.value(object.get(name).unwrap_or(&Json::Null), schema, name).with_context(|| format!("field {name:?}"))
+    }
+}

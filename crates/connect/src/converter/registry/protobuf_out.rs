@@ -1,0 +1,130 @@
+//! Connect's schemas as Protobuf source text. A field's number is its position, unless its schema has one.
+
+use std::collections::{BTreeSet, HashSet};
+
+use anyhow::{Context as _, bail};
+
+use super::names::{self, UNNAMED};
+use super::{Mapping, metadata};
+use crate::{Field, Schema, Type};
+
+/// The parameter that holds a field's number.
+const TAG: &str = "io.confluent.connect.protobuf.Tag";
+
+pub(super) fn schema(schema: &Schema, mapping: &Mapping) -> anyhow::Result<String> {
+    if !schema.is_struct() {
+        let names = scalar(&schema.kind).filter(|_| !schema.is_logical());
+        let (keyword, wrapper) =
+            names.context("Protobuf needs a struct or a plain value; use the transform HoistField")?;
+        return Ok(format!(
+            "syntax = \"proto3\"; package google.protobuf; message {wrapper} {{ {keyword} value = 1; }}"
+        ));
+    }
+    let mut writer = Writer { mapping, imports: BTreeSet::new(), unnamed: 0 };
+    let (package, name) = writer.name(schema)?;
+    let message = writer.message(&name, schema.fields())?;
+    let package = if package.is_empty() { package } else { format!("package {package};") };
+    let imports: Vec<_> = writer.imports.iter().map(|path| format!("import \"{path}.proto\";")).collect();
+    Ok(format!("syntax = \"proto3\"; {package} {} {message}", imports.concat()))
+}
+
+struct Writer<'a> {
+    mapping: &'a Mapping,
+    imports: BTreeSet<&'static str>,
+    unnamed: usize,
+}
+
+/// The body of a message, and the names of its fields and nested messages.
+struct Scope {
+    text: String,
+    names: HashSet<String>,
+}
+
+impl Writer<'_> {
+    /// The package and the simple name.
+    fn name(&mut self, schema: &Schema) -> anyhow::Result<(String, String)> {
+        let Some(name) = &schema.name else {
+            self.unnamed += 1;
+            return Ok((String::new(), format!("{UNNAMED}{}", self.unnamed)));
+        };
+        let name = names::dotted(name, self.mapping)?;
+        let (package, simple) = name.rsplit_once('.').unwrap_or(("", &name));
+        Ok((package.to_owned(), simple.to_owned()))
+    }
+
+    fn message(&mut self, name: &str, fields: &[Field]) -> anyhow::Result<String> {
+        let names = fields.iter().map(|field| Ok(names::simple(&field.name, self.mapping)?.into_owned()));
+        let names = names.collect::<anyhow::Result<Vec<_>>>()?;
+        let mut scope = Scope { text: String::new(), names: names.iter().cloned().collect() };
+        for ((name, Field { schema, .. }), position) in names.iter().zip(fields).zip(1_u32..) {
+            let number = schema.parameters.get(TAG).and_then(|tag| tag.parse().ok()).unwrap_or(position);
+            let (kind, element) = self.field_type(schema, &mut scope).with_context(|| format!("field {name:?}"))?;
+            scope.text += &format!("{kind} {name} = {number}{};\n", self.options(element)?);
+        }
+        Ok(format!("message {name} {{\n{}}}\n", scope.text))
+    }
+
+    /// The type with its label, and the schema of its single values.
+    fn field_type<'s>(&mut self, schema: &'s Schema, scope: &mut Scope) -> anyhow::Result<(String, &'s Schema)> {
+        let is_nullable = schema.optional && !schema.is_logical();
+        Ok(match (&schema.kind, scalar(&schema.kind).filter(|_| is_nullable)) {
+            (Type::Array(items), _) => (format!("repeated {}", self.element(items, scope)?), items),
+            (Type::Map { keys, values }, _) => {
+                (format!("map<{}, {}>", self.element(keys, scope)?, self.element(values, scope)?), values)
+            }
+            (_, Some((_, wrapper))) if self.mapping.wraps_nullables => {
+                self.imports.insert("google/protobuf/wrappers");
+                (format!(".google.protobuf.{wrapper}"), schema)
+            }
+            (_, Some((keyword, _))) if self.mapping.optional_nullables => (format!("optional {keyword}"), schema),
+            _ => (self.element(schema, scope)?, schema),
+        })
+    }
+
+    fn element(&mut self, schema: &Schema, scope: &mut Scope) -> anyhow::Result<String> {
+        let (import, name) = match (schema.name.as_deref(), scalar(&schema.kind)) {
+            (Some(Schema::DECIMAL), _) => ("confluent/type/decimal", ".confluent.type.Decimal"),
+            (Some(Schema::DATE), _) => ("google/type/date", ".google.type.Date"),
+            (Some(Schema::TIME), _) => ("google/type/timeofday", ".google.type.TimeOfDay"),
+            (Some(Schema::TIMESTAMP), _) => ("google/protobuf/timestamp", ".google.protobuf.Timestamp"),
+            (_, Some((keyword, _))) => return Ok(keyword.to_owned()),
+            _ if schema.is_struct() => {
+                let mut name = self.name(schema)?.1;
+                // A capital letter keeps the name apart from Protobuf's keywords.
+                name[..1].make_ascii_uppercase();
+                while !scope.names.insert(name.clone()) {
+                    name.push('_');
+                }
+                scope.text += &self.message(&name, schema.fields())?;
+                return Ok(name);
+            }
+            _ => bail!("Protobuf has no array or map directly inside another"),
+        };
+        self.imports.insert(import);
+        Ok(name.to_owned())
+    }
+
+    fn options(&mut self, schema: &Schema) -> anyhow::Result<String> {
+        let (key, value) = match (&schema.kind, metadata::type_name(&schema.kind)) {
+            _ if schema.is_named(Schema::DECIMAL) => ("scale", metadata::scale(schema)?.to_string()),
+            (Type::Int8 | Type::Int16, Some(name)) if self.mapping.keeps_metadata => (metadata::TYPE, name.to_owned()),
+            _ => return Ok(String::new()),
+        };
+        self.imports.insert("confluent/meta");
+        Ok(format!(" [(confluent.field_meta) = {{ params: [{{ key: \"{key}\", value: \"{value}\" }}] }}]"))
+    }
+}
+
+/// The keyword, and the name of Google's wrapper.
+const fn scalar(kind: &Type) -> Option<(&'static str, &'static str)> {
+    Some(match kind {
+        Type::Boolean => ("bool", "BoolValue"),
+        Type::Int8 | Type::Int16 | Type::Int32 => ("int32", "Int32Value"),
+        Type::Int64 => ("int64", "Int64Value"),
+        Type::Float32 => ("float", "FloatValue"),
+        Type::Float64 => ("double", "DoubleValue"),
+        Type::String => ("string", "StringValue"),
+        Type::Bytes => ("bytes", "BytesValue"),
+        Type::Array(_) | Type::Map { .. } | Type::Struct(_) => return None,
+    })
+}

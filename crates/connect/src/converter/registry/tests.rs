@@ -1,0 +1,98 @@
+//! The mappings of types, without a registry.
+
+use vltava_schema::Json;
+
+use super::*;
+use crate::converter::Converter;
+
+const EVERY_TYPE: &str = r#"{"schema":{"type":"struct","name":"shop.Order","fields":[
+  {"field":"tiny","type":"int8"}, {"field":"big","type":"int64"}, {"field":"real","type":"float"},
+  {"field":"none","type":"string","optional":true}, {"field":"zero","type":"int16","optional":true},
+  {"field":"bytes","type":"bytes"},
+  {"field":"price","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"3"},"default":1.5},
+  {"field":"round","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"-2"}},
+  {"field":"day","type":"int32","name":"org.apache.kafka.connect.data.Date"},
+  {"field":"time","type":"int32","name":"org.apache.kafka.connect.data.Time"},
+  {"field":"at","type":"int64","name":"org.apache.kafka.connect.data.Timestamp","optional":true},
+  {"field":"by_name","type":"map","keys":{"type":"string"},"values":{"type":"double"}},
+  {"field":"by_id","type":"map","keys":{"type":"int32"},"values":{"type":"boolean"}},
+  {"field":"items","type":"array","items":{"type":"struct","fields":[{"field":"a","type":"string"}]}},
+  {"field":"before","type":"struct","name":"Row","optional":true,"fields":[{"field":"b","type":"int32"}]},
+  {"field":"after","type":"struct","name":"Row","optional":true,"fields":[{"field":"b","type":"int32"}]}]},
+"payload":{"tiny":-128,"big":9223372036854775807,"real":0.1,"zero":0,"bytes":"AP8=","price":-12345678901234567890.120,
+  "round":1200,"day":2932896,"time":86399999,"at":-1,"by_name":{"x":1e300},"by_id":[[7,true]],"items":[{"a":"ž"}],"after":{"b":1}}}"#;
+
+fn converter(format: Format, settings: &str) -> RegistryConverter {
+    let config = Config::parse(&format!("schema.registry.url=http://127.0.0.1:1 {settings}"));
+    RegistryConverter::new(format, Part::Value, &config.with_defaults(SETTINGS).unwrap()).unwrap()
+}
+
+fn data(envelope: &'static str) -> Data {
+    let mut json = Converter::new("v", &Config::parse("v=JsonConverter"), &Config::default()).unwrap();
+    json.decode(Some(&envelope.into())).unwrap()
+}
+
+fn copy(format: Format, settings: &str, data: &Data) -> anyhow::Result<Data> {
+    let (mapping, schema) = (converter(format, settings).mapping, data.schema.as_deref().unwrap());
+    let text = describe(schema, &mapping)?;
+    read(format, settings, &text, &to_json::record(&data.value, Some(schema), &mapping)?.to_string())
+}
+
+fn read(format: Format, settings: &str, schema: &str, json: &str) -> anyhow::Result<Data> {
+    let schema =
+        vltava_schema::Schema::parse(format, vltava_schema::Schema::parse(format, schema, &[])?.canonical(), &[])?;
+    schema.validate()?;
+    converter(format, settings).convert(SchemaId::Id(1), schema.model(), &schema.encode(&Json::parse(json)?, None)?)
+}
+
+#[test]
+fn every_type_survives_every_format() {
+    let types = |data: &Data| -> Vec<_> {
+        let fields = data.schema.as_ref().unwrap().fields().iter();
+        fields.map(|field| (std::mem::discriminant(&field.schema.kind), field.schema.is_logical())).collect()
+    };
+    for original in [EVERY_TYPE, r#"{"schema":{"type":"string","optional":true},"payload":"key"}"#].map(data) {
+        for format in Format::ALL {
+            for settings in ["", "wrapper.for.nullables=true decimal.format=BASE64 object.additional.properties=false"]
+            {
+                let copied = copy(format, settings, &original).unwrap();
+                assert_eq!((&copied.value, types(&copied)), (&original.value, types(&original)), "{format} {settings}");
+            }
+        }
+    }
+}
+
+#[test]
+fn invalid_names_are_refused_or_scrubbed() {
+    let original =
+        data(r#"{"schema":{"type":"struct","fields":[{"field":"1st name","type":"int32"}]},"payload":{"1st name":1}}"#);
+    for format in [Format::Avro, Format::Protobuf] {
+        assert!(copy(format, "", &original).unwrap_err().to_string().ends_with("set scrub.invalid.names=true"));
+        assert_eq!(copy(format, "scrub.invalid.names=true", &original).unwrap().to_string(), "Struct{x1st_name=1}");
+    }
+}
+
+#[test]
+fn types_that_connect_lacks_keep_their_values() {
+    let shown = |format, settings, schema, json| {
+        read(format, settings, schema, json).map_or_else(|error| error.to_string(), |data| data.to_string())
+    };
+    assert_eq!(
+        shown(Format::Avro, "", r#"["null","int",{"type":"enum","name":"a.E","symbols":["X"]}]"#, r#""X""#),
+        "Struct{E=X}"
+    );
+    let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
+    assert!(shown(Format::Avro, "", list, r#"{"next":null}"#).contains("recursive"));
+
+    let message = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
+        message M { uint64 u = 1; google.protobuf.Timestamp t = 2; oneof o { string a = 3; bool b = 4; } }";
+    let json = r#"{"u":18446744073709551615,"t":"1970-01-01T00:00:01.000000001Z","b":false}"#;
+    assert_eq!(shown(Format::Protobuf, "", message, json), "Struct{u=18446744073709551615,t=1000,o_0=Struct{b=false}}");
+    assert_eq!(
+        shown(Format::Protobuf, "flatten.unions=true vltava.timestamps.as.strings=true", message, json),
+        "Struct{u=18446744073709551615,t=1970-01-01T00:00:01.000000001Z,b=false}"
+    );
+
+    let open = r##"{"allOf":[{"properties":{"a":{"type":["string","integer"]}}},{"properties":{"b":{"$ref":"#"},"c":{"enum":["x"],"default":"x"}}}]}"##;
+    assert_eq!(shown(Format::Json, "", open, r#"{"a":"1","b":{"a":1}}"#), r#"Struct{a="1",b={"a":1},c=x}"#);
+}

@@ -1,0 +1,162 @@
+//! Connect's values as the JSON that a registered schema encodes.
+
+use anyhow::{Context as _, bail};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use jiff::Timestamp;
+use jiff::tz::Offset;
+use vltava_schema::time::format_instant;
+use vltava_schema::{Decimal, Format, Json, Members};
+
+use super::{Mapping, metadata, names};
+use crate::{Fields, Schema, Type, Value};
+
+const MILLIS_PER_DAY: i64 = 86_400_000;
+
+pub(super) fn record(value: &Value, schema: Option<&Schema>, mapping: &Mapping) -> anyhow::Result<Json> {
+    let json = Writer { mapping, is_default: false }.value(value, schema)?;
+    let is_wrapped = mapping.format == Format::Protobuf && schema.is_some_and(|schema| !schema.is_struct());
+    Ok(if is_wrapped { Json::object([("value", json)]) } else { json })
+}
+
+/// A schema's default as its format declares it.
+pub(super) fn default(schema: &Schema, mapping: &Mapping) -> anyhow::Result<Option<Json>> {
+    let default = schema.default.as_ref().filter(|default| !matches!(default, Value::Null));
+    default.map(|default| Writer { mapping, is_default: true }.value(default, Some(schema))).transpose()
+}
+
+struct Writer<'a> {
+    mapping: &'a Mapping,
+    /// Avro's defaults have no logical types.
+    is_default: bool,
+}
+
+impl Writer<'_> {
+    fn value(&self, value: &Value, schema: Option<&Schema>) -> anyhow::Result<Json> {
+        let value = value.or_default_of(schema.filter(|schema| self.mapping.replaces_null || !schema.optional));
+        Ok(match (value, schema.map(|schema| &schema.kind)) {
+            (Value::Null, _) if schema.is_some_and(|schema| !schema.optional) => {
+                bail!("null, but the schema is not optional")
+            }
+            (Value::Null, _) => Json::Null,
+            (Value::Boolean(value), _) => Json::Bool(*value),
+            (Value::Int(number), _) => self.integer(*number, schema.and_then(|schema| schema.name.as_deref()))?,
+            (Value::Float(number), _) if !number.is_finite() && self.mapping.format == Format::Json => {
+                bail!("JSON has no NaN and no infinity")
+            }
+            (Value::Float(number), Some(Type::Float32)) => Json::float(*number as f32),
+            (Value::Float(number), _) => Json::float(*number),
+            (Value::Decimal(text), _) => self.decimal(&text.parse()?, schema)?,
+            (Value::String(text), _) => Json::String(text.clone()),
+            (Value::Bytes(bytes), _) => self.bytes(bytes),
+            (Value::Array(items), kind) => {
+                let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
+                Json::Array(items.iter().map(|item| self.value(item, schema)).collect::<Result<_, _>>()?)
+            }
+            (Value::Object(entries), Some(Type::Map { keys, values })) => {
+                self.map(entries.iter().map(|(key, value)| (Value::String(key.to_string()), value)), keys, values)?
+            }
+            (Value::Map(entries), Some(Type::Map { keys, values })) => {
+                self.map(entries.iter().map(|(key, value)| (key.clone(), value)), keys, values)?
+            }
+            (Value::Object(fields), _) => self.object(fields, schema)?,
+            (Value::Map(_), _) => bail!("a map whose keys are not strings needs a schema"),
+        })
+    }
+
+    fn object(&self, values: &Fields, schema: Option<&Schema>) -> anyhow::Result<Json> {
+        let mut members = Members::with_capacity(values.len());
+        let Some(schema) = schema else {
+            for (name, value) in values {
+                members.insert(name.to_string(), self.value(value, None)?);
+            }
+            return Ok(Json::Object(members));
+        };
+        for crate::Field { name, schema } in schema.fields() {
+            let json = self
+                .value(values.get(name).unwrap_or(&Value::Null), Some(schema))
+                .with_context(|| format!("field {name:?}"))?;
+            if self.mapping.format == Format::Protobuf
+                && matches!((&json, &schema.kind), (Json::Null, Type::Array(_) | Type::Map { .. }))
+            {
+                self.mapping.report_loss(name, "is null, and Protobuf writes a null array or map as an empty one");
+            }
+            members.insert(names::simple(name, self.mapping)?.into_owned(), json);
+        }
+        Ok(Json::Object(members))
+    }
+
+    fn map<'v>(
+        &self,
+        entries: impl Iterator<Item = (Value, &'v Value)>,
+        keys: &Schema,
+        values: &Schema,
+    ) -> anyhow::Result<Json> {
+        let entries = entries.map(|(key, value)| Ok((self.value(&key, Some(keys))?, self.value(value, Some(values))?)));
+        let entries = entries.collect::<anyhow::Result<Vec<_>>>()?.into_iter();
+        if !metadata::are_names(keys) && self.mapping.format != Format::Protobuf {
+            return Ok(Json::Array(
+                entries.map(|(key, value)| Json::object([("key", key), ("value", value)])).collect(),
+            ));
+        }
+        let members = entries.map(|(key, value)| match key {
+            Json::String(text) => Ok((text, value)),
+            Json::Null => bail!("a key of the map is null"),
+            other => Ok((other.to_string(), value)),
+        });
+        Ok(Json::Object(members.collect::<Result<_, _>>()?))
+    }
+
+    fn integer(&self, number: i64, logical: Option<&str>) -> anyhow::Result<Json> {
+        let civil = |millis| Timestamp::from_millisecond(millis).ok().map(|time| Offset::UTC.to_datetime(time));
+        let fields =
+            |fields: &[(&str, i64)]| Json::object(fields.iter().map(|(name, part)| (*name, Json::integer(*part))));
+        Ok(match (self.mapping.format, logical) {
+            // As text, a time also fits a registered schema with another unit.
+            (Format::Avro, Some(Schema::TIMESTAMP)) if !self.is_default && self.mapping.writes_given_schema => {
+                Json::String(
+                    format_instant(i128::from(number) * 1_000_000).context("the timestamp is after the year 9999")?,
+                )
+            }
+            (Format::Avro, Some(Schema::TIME)) if !self.is_default && self.mapping.writes_given_schema => {
+                let time = civil(number).filter(|_| (0..MILLIS_PER_DAY).contains(&number));
+                Json::String(time.context("the time is not within a day")?.time().to_string())
+            }
+            (Format::Protobuf, Some(Schema::TIMESTAMP)) => {
+                fields(&[("seconds", number.div_euclid(1000)), ("nanos", number.rem_euclid(1000) * 1_000_000)])
+            }
+            (Format::Protobuf, Some(Schema::TIME)) => fields(&[
+                ("hours", number / 3_600_000),
+                ("minutes", number / 60_000 % 60),
+                ("seconds", number / 1000 % 60),
+                ("nanos", number % 1000 * 1_000_000),
+            ]),
+            (Format::Protobuf, Some(Schema::DATE)) => {
+                let date = jiff::civil::date(1970, 1, 1)
+                    .checked_add(jiff::SignedDuration::from_secs(number.saturating_mul(86_400)));
+                let date =
+                    date.ok().filter(|date| date.year() > 0).context("google.type.Date holds the years 1 to 9999")?;
+                fields(&[("year", date.year().into()), ("month", date.month().into()), ("day", date.day().into())])
+            }
+            _ => Json::integer(number),
+        })
+    }
+
+    fn decimal(&self, number: &Decimal, schema: Option<&Schema>) -> anyhow::Result<Json> {
+        let scale = schema.map_or(Ok(number.scale()), metadata::scale)?;
+        Ok(match self.mapping.format {
+            Format::Avro if self.is_default => self.bytes(&number.with_scale(scale.max(0))?.to_bytes()),
+            Format::Json if schema.is_some() && !self.mapping.numeric_decimals => {
+                self.bytes(&number.with_scale(scale)?.to_bytes())
+            }
+            _ => Json::Number(number.with_scale(scale)?.to_string()),
+        })
+    }
+
+    fn bytes(&self, bytes: &[u8]) -> Json {
+        Json::String(match self.mapping.format {
+            Format::Avro => bytes.iter().copied().map(char::from).collect(),
+            Format::Protobuf | Format::Json => BASE64_STANDARD.encode(bytes),
+        })
+    }
+}

@@ -1,0 +1,116 @@
+"""Connect's Avro, Protobuf and JSON Schema converters."""
+
+import json
+from decimal import Decimal
+
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer
+from confluent_kafka.serialization import SerializationContext
+
+from connect.database import Database
+from harness.connect import TIMEOUT, Worker
+from harness.processes import wait_for
+from schemas import topics
+from schemas.browser import shown_values
+from schemas.rest import framed, record
+from schemas.tools import vltava, write
+
+CLASSES = {"avro": "avro.AvroConverter", "protobuf": "protobuf.ProtobufConverter", "json": "json.JsonSchemaConverter"}
+COLUMNS = """id bigint PRIMARY KEY, small smallint, flag boolean, single real, wide double precision,
+    price numeric(30, 4), free numeric, name text, raw bytea, day date, clock time(3), moment timestamptz(3),
+    document jsonb, tags int[]"""
+ROWS = r"""(1, -32768, true, 0.1, 1e-300, -12345678901234567890123456.7890, 1e-40, 'Žluťoučký "kůň"', '\x00ff80',
+        '0001-01-01', '23:59:59.999', '1969-12-31 23:59:59.001Z', '{"a": [1]}', '{1,NULL}'),
+    (2, 0, false, 0, 0, 0, 0, '', '', '1970-01-01', '00:00', '1970-01-01Z', 'null', '{}'),
+    (9223372036854775807""" + ", NULL" * 13 + ")"
+
+
+@pytest.fixture(scope="module")
+def database():
+    database = Database()
+    try:
+        database.start()
+        yield database
+    finally:
+        database.destroy()
+
+
+@pytest.fixture
+def worker(cluster, tmp_path):
+    settings = {"vltava.rest.file.directory": tmp_path, "vltava.restart.backoff.ms": 200,
+                "vltava.restart.backoff.max.ms": 500, "offset.storage.partitions": 1}
+    worker = Worker(tmp_path / "worker", cluster.bootstrap, settings)
+    try:
+        yield worker.start()
+    finally:
+        worker.kill()
+        print(worker.log_text()[-4000:])
+
+
+def converter(url, kind="avro", part="value", **settings):
+    options = {f"{part}.converter.{name.replace('_', '.')}": value for name, value in settings.items()}
+    return {f"{part}.converter": f"io.confluent.connect.{CLASSES[kind]}",
+            f"{part}.converter.schema.registry.url": url, **options}
+
+
+def source(database, table):
+    return {"name": table, "connector.class": "JdbcSourceConnector", **database.login, "table.whitelist": table,
+            "mode": "incrementing", "incrementing.column.name": "id", "poll.interval.ms": 100}
+
+
+def decoded(cluster, topic):
+    lines = vltava(cluster, "consume", topic, "--values", "--decode", "--read-committed").splitlines()
+    return list(map(json.loads, lines))
+
+
+@pytest.mark.parametrize("kind", CLASSES)
+def test_a_table_travels_unchanged(cluster, broker, database, worker, request, kind):
+    table = f"travel_{kind}"
+    database.sql(f"CREATE TABLE {table} ({COLUMNS}); CREATE TABLE {table}_copy ({COLUMNS});"
+                 f"INSERT INTO {table} VALUES {ROWS}")
+    vltava(cluster, "topics", "create", table, "--partitions", 1)
+    converters = converter(broker.registry_url, kind) | converter(broker.registry_url, kind, "key")
+    worker.create(source(database, table) | converters
+                  | {"transforms": "key", "transforms.key.type": "ValueToKey", "transforms.key.fields": "id"})
+    worker.create({"name": f"{table}-sink", "connector.class": "JdbcSinkConnector", **database.login, **converters,
+                   "topics": table, "table.name.format": "${topic}_copy", "pk.mode": "record_key",
+                   "insert.mode": "upsert"})
+    wait_for("the copy", lambda: database.sql(f"SELECT count(*) FROM {table}_copy") == "3", TIMEOUT, interval=0.2)
+    original, copy = (database.sql(f"SELECT t FROM {name} t ORDER BY id") for name in (table, f"{table}_copy"))
+    assert copy == original
+    if kind != "avro":
+        return
+    price = "-12345678901234567890123456.7890"
+    with SchemaRegistryClient({"url": broker.registry_url}) as client:
+        first = AvroDeserializer(client)(topics.read(cluster, table)[0].value(), SerializationContext(table, "value"))
+    assert (first["price"], first["raw"], first["day"].year) == (Decimal(price), b"\0\xff\x80", 1)
+    first, _, last = map(json.loads, shown_values(request.getfixturevalue("page"), broker, table, 3))
+    assert (first["price"], first["name"], first["moment"]) == (price, 'Žluťoučký "kůň"', "1969-12-31T23:59:59.001Z")
+    assert (last["id"], last["name"]) == (2**63 - 1, None)
+
+
+def test_a_source_waits_for_its_schema_and_skips_nothing(cluster, broker, registry, database, worker):
+    database.sql("CREATE TABLE given (id int PRIMARY KEY, at timestamptz NOT NULL);"
+                 "INSERT INTO given VALUES (1, '2024-05-31 14:30:00.123Z')")
+    vltava(cluster, "topics", "create", "given", "--partitions", 1)
+    worker.create(source(database, "given") | {"errors.tolerance": "all"}
+                  | converter(broker.registry_url, auto_register_schemas="false", use_latest_version="true"))
+    wait_for("the refusal", lambda: "no schema for topic given" in worker.log_text(), TIMEOUT)
+    micros = {"type": "long", "logicalType": "timestamp-micros"}
+    registry.register("given-value", record("given", "added", id="long", at=micros))
+    assert wait_for("the record", lambda: decoded(cluster, "given"), TIMEOUT, interval=0.3) == [
+        {"id": 1, "at": "2024-05-31T14:30:00.123Z", "added": 0}]
+
+
+def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broker, registry, worker, tmp_path):
+    topic, file, schema_id = "tolerant", tmp_path / "out", registry.register("tolerant-value", {"schema": '"string"'})
+    vltava(cluster, "produce", topic, '"first"', "--schema")
+    write(cluster, topic, [b"text", framed(2**31 - 1), framed(schema_id, b"\x7e"), framed(schema_id, b"\x08last")])
+    sink = {"name": topic, "connector.class": "FileStreamSink", "topics": topic, "file": str(file),
+            "errors.tolerance": "all"}
+    created = worker.create(sink | converter(f"{broker.registry_url}/wrong", basic_auth_user_info="ann:sesame"))
+    wait_for("the failure", lambda: f"cannot get schema {schema_id}" in worker.log_text(), TIMEOUT)
+    assert "sesame" not in json.dumps(created) + worker.log_text()
+    assert worker.call("PUT", f"/connectors/{topic}/config", sink | converter(broker.registry_url))[0] == 200
+    wait_for("the valid records", lambda: file.exists() and file.read_text() == "first\nlast\n", TIMEOUT)
