@@ -13,6 +13,10 @@ use crate::{CodecError, Error, Result};
 /// `String`, [`Bytes`] and numbers have the encodings of Kafka's serializers. `Option<T>` admits null. `()` ignores what
 /// it reads and writes null. For a serde type, implement [`Json`]. Keys are equal if their encodings are.
 pub trait Codec: Clone + Send + 'static {
+    /// Whether the encoding starts with a schema id, which a record may instead have in a header.
+    #[doc(hidden)]
+    const NAMES_SCHEMA: bool = false;
+
     /// Appends the encoding to `out`.
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), CodecError>;
 
@@ -111,6 +115,8 @@ impl Codec for () {
 }
 
 impl<T: Codec> Codec for Option<T> {
+    const NAMES_SCHEMA: bool = T::NAMES_SCHEMA;
+
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), CodecError> {
         self.as_ref().map_or(Ok(()), |value| value.encode(out))
     }

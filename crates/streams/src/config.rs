@@ -147,7 +147,9 @@ impl Config {
             producer.buffer_memory = (budget.0 / 32).max(producer.max_request_size);
         }
         if let Some(unknown) = settings.names().find(|name| of_consumer.get(name).is_some()) {
-            return Err(SettingError::Conflict(format!("unknown setting {unknown}")));
+            let is_of_registry = vltava_schema_client::Config::is_setting(unknown);
+            let advice = if is_of_registry { "; pass the settings to schemas::use_registry first" } else { "" };
+            return Err(SettingError::Conflict(format!("unknown setting {unknown}{advice}")));
         }
         Ok(Self {
             state_directory: state_directory.join(id),

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use vltava_client::{
     AdminError, ClientError, ConsumeError, ProduceError, SettingError, TransactionError, TransactionFailure,
 };
+use vltava_schema_client::Error as RegistryError;
 use vltava_types::ErrorCode;
 
 /// Why a key or value cannot be encoded or decoded.
@@ -80,6 +81,18 @@ pub enum Error {
     Interrupted,
     #[error("the processing thread panicked")]
     Panicked,
+    /// The registry is unreachable, or has refused a request or a schema. No record is skipped for that.
+    #[error("{0}")]
+    SchemaRegistry(CodecError),
+}
+
+/// The registry's error behind a codec's or an operator's, unless the record is at fault.
+pub(crate) fn registry_failure(cause: &(dyn std::error::Error + 'static)) -> Option<RegistryError> {
+    match (cause.downcast_ref::<RegistryError>(), cause.downcast_ref::<Error>()) {
+        (Some(error), _) => (!error.is_caused_by_record()).then(|| error.clone()),
+        (_, Some(error)) => error.registry_failure(),
+        _ => registry_failure(cause.source()?),
+    }
 }
 
 impl std::fmt::Debug for Error {
@@ -95,6 +108,17 @@ impl Error {
 
     pub(crate) fn operator(cause: impl Into<CodecError>) -> Self {
         Self::Operator(cause.into())
+    }
+
+    pub(crate) fn registry_failure(&self) -> Option<RegistryError> {
+        match self {
+            Self::Decode { cause, .. }
+            | Self::Operator(cause)
+            | Self::Encode(cause)
+            | Self::StoredState(cause)
+            | Self::SchemaRegistry(cause) => registry_failure(&**cause),
+            _ => None,
+        }
     }
 
     /// Whether the error is specific to one record, so that other records can succeed.
@@ -120,6 +144,7 @@ impl Error {
                 cause => cause.is_retriable(),
             },
             Self::Admin { cause: AdminError::Api(cause), .. } => is_retriable(cause.code),
+            Self::SchemaRegistry(_) => self.registry_failure().is_some_and(|cause| cause.is_retriable()),
             Self::Produce { cause, .. } => is_retriable_write(cause),
             Self::Transaction(TransactionError::Fenced | TransactionError::TimedOut(_)) => true,
             Self::Transaction(TransactionError::Abortable(cause) | TransactionError::Fatal(cause)) => match cause {

@@ -85,6 +85,7 @@ impl Task {
                 self.stores_mut().for_each(|(_, store)| store.roll_back());
                 self.output.truncate(outputs);
                 self.late.count = late;
+                let error = error.registry_failure().map_or(error, |cause| Error::SchemaRegistry(cause.into()));
                 if error.is_caused_by_record() { self.on_failure(plan, error, origin()) } else { Err(error) }
             }
         }

@@ -26,6 +26,7 @@ mod processor;
 #[cfg(test)]
 mod processor_tests;
 mod runtime;
+pub mod schemas;
 mod state;
 mod stream;
 mod table;

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use vltava_client::ConsumerRecord;
 use vltava_client::producer::partitioner::partition_of_key;
 use vltava_protocol::batch::RecordHeader;
+use vltava_schema::wire::Part;
 
 use crate::failure::{Origin, Tally};
 use crate::limits::Limits;
@@ -200,7 +201,14 @@ impl Task {
     ) -> Result<()> {
         let (key, value) = (self.encode(key)?, self.encode(value)?);
         let partition = (is_repartition && key.is_none()).then_some(0);
-        self.output.push(Output { topic, partition, time: Some(time), key, value, headers: self.headers.0.clone() });
+        let mut headers = self.headers.0.clone();
+        // A header that names the input's schema would take priority over the id in the output.
+        for (names_schema, part) in [(K::NAMES_SCHEMA, Part::Key), (V::NAMES_SCHEMA, Part::Value)] {
+            if names_schema {
+                headers.retain(|header| header.key != part.header());
+            }
+        }
+        self.output.push(Output { topic, partition, time: Some(time), key, value, headers });
         Ok(())
     }
 

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use vltava_client::ConsumerRecord;
+use vltava_schema::wire::Part;
 
 use crate::codec::decode_field;
+use crate::error::registry_failure;
 use crate::failure::ErrorHandler;
 use crate::plan::Plan;
 use crate::stream::Outlet;
@@ -227,11 +229,23 @@ fn decode<K: Codec, V: Codec>(
     record: &ConsumerRecord,
     extractor: Option<&Extractor<K, V>>,
 ) -> Result<(K, V, i64), CodecError> {
-    let key = decode_field(record.key.as_deref()).map_err(|cause| format!("invalid key: {cause}"))?;
-    let value = decode_field(record.value.as_deref()).map_err(|cause| format!("invalid value: {cause}"))?;
+    let key = decode_part(record, Part::Key, record.key.as_deref())?;
+    let value = decode_part(record, Part::Value, record.value.as_deref())?;
     let time = extractor.map_or(record.timestamp.0, |extractor| extractor(&key, &value));
     if !(0..=MAX_EVENT_TIME).contains(&time) {
         return Err(format!("invalid event time {time}").into());
     }
     Ok((key, value, time))
+}
+
+fn decode_part<T: Codec>(record: &ConsumerRecord, part: Part, bytes: Option<&[u8]>) -> Result<T, CodecError> {
+    let header = || record.headers.iter().rfind(|header| header.key == part.header())?.value.as_deref();
+    let decoded = match T::NAMES_SCHEMA.then(header).flatten().zip(bytes) {
+        Some((frame, payload)) => T::decode(&[frame, payload].concat()),
+        None => decode_field(bytes),
+    };
+    decoded.map_err(|cause| match registry_failure(&*cause) {
+        Some(_) => cause,
+        None => format!("invalid {}: {cause}", part.name()).into(),
+    })
 }
