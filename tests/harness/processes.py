@@ -10,6 +10,7 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
+from collections import deque
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +19,9 @@ from . import wire
 #: Below the ports that the kernel gives to outgoing connections, so that a restarted broker finds its own free.
 #: Suites that run side by side get separate ranges in TEST_PORTS.
 PORTS = range(*map(int, os.environ.get("TEST_PORTS", "20000..32000").split("..")))
+
+#: Ports that were handed out lately, and may not be bound yet.
+RECENT_PORTS: deque[int] = deque(maxlen=len(PORTS) // 10)
 
 
 def binary() -> Path:
@@ -44,8 +48,9 @@ def free_ports(count: int) -> list[int]:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
-        if port not in ports:
+        if port not in ports and port not in RECENT_PORTS:
             ports.append(port)
+    RECENT_PORTS.extend(ports)
     return ports
 
 

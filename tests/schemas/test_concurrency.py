@@ -17,9 +17,8 @@ EAGER_COMPACTION = {"segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
 def start(make_cluster):
     """With fixed ports: another process could be given an ephemeral port while its broker is down."""
     cluster = make_cluster(3, log_cleaner_backoff_ms="100")
-    ports = (port for port in free_ports(20) if all(str(port) not in str(node.settings) for node in cluster.nodes))
     for broker in cluster.brokers:
-        broker.settings["vltava.schema.registry.listener"] = f"127.0.0.1:{next(ports)}"
+        broker.settings["vltava.schema.registry.listener"] = f"127.0.0.1:{free_ports(1)[0]}"
     return cluster.start(), [Registry(broker) for broker in cluster.brokers]
 
 
