@@ -7,7 +7,7 @@ from uuid import UUID
 
 from batches import HEADER_FIELDS
 from resources import UNKNOWN_UUID
-from schemas import NUMBERS, ZERO_UUID, Field, Message, schema
+from message_schemas import NUMBERS, ZERO_UUID, Field, Message, schema
 
 #: Makes a field's value from its value in a valid request and from a name that nothing has yet.
 Maker = Callable[[Any, str], Any]

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from batches import STARTED_MS
-from schemas import ZERO_UUID, Message
+from message_schemas import ZERO_UUID, Message
 
 #: A path, Kafka's value and Vltava's value.
 Difference = tuple[str, object, object]

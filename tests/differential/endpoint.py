@@ -7,7 +7,7 @@ from typing import Any
 from compare import errors
 from harness import wire
 from harness.processes import Cluster, wait_for
-from schemas import Message, api_names, schema, valid_versions
+from message_schemas import Message, api_names, schema, valid_versions
 
 #: What stands in for a response when the broker closes the connection.
 CLOSED: Message = {"Connection": "closed"}

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from batches import RECORD_TIME_MS, batch
 from endpoint import BROKER, GROUP
 from resources import TIMEOUT_MS, TOPIC_CONFIGS, UNKNOWN_UUID
-from schemas import Message
+from message_schemas import Message
 from scope import Scope
 
 RETENTION = [{"Name": "retention.ms", "Value": "86400000"}]

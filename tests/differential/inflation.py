@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from schemas import Field, Message, Schema, schema
+from message_schemas import Field, Message, Schema, schema
 
 #: Stands where the entries of a distinct array differ: at the end of a string, or as an int32.
 MARK = b"####"

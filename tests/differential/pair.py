@@ -10,7 +10,7 @@ from compare import Identifiers, differences, errors, outcome
 from endpoint import CLOSED, Endpoint
 from harness.processes import Cluster
 from mismatch import Mismatch
-from schemas import Message
+from message_schemas import Message
 
 LOG = logging.getLogger(__name__)
 

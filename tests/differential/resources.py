@@ -7,7 +7,7 @@ from uuid import UUID
 from batches import RECORD_TIME_MS, TRANSACTIONAL, Batch, batch
 from endpoint import TOPIC
 from pair import Pair
-from schemas import Message, schema
+from message_schemas import Message, schema
 
 TIMEOUT_MS = 30_000
 #: For sessions, rebalances and transactions, none of which may expire during a test.

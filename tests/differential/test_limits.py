@@ -20,7 +20,7 @@ from harness import wire
 from harness.processes import Cluster, wait_for
 from inflation import LONG_STRING, REPLICA_LISTS, Inflated, arrays
 from pair import SETTINGS
-from schemas import schema
+from message_schemas import schema
 from scope import Scope
 
 LOG = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ from endpoint import Endpoint
 from harness import sasl, wire
 from harness.kafka import KafkaCluster
 from harness.processes import Cluster, wait_for
-from schemas import schema
+from message_schemas import schema
 
 SCRAM = "SCRAM-SHA-256"
 PLAIN_USERS = f"{sasl.MODULES}.plain.PlainLoginModule required user_alice=secret user_bob=secret;"

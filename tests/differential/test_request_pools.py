@@ -8,7 +8,7 @@ import pytest
 from compare import errors
 from harness import wire
 from harness.processes import wait_for
-from schemas import schema
+from message_schemas import schema
 from test_limits import MIB, SETTING, TIMEOUT_SECONDS, broker_configs, large_description, running
 
 LIMIT = 16 * MIB

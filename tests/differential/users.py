@@ -8,7 +8,7 @@ from endpoint import TIMEOUT_SECONDS, Endpoint
 from harness import wire
 from harness.processes import Cluster, free_ports
 from pair import Pair
-from schemas import Message
+from message_schemas import Message
 
 RESOURCE_TYPES = {"Topic": 2, "Group": 3, "Cluster": 4, "TransactionalId": 5, "User": 7}
 OPERATIONS = {

@@ -8,7 +8,7 @@ from typing import Any
 from batches import RECORD_TIME_MS, batch
 from compare import errors
 from resources import TIMEOUT_MS, Member, Producer, Topic
-from schemas import Message
+from message_schemas import Message
 from scope import Scope
 
 CONFIG_VALUES = {
