@@ -46,7 +46,8 @@ def test_the_life_of_a_subject(cluster):
     assert registered in rows(cluster, "list", "--deleted")
     vltava(cluster, "schemas", "delete", subject, "--permanent")
     assert "no schema with the id" in failure(cluster, "schemas", "get", "--id", registered["id"])
-    assert "add --type" in failure(cluster, "schemas", "register", subject, "-", lines='{"type": "string"}')
+    for text, cause in {'{"type": "string"}': "add --type", "": "is empty", '{"fields": []}': "is missing"}.items():
+        assert cause in failure(cluster, "schemas", "register", subject, "-", lines=text)
 
 
 @pytest.mark.parametrize("extension", WITH_REFERENCE)

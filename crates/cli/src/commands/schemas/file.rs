@@ -59,7 +59,10 @@ fn detect(name: &str, text: &str) -> anyhow::Result<Format> {
         (Some("avsc" | "avro"), _) => return Ok(Format::Avro),
         (Some("proto"), _) => return Ok(Format::Protobuf),
         (_, Ok(json)) => json,
-        (_, Err(error)) if text.trim_start().starts_with(['{', '[']) => return Err(error.into()),
+        _ if text.trim().is_empty() => bail!("the file is empty"),
+        (extension, Err(error)) if extension == Some("json") || text.trim_start().starts_with(['{', '[']) => {
+            return Err(error.into());
+        }
         _ if text.lines().any(|line| line.starts_with("syntax") || line.starts_with("message")) => {
             return Ok(Format::Protobuf);
         }
@@ -70,6 +73,7 @@ fn detect(name: &str, text: &str) -> anyhow::Result<Format> {
         (Json::String(_) | Json::Array(_), _) => Format::Avro,
         (_, Some("record" | "enum" | "fixed" | "map" | "int" | "long" | "float" | "double" | "bytes")) => Format::Avro,
         (_, Some("object" | "integer" | "number")) => Format::Json,
+        _ if has(&["fields", "symbols"]) => Format::Avro,
         _ if has(&["$schema", "$ref", "properties", "oneOf", "anyOf", "allOf"]) => Format::Json,
         (_, None) if has(&["schema"]) => {
             bail!("this is the body of a REST request; give only the text of its \"schema\"")
