@@ -6,6 +6,7 @@ mod compare;
 mod from_json;
 mod options;
 mod parse;
+mod prescan;
 mod print;
 mod to_json;
 mod vet;

@@ -10,7 +10,7 @@ use prost_reflect::{Kind, ReflectMessage as _};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use super::vet::Vetting;
-use super::{Schema, binary, built_in};
+use super::{Schema, binary, built_in, prescan};
 use crate::error::invalid;
 use crate::limits::Budget;
 use crate::schema::Form;
@@ -105,6 +105,7 @@ fn read(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, SchemaErr
 }
 
 fn read_source(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, SchemaError> {
+    prescan::check(text)?;
     let mut declared: FileDescriptorProto = match File::from_source(name, text) {
         Ok(file) => file.into(),
         Err(_) if text.lines().any(|line| line.starts_with("edition")) => invalid!("{}", super::vet::EDITIONS),

@@ -61,9 +61,13 @@ impl Vetting {
     ) -> Result<(), SchemaError> {
         for enumeration in enums {
             self.element(scope, enumeration.name(), options!(enumeration))?;
-            if enumeration.value.is_empty() || enumeration.reserved_range.len() > MAX_RANGES {
-                invalid!("the enum {} must have a value, and at most {MAX_RANGES} ranges", enumeration.name());
+            if enumeration.value.is_empty() {
+                invalid!("the enum {} must have a value", enumeration.name());
             }
+            check_ranges(
+                enumeration.name(),
+                enumeration.reserved_range.iter().map(|range| (range.start(), range.end())),
+            )?;
             for value in &enumeration.value {
                 self.element(scope, value.name(), options!(value))?;
             }
@@ -76,9 +80,9 @@ impl Vetting {
 
     fn message(&mut self, scope: usize, message: &DescriptorProto) -> Result<(), SchemaError> {
         let scope = self.element(scope, message.name(), options!(message))?;
-        if message.reserved_range.len() + message.extension_range.len() > MAX_RANGES {
-            invalid!("the message {} has more than {MAX_RANGES} ranges", message.name());
-        }
+        let reserved = message.reserved_range.iter().map(|range| (range.start(), range.end()));
+        let ranges = reserved.chain(message.extension_range.iter().map(|range| (range.start(), range.end())));
+        check_ranges(message.name(), ranges.map(|(start, end)| (start, end.saturating_sub(1))))?;
         if message.options.as_ref().is_some_and(|options| options.map_entry())
             || options!(message).iter().any(is_map_entry)
         {
@@ -122,6 +126,19 @@ impl Vetting {
         }
         Ok(())
     }
+}
+
+/// The linker would keep an error for every field in every one of overlapping ranges. The ranges are inclusive.
+fn check_ranges(name: &str, ranges: impl Iterator<Item = (i32, i32)>) -> Result<(), SchemaError> {
+    let mut ranges: Vec<_> = ranges.collect();
+    if ranges.len() > MAX_RANGES {
+        invalid!("{name} has more than {MAX_RANGES} ranges");
+    }
+    ranges.sort_unstable();
+    if let Some([_, (number, _)]) = ranges.windows(2).find(|pair| pair[1].0 <= pair[0].1) {
+        invalid!("two ranges of {name} have the number {number}");
+    }
+    Ok(())
 }
 
 fn is_index<T>(index: i32, items: &[T]) -> bool {

@@ -103,6 +103,23 @@ fn invalid_schemas_name_the_cause() {
 }
 
 #[test]
+fn source_that_would_multiply_in_memory_is_refused() {
+    expect![[r#"
+        a full name has more than 1024 bytes
+        more than 4 extension ranges share their options
+        two ranges of M have the number 5
+    "#]]
+    .assert_eq(&refusals(
+        Protobuf,
+        &[
+            &format!("extend {}M {{ optional int32 a = 1; }}", "a /* { */ .".repeat(600)),
+            "message M { extensions 1, 2, // ;\n 3, 4, 5 to 6 [(a) = 1]; }",
+            "message M { reserved 1 to 5, 5 to max; }",
+        ],
+    ));
+}
+
+#[test]
 fn values_are_exact_or_refused() {
     let known = "google.protobuf.Timestamp t = 1; google.protobuf.Duration d = 2; google.protobuf.Struct s = 3;
         google.protobuf.Any a = 4; google.protobuf.Int64Value w = 5; confluent.type.Decimal n = 6;";
