@@ -3,6 +3,7 @@
 import http.client
 import itertools
 import json
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -136,3 +137,24 @@ def test_no_id_is_lost_or_reused_through_kills_and_compaction(make_cluster, long
         broker.kill()
     assert only_field(Registry(survivor).get("/schemas/ids/1")) == "first", "known schemas need no leader"
     assert Registry(survivor).register("shared", record("R", "first")) == 1
+
+
+def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(make_cluster):
+    cluster, registries = start(make_cluster)
+    persist(lambda: registries[0].register("s", record("R")))
+    cluster.wait_in_sync("_schemas")
+    leader, controller = cluster.leader("_schemas"), cluster.controller()
+    follower = next(broker for broker in cluster.others(leader) if broker.node_id != controller)
+
+    def answered_appends():
+        metrics = leader.get("/metrics", 60)[1]
+        return int(re.search(r'vltava_request_duration_seconds_count\{api="Produce"\} (\d+)', metrics)[1])
+
+    before = answered_appends()
+    follower.pause()
+    with ThreadPoolExecutor(1) as pool:
+        deletion = pool.submit(Registry(leader).call, "DELETE", "/subjects/s")
+        wait_for("the append to time out", lambda: answered_appends() > before, PATIENCE, 0.2)
+        follower.resume()
+        assert deletion.result() == [1]
+    assert [json.loads(each.key())["keytype"] for each in read(cluster, "_schemas")] == ["SCHEMA", "DELETE_SUBJECT"]
