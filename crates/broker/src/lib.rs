@@ -15,6 +15,7 @@ mod mirror_groups;
 mod network;
 mod producer_ids;
 pub mod quotas;
+pub mod schemas;
 pub mod security;
 mod shards;
 pub mod topic_creation;
@@ -81,6 +82,7 @@ pub struct Broker {
     recently_fenced: RecentlyFenced,
     fetch_sessions: Mutex<FetchSessions>,
     producer_ids: ProducerIds,
+    schemas: schemas::Schemas,
     transactions: TransactionCoordinators,
     large_frames: LargeFrames,
     login_frames: LargeFrames,
@@ -127,6 +129,7 @@ impl Broker {
             topic_creation: TopicCreation::default(),
             metrics: Metrics::default(),
             producer_ids: ProducerIds::default(),
+            schemas: schemas::Schemas::default(),
         });
         task::spawn(group_lag::refresh_periodically(Arc::downgrade(&broker)));
         broker

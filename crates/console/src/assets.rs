@@ -32,6 +32,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "purge.js",
     "reading.js",
     "records.js",
+    "schemas.js",
     "security.js",
     "style.css",
     "times.js",

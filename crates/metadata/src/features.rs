@@ -36,6 +36,9 @@ pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0
 /// Level 1 enables mirrors of other clusters.
 pub const MIRROR_VERSION: Feature = Feature { name: "mirror.version", min_level: 0, max_level: 1 };
 
+/// Level 1 enables the schema registry's connections between brokers, and the topic configs that validate schema ids.
+pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
 pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
 
@@ -55,6 +58,7 @@ pub const ALL: &[Feature] = &[
     ELIGIBLE_LEADER_REPLICAS_VERSION,
     GROUP_VERSION,
     MIRROR_VERSION,
+    SCHEMA_VERSION,
     SECURITY_VERSION,
     STORAGE_VERSION,
     TRANSACTION_VERSION,
