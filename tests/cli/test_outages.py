@@ -34,6 +34,10 @@ ARGUMENTS = {
     "quotas set": ["--user alice producer_byte_rate=1"], "quotas unset": ["--user alice"],
     "reassign move": ["t 0 --replicas 1,2"], "reassign cancel": ["t 0"], "elect": ["preferred"],
     "features downgrade": ["transaction.version=1"], "brokers drain": ["3"], "producers": ["t"],
+    "schemas get": ["s"], "schemas compatibility": ["s"], "schemas delete": ["s"],
+    "schemas register": ["s string.avsc"], "schemas check": ["s string.avsc"],
+    "mirror create": ["m --source no-port"], "mirror update": ["m --throttle 1"],
+    **{f"mirror {action}": ["m"] for action in ("status", "verify", "promote", "pause", "resume", "delete")},
 }
 
 #: The commands that one broker answers from its own metadata.

@@ -97,6 +97,10 @@ REQUESTS: list[Intended] = [
         reason="These features version Kafka's own metadata log, or group types that are not implemented.",
     ),
     Intended(
+        subject="ApiVersions", path=r"\w+Features\[mirror\.version\]", kafka="absent",
+        reason="Kafka's brokers do not mirror other clusters.",
+    ),
+    Intended(
         subject="ApiVersions", path=r"\w+Features\[schema\.version\]", kafka="absent",
         reason="Kafka's brokers have no schema registry.",
     ),

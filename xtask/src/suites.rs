@@ -40,6 +40,8 @@ pub enum Suite {
     OldSecureClients,
     /// The Connect worker with files and PostgreSQL, and Kafka's own worker and MirrorMaker 2.
     Connect,
+    /// Mirrors of Apache Kafka and of another Vltava.
+    Mirror,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
     /// The web console, in headless Chromium.
@@ -96,6 +98,7 @@ impl Suite {
         Self::Console,
         Self::Schemas,
         Self::Connect,
+        Self::Mirror,
         Self::Readme,
         Self::Java,
         Self::FranzGo,
@@ -165,6 +168,7 @@ impl Suite {
             Self::Security => "Security: TLS, SASL, ACLs and quotas",
             Self::OldSecureClients => "Old clients with TLS and SASL",
             Self::Connect => "Connect and MirrorMaker 2",
+            Self::Mirror => "Mirrors of Apache Kafka 4.4.0 and Vltava",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::Console => "Web console in Chromium",
             Self::KafkaPython => "kafka-python 3.0.12",
@@ -232,6 +236,7 @@ impl Suite {
             Self::Chaos => chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"].map(str::to_owned)),
             Self::Cli => with_cluster(&mut process_tests("cli")?),
             Self::Connect => run(&mut process_tests("connect")?),
+            Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);

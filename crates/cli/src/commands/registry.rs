@@ -35,12 +35,17 @@ impl Registry {
         self.find(common, pairs).await?.context(NOT_FOUND)
     }
 
+    /// The URLs that the user has given.
+    pub(super) fn named<'a>(&'a self, settings: &'a BTreeMap<String, String>) -> Option<&'a String> {
+        self.schema_registry.as_ref().filter(|url| !url.is_empty()).or(settings.get(Config::URL))
+    }
+
     /// `None` if no registry is named and the cluster has none.
     pub(super) async fn find(&self, common: &Common, pairs: &[String]) -> anyhow::Result<Option<Client>> {
         let settings = common.settings(pairs)?;
         let target = common.target(pairs)?;
         let connector = Connector { common, settings: &settings, security: target.security() };
-        if let Some(urls) = self.schema_registry.as_ref().filter(|url| !url.is_empty()).or(settings.get(Config::URL)) {
+        if let Some(urls) = self.named(&settings) {
             let brokers: Vec<_> = settings[BOOTSTRAP_SERVERS].split(',').filter_map(host).collect();
             let is_broker = |host: String| {
                 brokers.iter().any(|broker| *broker == host || (is_loopback(broker) && is_loopback(&host)))

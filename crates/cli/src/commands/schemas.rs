@@ -123,7 +123,11 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
 }
 
 impl Connection {
-    async fn open(&self) -> anyhow::Result<Client> {
+    async fn open(&self, console: &mut Console<'_>) -> anyhow::Result<Client> {
+        if self.registry.named(&self.common.settings(&[])?).is_none() {
+            // The registry is the cluster's, so a lost quorum concerns it too.
+            self.common.admin(console).await?;
+        }
         self.registry.connect(&self.common, &[]).await
     }
 
@@ -135,7 +139,7 @@ impl Connection {
 }
 
 async fn list(List { subject, deleted, connection }: List, console: &mut Console<'_>) -> Outcome {
-    let client = &connection.open().await?;
+    let client = &connection.open(console).await?;
     let wanted: Vec<_> = match subject {
         None => client.subjects(deleted).await?.into_iter().map(|subject| (subject, Version::Latest)).collect(),
         Some(subject) => {
@@ -161,7 +165,7 @@ async fn list(List { subject, deleted, connection }: List, console: &mut Console
 }
 
 async fn get(Get { subject, version, id, connection }: Get, console: &mut Console<'_>) -> Outcome {
-    let client = connection.open().await?;
+    let client = connection.open(console).await?;
     let (mut cells, definition) = if let Some(id) = id {
         let definition = client.definition(SchemaId::Id(id)).await?;
         (vec![Value::Null, Value::Null, json!(id), json!(definition.format)], definition)
@@ -179,7 +183,7 @@ async fn get(Get { subject, version, id, connection }: Get, console: &mut Consol
 
 async fn register(Candidate { subject, file, normalize, connection }: Candidate, console: &mut Console<'_>) -> Outcome {
     let source = file.read()?;
-    let client = connection.open().await?;
+    let client = connection.open(console).await?;
     let definition = file.with_references(source, &client).await?;
     let id =
         client.register(&subject, &definition, normalize).await.with_context(|| format!("cannot register {file}"))?;
@@ -190,7 +194,7 @@ async fn register(Candidate { subject, file, normalize, connection }: Candidate,
 
 async fn check(Candidate { subject, file, normalize, connection }: Candidate, console: &mut Console<'_>) -> Outcome {
     let source = file.read()?;
-    let client = connection.open().await?;
+    let client = connection.open(console).await?;
     let definition = file.with_references(source, &client).await?;
     let problems = match client.versions(&subject, false).await {
         Err(error) if error.code() == Some(Error::SUBJECT_NOT_FOUND) => {
@@ -220,7 +224,7 @@ async fn compatibility(
     Compatibility { subject, level, connection }: Compatibility,
     console: &mut Console<'_>,
 ) -> Outcome {
-    let client = connection.open().await?;
+    let client = connection.open(console).await?;
     if let Some(level) = level {
         client.set_compatibility(&subject, level).await?;
     }
@@ -229,7 +233,7 @@ async fn compatibility(
 }
 
 async fn delete(Delete { subject, version, permanent, connection }: Delete, console: &mut Console<'_>) -> Outcome {
-    let client = connection.open().await?;
+    let client = connection.open(console).await?;
     // Both steps must mean the same version.
     let version = match version {
         Some(Version::Latest) => Some(Version::Number(client.version(&subject, Version::Latest).await?.version)),

@@ -1,0 +1,73 @@
+"""The command line and librdkafka, on either side of a mirror."""
+
+import json
+import shlex
+import subprocess
+from typing import Any
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+
+from harness.processes import Cluster, binary, wait_for
+
+TIMEOUT = 120
+
+
+def run(cluster: Cluster, line: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
+    command = [str(binary()), *shlex.split(line), "-b", cluster.bootstrap, "--timeout", "60", "-o", "json"]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
+    assert code in (None, done.returncode), f"{line}: {done.stdout}{done.stderr}"
+    return done
+
+
+def status(cluster: Cluster, topic: str) -> dict[str, Any]:
+    """The first partition of a topic in mirror `m`."""
+    rows = json.loads(run(cluster, "mirror status m --partitions", None).stdout or "[]")
+    return next((row for row in rows if row["topic"] == topic), {})
+
+
+def wait_status(cluster: Cluster, topic: str, **expected: object) -> None:
+    wait_for(f"{topic} has {expected}", lambda: expected.items() <= status(cluster, topic).items(), TIMEOUT, 0.5)
+
+
+def producer(cluster: Cluster, transactional_id: str | None = None) -> Producer:
+    settings: dict[str, Any] = {"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True}
+    if transactional_id:
+        settings |= {"transactional.id": transactional_id, "transaction.timeout.ms": 600_000}
+    client = Producer({**settings, "compression.type": "lz4"})
+    if transactional_id:
+        client.init_transactions(TIMEOUT)
+    return client
+
+
+def write(client: Producer, topic: str, count: int) -> list[int | str]:
+    """Writes to partition 0. Returns each record's offset, or the name of its error."""
+    results: list[int | str] = []
+    for number in range(count):
+        client.produce(topic, b"value %d " % number * 20, b"%d" % (number % 5), 0, headers=[("n", b"%d" % number)],
+                       on_delivery=lambda error, record: results.append(error.name() if error else record.offset()))
+    assert client.flush(TIMEOUT) == 0
+    return results
+
+
+def consumer(cluster: Cluster, group: str = "reader", isolation: str = "read_committed") -> Consumer:
+    return Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, "isolation.level": isolation,
+                     "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 50})
+
+
+def drain(client: Consumer) -> dict[int, tuple]:
+    """The records of one partition by offset, up to its end."""
+    records: dict[int, tuple] = {}
+    while True:
+        record = client.poll(TIMEOUT)
+        assert record is not None
+        if error := record.error():
+            assert error.code() == KafkaError._PARTITION_EOF, error
+            client.close()
+            return records
+        records[record.offset()] = (record.timestamp(), record.key(), record.value(), record.headers())
+
+
+def read(cluster: Cluster, topic: str, isolation: str = "read_committed") -> dict[int, tuple]:
+    client = consumer(cluster, isolation=isolation)
+    client.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+    return drain(client)

@@ -1,0 +1,97 @@
+"""Mirrors between two Vltava clusters: refusals, stops, security and the loss of the source."""
+
+import threading
+
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
+from mirroring import TIMEOUT, producer, read, run, status, wait_status, write
+
+from harness.processes import wait_for
+from harness.secure import SecureCluster, password
+
+
+def test_a_new_producer_with_a_copied_id_and_sequence_is_not_a_duplicate(start):
+    source, target = start(), start()
+    write(producer(source), "t", 1)
+    run(target, f"mirror create m --source {source.bootstrap}")
+    run(target, "mirror promote m --yes --quiet-period 0")
+    assert write(producer(target), "t", 1) == [1]
+
+
+def test_promotion_refuses_a_source_with_writes_and_an_existing_topic_is_kept(start):
+    source, target = start(), start()
+    writer, done = producer(source), threading.Event()
+    write(writer, "t", 1)
+    write(writer, "mine", 5)
+    write(producer(target), "mine", 2)
+    assert "mine is not followed" in run(target, f"mirror create m --source {source.bootstrap}").stderr
+    assert "already exists here" in run(target, "mirror promote m --yes", 1).stderr
+
+    def keep_writing():
+        while not done.wait(0.05):
+            write(writer, "t", 1)
+
+    thread = threading.Thread(target=keep_writing)
+    thread.start()
+    try:
+        assert "still receives writes" in run(target, "mirror promote m --topics t --yes", 1).stderr
+    finally:
+        done.set()
+        thread.join()
+    assert len(read(target, "mine")) == 2
+
+
+def test_a_forced_promotion_aborts_open_transactions_and_lists_what_may_be_missing(start):
+    source, target = start(), start()
+    write(producer(source), "t", 3)
+    client = producer(source, "open")
+    client.begin_transaction()
+    write(client, "t", 2)
+    run(target, f"mirror create m --source {source.bootstrap}")
+    wait_status(target, "t", end_offset=5)
+    assert "no progress" in run(target, "mirror promote m --yes --quiet-period 0 --wait 1", 1).stderr
+    source.destroy()
+    said = run(target, "mirror promote m --yes --force").stderr
+    assert "from offset 3 is aborted" in said and "records from offset 5 may be missing" in said
+    write(producer(target), "t", 1)
+    assert list(read(target, "t")) == [0, 1, 2, 6]
+
+
+def test_recreated_and_overtaken_partitions_stop_and_new_topics_follow(start):
+    source, target = start(), start()
+    for topic in ["recreated", "overtaken"]:
+        write(producer(source), topic, 3)
+    run(target, f"mirror create m --source {source.bootstrap}")
+    for topic in ["recreated", "overtaken"]:
+        wait_status(target, topic, end_offset=3)
+    run(target, "mirror pause m")
+    wait_status(target, "overtaken", state="paused")
+    admin = AdminClient({"bootstrap.servers": source.bootstrap})
+    admin.delete_topics(["recreated"])["recreated"].result(TIMEOUT)
+    for topic in ["recreated", "new", "overtaken"]:
+        write(producer(source), topic, 10)
+    wait_status(target, "overtaken", lag_records=10, percent_copied=23)
+    assert 'vltava_mirror_lag_records{mirror="m",topic="overtaken"} 10' in target.brokers[0].get("/metrics", 30)[1]
+    for deleted in admin.delete_records([TopicPartition("overtaken", 0, 8)]).values():
+        deleted.result(TIMEOUT)
+    run(target, "mirror resume m")
+    for topic in ["recreated", "overtaken"]:
+        wait_status(target, topic, state="stopped", end_offset=3)
+    said = run(target, "mirror status m", 1).stderr
+    assert "the topic was deleted" in said and "deleted offsets 3 to 7" in said
+    wait_for("the new topic is copied", lambda: status(target, "new").get("end_offset") == 10, TIMEOUT, 0.5)
+
+
+def test_only_an_administrator_mirrors_and_the_password_is_not_shown(start, tmp_path):
+    source = start(SecureCluster, protocol="SASL_SSL")
+    target = start(SecureCluster, protocol="SASL_SSL", authorizer=True)
+    alice, bob, admin = (source.access(user).write(tmp_path / user) for user in ["alice", "bob", "admin"])
+    run(source, f"topics create t --command-config {alice}")
+    create = f"mirror create m --source {source.bootstrap} --source-config {alice} --command-config"
+    assert "needs Alter on the cluster" in run(target, f"{create} {bob}", 1).stderr
+    run(target, f"{create} {admin}")
+    assert "needs DescribeConfigs" in run(target, f"mirror list --command-config {bob}", 1).stderr
+    shown = run(target, f"mirror status m --wait --command-config {admin}").stdout
+    assert '"topic": "t"' in shown
+    shown += run(target, f"mirror list --command-config {admin}").stdout + target.brokers[0].log_text()
+    assert password("alice") not in shown
