@@ -8,8 +8,8 @@ use indexmap::IndexMap;
 use super::resolve::Resolver;
 use super::{Bound, Count, Node, NodeId, Schema, Types, identity};
 use crate::error::invalid;
-use crate::limits::{MAX_ELEMENTS, MAX_PATTERNS};
-use crate::{Decimal, Dependency, Json, Members, SchemaError};
+use crate::limits::{Budget, MAX_ELEMENTS, MAX_PATTERNS};
+use crate::{DataError, Decimal, Dependency, Json, Members, SchemaError};
 
 impl Schema {
     pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, SchemaError> {
@@ -26,7 +26,8 @@ impl Schema {
         resolver.add("", &document)?;
 
         let nodes = vec![Node::default(), Node { types: Types::NONE, ..Node::default() }];
-        let mut compiler = Compiler { resolver, nodes, ids: HashMap::new(), queue: Vec::new(), place: "" };
+        let mut compiler =
+            Compiler { resolver, nodes, ids: HashMap::new(), queue: Vec::new(), place: "", copies: Budget::default() };
         let root = compiler.subschema(&document)?;
         while let Some((id, json, place)) = compiler.queue.pop() {
             compiler.place = place;
@@ -53,6 +54,8 @@ struct Compiler<'a> {
     queue: Vec<(NodeId, &'a Json, &'a str)>,
     /// The nearest property or definition, for error messages.
     place: &'a str,
+    /// Pays for the values that nodes copy. A `$ref` may point into such a value, whose parts are then copied again.
+    copies: Budget,
 }
 
 impl<'a> Compiler<'a> {
@@ -82,6 +85,9 @@ impl<'a> Compiler<'a> {
 
     fn node(&mut self, json: &'a Json) -> Result<Node, SchemaError> {
         let mut node = Node { annotations: annotations(json), ..Node::default() };
+        for copied in node.annotations.values().chain(json.get("enum")).chain(json.get("const")) {
+            charge(copied, &mut self.copies)?;
+        }
         for keyword in ["definitions", "$defs"] {
             // Confluent ignores a definition that nothing uses, so only the keyword's type is checked.
             read(json, keyword, "an object", Json::as_object)?;
@@ -179,6 +185,19 @@ fn annotations(json: &Json) -> Members {
     let is_kept = |name: &str| matches!(name, "title" | "description" | "default") || name.starts_with("connect.");
     let members = json.as_object().into_iter().flatten();
     members.filter(|(name, _)| is_kept(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+fn charge(json: &Json, budget: &mut Budget) -> Result<(), DataError> {
+    budget.value(0)?;
+    match json {
+        Json::Null | Json::Bool(_) => Ok(()),
+        Json::Number(text) | Json::String(text) => budget.bytes(text.len()),
+        Json::Array(items) => items.iter().try_for_each(|item| charge(item, budget)),
+        Json::Object(members) => members.iter().try_for_each(|(name, member)| {
+            budget.bytes(name.len())?;
+            charge(member, budget)
+        }),
+    }
 }
 
 fn scalar_keywords(json: &Json, node: &mut Node) -> Result<(), SchemaError> {

@@ -96,3 +96,14 @@ fn a_schema_may_only_loosen() {
         ],
     ));
 }
+
+#[test]
+fn references_into_values_cannot_multiply_them() {
+    for keyword in ["default", "const"] {
+        let reference = |depth: usize| format!("{{'$ref':'#/x{}'}}", format!("/{keyword}").repeat(depth));
+        let references = (0..40).map(reference).collect::<Vec<_>>().join(",");
+        let (open, items, close) = (format!("{{'{keyword}':").repeat(40), "null,".repeat(20_000), "}".repeat(40));
+        let text = format!("{{'allOf':[{references}],'x':{open}[{items}null]{close}}}");
+        assert_eq!(refusals(Format::Json, &[&text]), "the value expands to more than 64 MiB\n");
+    }
+}
