@@ -14,7 +14,13 @@ use crate::{DataError, Decimal, Json};
 type Outcome = Result<Problems, TooComplex>;
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, roles: Roles) -> Outcome {
-    let side = |schema| Side { schema, validator: Validator::new(schema), known: HashMap::new() };
+    let side = |schema| Side {
+        schema,
+        validator: Validator::new(schema),
+        known: HashMap::new(),
+        reused: HashSet::new(),
+        compatible: Vec::new(),
+    };
     Comparison { reader: side(reader), writer: side(writer), roles, effort: Effort::default() }
         .pair(reader.root, writer.root)
 }
@@ -31,6 +37,19 @@ struct Side<'a> {
     validator: Validator<'a>,
     /// The results with this side as the reader. A pair that is still being compared counts as compatible.
     known: HashMap<(NodeId, NodeId, Types), Problems>,
+    /// The pairs that were answered from `known`.
+    reused: HashSet<(NodeId, NodeId, Types)>,
+    /// The pairs that were found compatible, oldest first.
+    compatible: Vec<(NodeId, NodeId, Types)>,
+}
+
+impl Side<'_> {
+    fn forget_compatible_from(&mut self, start: usize) {
+        for pair in self.compatible.drain(start..) {
+            self.known.remove(&pair);
+            self.reused.remove(&pair);
+        }
+    }
 }
 
 impl From<DataError> for TooComplex {
@@ -65,8 +84,10 @@ impl Comparison<'_> {
             return self.effort.leave(Problems::default());
         }
         if let Some(problems) = self.reader.known.get(&(reader, writer, types)) {
+            self.reader.reused.insert((reader, writer, types));
             return self.effort.leave(problems.clone());
         }
+        let (reader_start, writer_start) = (self.reader.compatible.len(), self.writer.compatible.len());
         self.reader.known.insert((reader, writer, types), Problems::default());
         let problems = match &written.values {
             Some(values) => {
@@ -80,6 +101,13 @@ impl Comparison<'_> {
                 }
             },
         };
+        if problems.is_empty() {
+            self.reader.compatible.push((reader, writer, types));
+        } else if self.reader.reused.contains(&(reader, writer, types)) {
+            // The results since this pair began may rest on the wrong assumption that it is compatible.
+            self.reader.forget_compatible_from(reader_start);
+            self.writer.forget_compatible_from(writer_start);
+        }
         self.reader.known.insert((reader, writer, types), problems.clone());
         self.effort.leave(problems)
     }

@@ -107,3 +107,14 @@ fn references_into_values_cannot_multiply_them() {
         assert_eq!(refusals(Format::Json, &[&text]), "the value expands to more than 64 MiB\n");
     }
 }
+
+#[test]
+fn a_failed_alternative_does_not_hide_a_break_in_a_recursive_type() {
+    let text =
+        "{'properties':{'p':{'anyOf':[{'$ref':'#/$defs/A'},{'type':'object'}]},'q':{'$ref':'#/$defs/B'}},'$defs':{
+        'A':{'type':'object','properties':{'b':{'$ref':'#/$defs/B'},'x':{'type':'string'}}},
+        'B':{'type':'object','properties':{'a':{'$ref':'#/$defs/A'}}}}}";
+    let (old, new) = (schema(text), schema(&text.replace("string", "integer")));
+    assert!(Level::Backward.check(&old, &old).is_empty());
+    assert!(Level::Backward.check(&new, &old)[0].path.starts_with("q.a"));
+}
