@@ -16,7 +16,7 @@ pub const MAX_ELEMENTS: usize = 50_000;
 pub const MAX_NAME_BYTES: usize = 1024;
 /// Distinct regular expressions of a JSON Schema.
 pub const MAX_PATTERNS: usize = 256;
-/// The compiled size of those expressions. Each gets an equal share.
+/// The compiled size of those expressions that have a Unicode class, and of the others. Each gets an equal share.
 pub const MAX_PATTERN_BYTES: usize = 32 << 20;
 /// The digits of a decimal, and the magnitude of its scale.
 pub const MAX_DECIMAL_DIGITS: usize = 2000;

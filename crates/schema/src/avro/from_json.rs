@@ -89,6 +89,11 @@ impl Reader<'_> {
             (Kind::Float, _) => Value::Float(json.to_float()?),
             (Kind::Double, _) => Value::Double(json.to_float()?),
             (Kind::String, Json::String(text)) => Value::String(text.clone()),
+            // Java pads a default to the size. Only zeros keep their value then, if the type is a decimal.
+            (Kind::Fixed(size), Json::String(text)) if self.is_default && text.bytes().all(|byte| byte == 0) => {
+                self.budget.bytes(*size)?;
+                Value::Bytes(vec![0; *size])
+            }
             (Kind::Fixed(size), Json::String(text)) if text.chars().count() != *size => {
                 return Err(DataError::new(format!("expected {size} bytes")));
             }

@@ -103,8 +103,13 @@ impl Schema {
     }
 
     fn compiled(&self, pattern: &str) -> Result<&SearchPattern, DataError> {
-        let compiled =
-            self.patterns[pattern].get_or_init(|| SearchPattern::new(pattern, MAX_PATTERN_BYTES / self.patterns.len()));
+        let compiled = self.patterns[pattern].get_or_init(|| {
+            // A Unicode class is far larger than an ASCII one, so plain patterns must not reduce its share.
+            let has_class = |text: &str| text.contains(r"\p") || text.contains(r"\P");
+            let group = has_class(pattern);
+            let sharing = self.patterns.keys().filter(|other| has_class(other) == group).count();
+            SearchPattern::new(pattern, MAX_PATTERN_BYTES / sharing)
+        });
         compiled.as_ref().map_err(|error| DataError::limit(format!("invalid pattern {pattern:?}: {error}")))
     }
 }

@@ -23,7 +23,8 @@ pub(super) fn check(text: &str) -> Result<(), SchemaError> {
             if separator == '.' && rest.starts_with('{') && list.len() > MAX_NAME_BYTES {
                 invalid!("a full name has more than {MAX_NAME_BYTES} bytes");
             }
-            if rest.starts_with('[') && list.matches(',').count() >= MAX_RANGES_WITH_OPTIONS {
+            let is_prose = list.starts_with(char::is_alphabetic);
+            if !is_prose && rest.starts_with('[') && list.matches(',').count() >= MAX_RANGES_WITH_OPTIONS {
                 invalid!("more than {MAX_RANGES_WITH_OPTIONS} extension ranges share their options");
             }
         }

@@ -141,3 +141,9 @@ fn a_break_names_its_field() {
     let (old, new) = (record("{'name':'a','type':'int'}"), record(""));
     assert_eq!(Level::ALL.map(|level| level.check(&new, &old).len()), [0, 0, 0, 1, 1, 1, 1]);
 }
+
+#[test]
+fn an_empty_fixed_default_is_padded() {
+    let schema = record("{'name':'a','type':{'type':'fixed','name':'F','size':2},'default':''}");
+    assert_eq!(copies(&schema, &["{}", "{'a':''}"]), "{\"a\":\"\\u0000\\u0000\"}\nfield a: expected 2 bytes\n");
+}

@@ -118,3 +118,10 @@ fn a_failed_alternative_does_not_hide_a_break_in_a_recursive_type() {
     assert!(Level::Backward.check(&old, &old).is_empty());
     assert!(Level::Backward.check(&new, &old)[0].path.starts_with("q.a"));
 }
+
+#[test]
+fn plain_patterns_leave_room_for_a_unicode_class() {
+    let plain = (0..20).map(|index| format!("{{'pattern':'a{index}'}}")).collect::<Vec<_>>().join(",");
+    let names = schema(&[r"{'anyOf':[{'pattern':'^[\\p{L} ]{1,100}$'},", plain.as_str(), "]}"].concat());
+    assert_eq!(copies(&names, &["'Žofie'"]), "\"Žofie\"\n");
+}

@@ -190,3 +190,11 @@ fn a_break_names_its_field() {
         ],
     ));
 }
+
+#[test]
+fn a_comment_may_list_extensions() {
+    assert_eq!(
+        message("// File extensions gif, jpg, png, svg, webp [optional]\n").canonical(),
+        message("").canonical()
+    );
+}
