@@ -91,9 +91,7 @@ impl Reader {
                 );
                 continue;
             };
-            let holds_null =
-                || !field.is_list() && field.kind().as_message().and_then(WellKnown::of) == Some(WellKnown::Value);
-            if *json == Json::Null && !holds_null() {
+            if *json == Json::Null && (field.is_list() || !holds_null(&field.kind())) {
                 continue;
             }
             let slot =
@@ -147,11 +145,18 @@ impl Reader {
     }
 }
 
+/// Whether `null` is a value of this type. Otherwise it leaves a field unset.
+fn holds_null(kind: &Kind) -> bool {
+    kind.as_message().and_then(WellKnown::of) == Some(WellKnown::Value)
+        || kind.as_enum().is_some_and(|enumeration| enumeration.full_name() == "google.protobuf.NullValue")
+}
+
 fn scalar(kind: &Kind, json: &Json) -> Result<Value, DataError> {
     Ok(match (kind, json) {
         (Kind::Bool, Json::Bool(value)) => Value::Bool(*value),
         (Kind::String, Json::String(text)) => Value::String(text.clone()),
         (Kind::Bytes, _) => Value::Bytes(bytes(json)?.into()),
+        (Kind::Enum(_), Json::Null) if holds_null(kind) => Value::EnumNumber(0),
         (Kind::Enum(enumeration), Json::String(name)) => {
             let unknown = || DataError::new(format!("not a value of the enum {}", enumeration.full_name()));
             Value::EnumNumber(enumeration.get_value_by_name(name).ok_or_else(unknown)?.number())

@@ -198,3 +198,9 @@ fn a_comment_may_list_extensions() {
         message("").canonical()
     );
 }
+
+#[test]
+fn null_selects_a_null_value_in_a_oneof() {
+    let schema = message("oneof o { google.protobuf.NullValue n = 1; int32 i = 2; }");
+    assert_eq!(copies(&schema, &["{'n':null}", "{'i':null}"]), "{\"n\":\"NULL_VALUE\"}\n{}\n");
+}
