@@ -159,3 +159,18 @@ def test_a_reference_opens_no_url_and_no_file(registry, tmp_path):
         server.setblocking(False)
         with pytest.raises(BlockingIOError):
             server.accept()
+
+
+def test_normalization_stores_no_schema_that_its_sorted_references_break(registry):
+    def file(text, **versions):
+        imports = "".join(f'import "{name}.proto";' for name in versions)
+        references = [{"name": f"{name}.proto", "subject": f"diamond-{name}", "version": version}
+                      for name, version in versions.items()]
+        return {"schemaType": "PROTOBUF", "schema": f'syntax = "proto3"; {imports} {text}', "references": references}
+
+    registry.register("diamond-b", file("message Old {}"))
+    registry.register("diamond-b", file("message Old {} message New {}"))
+    registry.register("diamond-a", file("message A { Old old = 1; }", b=1))
+    top = file("message Top { A a = 1; New new = 2; }", b=2, a=1)
+    assert registry.refusal("POST", "/subjects/diamond/versions?normalize=true", top).code == 42201
+    assert registry.get(f"/schemas/ids/{registry.register('diamond', top)}?format=serialized")

@@ -108,3 +108,16 @@ def test_a_local_cluster_moves_its_registry_off_a_taken_port(tmp_path):
     finally:
         process.terminate()
         process.wait(60)
+
+
+def test_a_copied_id_stays_taken_if_unreadable_and_is_reported_if_ambiguous(make_cluster):
+    cluster = make_cluster().start()
+    registry = Registry(cluster.brokers[0])
+    assert registry.register("own", record("Own")) == 1
+    copied = {"clash": {"id": 1}, "deep": {"id": 7, "metadata": {"a": json.loads("[" * 130 + "]" * 130)}},
+              "reserved": {"id": 5, "metadata": {"a": {"$serde_json::private::RawValue": "0"}}}}
+    produce(cluster, "_schemas", [{"key": json.dumps({"keytype": "SCHEMA", "subject": subject, "version": 1}),
+                                   "value": json.dumps(record("R") | value)} for subject, value in copied.items()])
+    assert registry.register("next", record("Next")) == 8
+    assert registry.get("/subjects") == ["clash", "next", "own"]
+    wait_for("the warning", lambda: "gives the id 1 to different schemas" in registry.broker.log_text())

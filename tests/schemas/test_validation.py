@@ -92,3 +92,13 @@ def test_a_broker_without_a_listener_accepts_a_new_schema_at_once(make_cluster):
         for partition in (0, 1):
             assert accepts(cluster, "spread", {"value": framed(schema_id), "partition": partition})
             assert not accepts(cluster, "spread", {"value": framed(schema_id + 1), "partition": partition})
+
+
+def test_a_guid_stands_for_every_id_that_its_schema_was_imported_with(make_cluster):
+    cluster = make_cluster().start()
+    registry = Registry(cluster.brokers[0])
+    registry.call("PUT", "/mode", {"mode": "IMPORT"})
+    for schema_id, topic in enumerate(["first", "second"], 1):
+        create_topic(cluster, topic, configs=VALUES)
+        guid = registry.call("POST", f"/subjects/{topic}-value/versions", record("R") | {"id": schema_id})["guid"]
+        assert accepts(cluster, topic, {"value": "x", "headers": {"__value_schema_id": b"\1" + uuid.UUID(guid).bytes}})

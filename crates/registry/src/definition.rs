@@ -7,6 +7,10 @@ use vltava_schema::{Format, Reference, Schema};
 
 pub type Digest = [u8; 16];
 
+/// About what a parsed JSON value takes in memory besides its text, and what an object takes in addition.
+const VALUE_BYTES: usize = 64;
+const OBJECT_BYTES: usize = 640;
+
 /// A schema as requests, responses and the log carry it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -52,8 +56,10 @@ impl Definition {
         references.chain(self.contract().map(|json| json.len())).sum()
     }
 
+    /// The size in memory. Metadata and rules are kept parsed, which can take a hundred times as much as their text.
     pub fn bytes(&self) -> usize {
-        self.schema.len() + self.attachment_bytes()
+        let parts = [self.metadata.as_deref(), self.rule_set.as_deref()].into_iter().flatten();
+        self.schema.len() + self.attachment_bytes() + parts.map(object_overhead).sum::<usize>()
     }
 
     /// Whether all but the text is as `wanted` asks. Serializers omit the contract, and order references as they like.
@@ -81,6 +87,18 @@ impl Summary {
             normalized: Md5::digest(schema.normalized()).into(),
             names: schema.record_name().into_iter().chain(schema.message_names()).collect(),
         }
+    }
+}
+
+fn object_overhead(object: &Map<String, Value>) -> usize {
+    OBJECT_BYTES + object.values().map(value_overhead).sum::<usize>()
+}
+
+fn value_overhead(value: &Value) -> usize {
+    match value {
+        Value::Object(object) => VALUE_BYTES + object_overhead(object),
+        Value::Array(items) => VALUE_BYTES + items.iter().map(value_overhead).sum::<usize>(),
+        _ => VALUE_BYTES,
     }
 }
 

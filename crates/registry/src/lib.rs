@@ -16,6 +16,7 @@ mod limits;
 mod log;
 mod login;
 mod metrics;
+mod prescan;
 mod reader;
 mod records;
 mod server;
@@ -27,6 +28,8 @@ mod workers;
 mod writer;
 
 use std::sync::Arc;
+
+use tokio::sync::Semaphore;
 
 pub use host::{Host, Leader, LogError};
 pub use server::Listener;
@@ -43,6 +46,7 @@ struct Shared {
     writer: writer::Writer,
     /// For reads that parse schemas.
     workers: workers::Workers,
+    large_listings: Arc<Semaphore>,
     metrics: metrics::Metrics,
 }
 
@@ -55,6 +59,7 @@ impl Registry {
             writer: writer::Writer::new(log::Log::new(Arc::clone(&host))),
             workers: workers::Workers::default(),
             metrics: metrics::Metrics::default(),
+            large_listings: Arc::new(Semaphore::new(limits::MAX_LARGE_LISTINGS)),
             host,
         }))
     }

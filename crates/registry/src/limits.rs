@@ -1,4 +1,4 @@
-//! The limits on what the registry stores. Those on one schema are in `vltava_schema::limits`.
+//! The limits on what the registry stores and lists. Those on one schema are in `vltava_schema::limits`.
 //!
 //! They apply to requests. Replay accepts whatever the log holds.
 
@@ -16,3 +16,7 @@ pub const MAX_STORED_BYTES: usize = 256 << 20;
 
 /// The references, metadata and rules of one schema together.
 pub const MAX_ATTACHMENT_BYTES: usize = 128 << 10;
+
+/// Only [`MAX_LARGE_LISTINGS`] lists above this size are sent at a time.
+pub const SMALL_LISTING_BYTES: usize = 1 << 20;
+pub const MAX_LARGE_LISTINGS: usize = 8;

@@ -217,6 +217,7 @@ async fn read_to(
 }
 
 fn replay(mut snapshot: Snapshot, chunk: &Chunk) -> Result<(Snapshot, i64), LogError> {
+    let was_ambiguous = snapshot.state.ambiguous_id().is_some();
     let mut count = 0;
     let next = chunk.for_each(|offset, record| {
         count += 1;
@@ -226,5 +227,11 @@ fn replay(mut snapshot: Snapshot, chunk: &Chunk) -> Result<(Snapshot, i64), LogE
             tracing::warn!(%offset, "the schema registry skipped a record of _schemas: {error}");
         }
     })?;
+    if !was_ambiguous && let Some(id) = snapshot.state.ambiguous_id() {
+        tracing::warn!(
+            "_schemas gives the id {id} to different schemas, so records may be decoded wrongly: \
+             stop any other writer of the topic, and compare the versions in /schemas/ids/{id}/versions"
+        );
+    }
     Ok((Snapshot { end: next.value(), ..snapshot }, count))
 }

@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use vltava_schema::Level;
 
 use crate::definition::Definition;
+use crate::prescan;
 
 /// The subject of the NOOP record that keeps the highest id. Other registries ignore NOOP records.
 const HIGHEST_ID: &str = "__vltava_highest_id";
@@ -126,6 +127,9 @@ impl Record {
             return Err(serde_json::Error::custom("only the default context is supported"));
         }
         let value = encoded.value.as_deref().filter(|value| !value.is_empty());
+        if let Some(value) = value {
+            prescan::check(value, usize::MAX)?;
+        }
         let missing = serde_json::Error::missing_field;
         Ok(match keytype.as_str() {
             "SCHEMA" => Some(Self::Version {
@@ -160,7 +164,12 @@ impl Record {
 impl Encoded {
     /// The id in the value, even if the rest cannot be decoded.
     pub fn id(&self) -> Option<i32> {
-        field(self.value.as_deref(), "id").ok()?
+        // A struct skips the other fields, however deep they are.
+        #[derive(Deserialize)]
+        struct Identified {
+            id: i32,
+        }
+        serde_json::from_slice::<Identified>(self.value.as_deref()?).ok().map(|value| value.id)
     }
 }
 

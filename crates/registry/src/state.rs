@@ -26,6 +26,7 @@ pub struct State {
     foreign_keys: OrdSet<(Bytes, Bytes)>,
     /// At least every id that was ever given.
     highest_id: i32,
+    ambiguous_id: Option<i32>,
     stored_bytes: usize,
     skipped_records: usize,
 }
@@ -103,6 +104,14 @@ impl State {
         }
     }
 
+    /// An import can give one schema, and so one GUID, several ids.
+    pub fn schemas(&self, id: SchemaId) -> Vec<&Arc<Stored>> {
+        match id {
+            SchemaId::Id(_) => self.schema(id).into_iter().collect(),
+            SchemaId::Guid(guid) => self.with_digest(guid.0).collect(),
+        }
+    }
+
     pub fn with_digest(&self, digest: Digest) -> impl Iterator<Item = &Arc<Stored>> {
         let ids = self.digests.range((digest, i32::MIN)..=(digest, i32::MAX));
         ids.filter_map(|(_, id)| self.uses(*id).next()).map(|version| &version.schema)
@@ -162,6 +171,11 @@ impl State {
 
     pub const fn highest_id(&self) -> i32 {
         self.highest_id
+    }
+
+    /// The first id that the log gave to two definitions at once, which only another writer can cause.
+    pub const fn ambiguous_id(&self) -> Option<i32> {
+        self.ambiguous_id
     }
 
     pub fn usage(&self) -> Usage {

@@ -57,7 +57,15 @@ impl Registry {
     }
 
     async fn is_registered(&self, snapshot: &Arc<Snapshot>, id: SchemaId, name: &SubjectName) -> bool {
-        let Some(stored) = snapshot.state.schema(id) else { return false };
+        for stored in snapshot.state.schemas(id) {
+            if self.is_live_under(snapshot, stored, name).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn is_live_under(&self, snapshot: &Arc<Snapshot>, stored: &Arc<Stored>, name: &SubjectName) -> bool {
         let is_in = |subject: &str| snapshot.state.uses_in(stored.id, subject).any(|version| !version.is_deleted);
         match name {
             SubjectName::Exact(subject) => is_in(subject),

@@ -8,7 +8,11 @@ use crate::decide::Submission;
 use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
 use crate::limits::{MAX_ATTACHMENT_BYTES, MAX_SUBJECT_BYTES};
+use crate::prescan;
 use crate::state::{Visible, Which};
+
+/// A parsed value can take a hundred times as much memory as its text. A schema is one string.
+const MAX_JSON_VALUES: usize = 10_000;
 
 const DEFAULT_CONTEXT: &str = ":.:";
 const ANY_CONTEXT: &str = ":*:";
@@ -99,7 +103,7 @@ pub fn version(text: &str) -> Result<Which> {
 
 /// `invalid` is the code for JSON of the wrong shape.
 pub fn json<T: DeserializeOwned>(body: &[u8], invalid: Code) -> Result<T> {
-    serde_json::from_slice(body).map_err(|error| {
+    prescan::check(body, MAX_JSON_VALUES).and_then(|()| serde_json::from_slice::<T>(body)).map_err(|error| {
         let (code, cause) = (if error.is_data() { invalid } else { Code::BadRequest }, error.to_string());
         code.error(format!("The request's body is not valid: {}", &cause[..cause.floor_char_boundary(500)]))
     })

@@ -7,14 +7,17 @@ use axum::body::Body;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
+use tokio::sync::OwnedSemaphorePermit;
 use vltava_schema::Format;
 
 use super::Call;
 use crate::decide::Registered;
 use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
+use crate::limits::SMALL_LISTING_BYTES;
 use crate::reader::Snapshot;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -40,12 +43,36 @@ impl<'a> VersionBody<'a> {
     }
 }
 
+/// Holds its permit until it is sent, or its connection is closed.
+struct LargeListing {
+    text: String,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for LargeListing {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
 pub fn reply(value: &impl Serialize) -> Reply {
     Ok(verbatim(serde_json::to_string(value).expect("responses are plain data")))
 }
 
-pub fn verbatim(text: String) -> Response {
-    let mut response = Response::new(Body::from(text));
+/// As [`reply`], for a response that grows with the registry. It stays in memory until the client has read it.
+pub fn listing(call: &Call, value: &impl Serialize) -> Reply {
+    let text = serde_json::to_string(value).expect("responses are plain data");
+    if text.len() <= SMALL_LISTING_BYTES {
+        return Ok(verbatim(text));
+    }
+    let permit = Arc::clone(&call.registry.0.large_listings)
+        .try_acquire_owned()
+        .map_err(|_| Code::Busy.error("Too many large lists are being sent. Try again, or use offset and limit."))?;
+    Ok(verbatim(Bytes::from_owner(LargeListing { text, _permit: permit })))
+}
+
+pub fn verbatim(text: impl Into<Body>) -> Response {
+    let mut response: Response = Response::new(text.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response

@@ -9,7 +9,7 @@ use serde_json::json;
 use vltava_acl::Operation;
 use vltava_schema::wire::SchemaId;
 
-use super::output::{VersionBody, formatted, verbatim};
+use super::output::{VersionBody, formatted, listing, verbatim};
 use super::{Call, Reply, input, reply};
 use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
@@ -42,12 +42,8 @@ pub async fn list(call: Call) -> Reply {
             return Err(Code::Unprocessable
                 .error(format!("These schemas exceed {MAX_LISTED_BYTES} bytes. Use offset and limit.")));
         }
-        reply(
-            &page
-                .into_iter()
-                .map(|each| VersionBody::new(&each.subject, each.into(), each.is_deleted))
-                .collect::<Vec<_>>(),
-        )
+        let bodies = page.into_iter().map(|each| VersionBody::new(&each.subject, each.into(), each.is_deleted));
+        listing(call, &bodies.collect::<Vec<_>>())
     })
     .await
 }
@@ -104,9 +100,10 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
     // The subject only selects a context, in which the id would mean another schema.
     call.query.get("subject").map(input::unqualified).transpose()?;
     let readable = |state: &State| {
-        let stored = state.schema(id).ok_or_else(|| not_found(&id.to_string()))?;
-        let is_readable = state.uses(stored.id).any(|version| call.may_read(&version.subject));
-        if is_readable { Ok(Arc::clone(stored)) } else { Err(Code::Forbidden.error("")) }
+        state.schema(id).ok_or_else(|| not_found(&id.to_string()))?;
+        let is_readable = |id: i32| state.uses(id).any(|version| call.may_read(&version.subject));
+        let found = state.schemas(id).into_iter().find(|stored| is_readable(stored.id));
+        found.cloned().ok_or_else(|| Code::Forbidden.error(""))
     };
     let found = call.reader().find(readable).await;
     if found.as_ref().is_err_and(|error| error.code == Code::Forbidden) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::Path;
 use vltava_acl::Operation;
 
-use super::output::{VersionBody, formatted, verbatim};
+use super::output::{VersionBody, formatted, listing, verbatim};
 use super::{Call, Reply, input, reply};
 use crate::decide::{self, Registered, Submission};
 use crate::error::{Code, Result};
@@ -24,7 +24,7 @@ pub async fn list(call: Call) -> Reply {
         subjects.dedup();
         let is_live = |subject| state.versions(subject, Visible::Live).next().is_some();
         subjects.retain(|subject| call.may_read(subject) && (visible != Visible::Deleted || !is_live(*subject)));
-        reply(&call.query.page(subjects)?)
+        listing(call, &call.query.page(subjects)?)
     })
     .await
 }

@@ -55,12 +55,13 @@ impl<'a> Candidate<'a> {
             let latest = state.version(&reference.subject, Which::Latest, Visible::Live);
             reference.version = latest.map_err(|_| Error::unresolved(reference))?.number;
         }
-        let schema = state.parse(&definition)?;
         let normalize = submission.normalize || state.config(Some(&submission.subject)).normalize == Some(true);
         if normalize {
             definition.references.sort();
             definition.references.dedup();
         }
+        // The first reference with a name wins, so they must be in the order that is stored.
+        let schema = state.parse(&definition)?;
         definition.schema = if normalize { schema.normalized() } else { schema.canonical().to_owned() };
         // A file and the descriptor that was compiled from it spell type names differently.
         let compares_normalized = normalize || definition.schema_type == Format::Protobuf;

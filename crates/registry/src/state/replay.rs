@@ -83,6 +83,8 @@ impl State {
             None => {
                 if known.is_none() {
                     self.stored_bytes += definition.bytes();
+                } else {
+                    self.ambiguous_id.get_or_insert(id);
                 }
                 let digest = definition.digest();
                 let guid = guid.and_then(|guid| guid.parse().ok()).unwrap_or(Guid(digest));
