@@ -190,3 +190,17 @@ fn a_break_names_its_field() {
         ],
     ));
 }
+
+#[test]
+fn a_comment_may_list_extensions() {
+    assert_eq!(
+        message("// File extensions gif, jpg, png, svg, webp [optional]\n").canonical(),
+        message("").canonical()
+    );
+}
+
+#[test]
+fn null_selects_a_null_value_in_a_oneof() {
+    let schema = message("oneof o { google.protobuf.NullValue n = 1; int32 i = 2; }");
+    assert_eq!(copies(&schema, &["{'n':null}", "{'i':null}"]), "{\"n\":\"NULL_VALUE\"}\n{}\n");
+}
