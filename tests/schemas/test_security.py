@@ -11,7 +11,7 @@ from confluent_kafka.admin import AclBinding, AdminClient
 from confluent_kafka.schema_registry import SchemaRegistryClient
 
 from console.pages import request
-from harness import certificates, wire
+from harness import certificates, sasl, wire
 from harness.every_login import EveryLogin
 from harness.processes import wait_for
 from harness.secure import SecureCluster, listener_port, password
@@ -154,5 +154,24 @@ def test_a_token_or_a_certificate_identifies_the_user(tmp_path):
         assert [Registry(broker, tls(user)).get("/subjects") for user in ("alice", "bob")] == [["s"], []]
         with pytest.raises(OSError):
             Registry(broker, tls()).get("/subjects")
+    finally:
+        cluster.destroy()
+
+
+def test_json_within_a_tokens_strings_does_not_overflow_the_stack(tmp_path):
+    nested = "0"
+    for _ in range(60):
+        quoted = nested.replace("\\", "\\u005c").replace('"', "\\u0022")
+        nested = "[" * 125 + '{"$serde_json::private::RawValue":"' + quoted + '"}'
+    header = '{"alg":"RS256","a":' + nested[125:] + "}"
+    cluster = EveryLogin(tmp_path)
+    try:
+        broker = cluster.start().brokers[0]
+        for text in [header, header.replace("$", "\\u0024")]:
+            token = base64.urlsafe_b64encode(text.encode()).decode().rstrip("=") + ".e30.AA"
+            with wire.Connection(listener_port(broker, "CLIENT"), 60) as connection:
+                connection.socket = tls().wrap_socket(connection.socket, server_hostname="localhost")
+                assert sasl.log_in(connection, "OAUTHBEARER", "", token).error
+        assert broker.runs()
     finally:
         cluster.destroy()
