@@ -54,6 +54,7 @@ pub async fn referenced_by(call: Call, Path((subject, version)): VersionPath) ->
         let number =
             state.version(&subject, which, if which == Which::Latest { Visible::Live } else { Visible::All })?.number;
         let referrers = state.referrers(&subject, Some(number), call.query.visible()?);
+        let referrers = referrers.filter(|referrer| call.may_read(&referrer.subject));
         reply(&call.query.page(referrers.map(|referrer| referrer.schema.id).collect::<BTreeSet<_>>())?)
     })
     .await

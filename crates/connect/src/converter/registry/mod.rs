@@ -112,7 +112,7 @@ impl RegistryConverter {
         let mut cached = |message: &str, derive: &dyn Fn() -> anyhow::Result<Schema>| {
             let key = (id, message.to_owned());
             if !derived.contains_key(&key) {
-                let schema = derive()?.into();
+                let schema = derive().with_context(|| RegistryFailure(format!("cannot convert schema {id}")))?.into();
                 make_room(derived).insert(key.clone(), schema);
             }
             anyhow::Ok(Arc::clone(&derived[&key]))
