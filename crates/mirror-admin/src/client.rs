@@ -91,6 +91,7 @@ impl MirrorAdmin {
         let mut left: BTreeSet<_> = status.partitions.iter().map(|partition| partition.key()).collect();
         left.retain(|(topic, _)| pattern.matches(topic));
         let (mut results, mut stall) = (BTreeMap::new(), Stall::new(max_stall));
+        on_progress(left.len());
         while !left.is_empty() {
             // A new leader does not know of the request.
             self.call_all::<()>(Action::Verify { run, partitions: left.clone() }).await?;

@@ -103,7 +103,7 @@ impl Cursor {
         if source.end < local.end && !mutation::is_off("mirror-divergence") {
             return Err(Divergence::Truncated { to: source.end, copied: local.end });
         }
-        if Offset(0) < local.end && local.end < source.start {
+        if (Offset(0) < local.end || self.caught_up_at.is_some()) && local.end < source.start {
             return Err(Divergence::Overtaken(local.end..source.start));
         }
         let has_overlap = local.start.max(source.start) < local.end && !mutation::is_off("mirror-divergence");
@@ -164,7 +164,9 @@ impl Cursor {
     /// Whether a gap may have held a tombstone or an abort marker for a record that is already here. It was written after
     /// the copy last caught up, and the source kept it for `delete.retention.ms`.
     fn may_miss_deletions(&self, local: &Local, new: &[Batch], now: Instant) -> bool {
-        let (Some(retention), Some(last)) = (local.delete_retention, new.last()) else { return false };
+        let Some(last) = new.last() else { return false };
+        // A topic that is not compacted now was compacted when it got the gap, with unknown settings.
+        let retention = local.delete_retention.unwrap_or_default();
         let records: i64 = new.iter().map(|batch| i64::from(batch.header.record_count)).sum();
         Offset(0) < local.log_end_offset
             && local.log_end_offset.plus(records) < last.header.next_offset()

@@ -119,6 +119,8 @@ impl LedPartition {
             _ if progress.is_unverified() => (State::Verifying, progress.verification_error()),
             _ => (State::CaughtUp, None),
         };
+        // Offsets that are old and all copied say nothing about the lag.
+        let is_known = !is_copied || !matches!(state, State::Copying | State::Failing);
         let open = open_transactions.iter().filter_map(|producer| {
             Some((source_producer_id(producer.producer_id), producer.current_txn_first_offset?.value()))
         });
@@ -138,7 +140,11 @@ impl LedPartition {
             is_settled,
             is_unverified: progress.is_unverified(),
             open_transactions: open.collect(),
-            source: cursor.source.as_ref().map(|source| (source.start.value(), source.end.value())),
+            source: cursor
+                .source
+                .as_ref()
+                .filter(|_| is_known)
+                .map(|source| (source.start.value(), source.end.value())),
             lag_ms: if is_current { Some(0) } else { lag_ms(cursor, is_copied) },
             has_caught_up: cursor.caught_up_at.is_some(),
             verified_offsets: progress.verified_offsets,

@@ -95,6 +95,9 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
     }]);
     let skipped = survey.iter().flat_map(|survey| &survey.skipped);
     losses.extend(skipped.map(|(topic, reason)| format!("topic {topic} is not followed: {reason}")));
+    let copied: BTreeSet<_> = partitions.iter().map(|status| (status.topic.as_str(), status.partition)).collect();
+    let absent = survey.into_iter().flat_map(offsets).filter(|(topic, index, _)| !copied.contains(&(*topic, *index)));
+    losses.extend(absent.map(|(topic, index, _)| format!("{topic}-{index} exists only on the source")));
     for partition in partitions {
         let (name, end) = (partition.name(), partition.high_watermark);
         let current = survey.and_then(|survey| lookup(survey, &partition.topic, partition.partition));
@@ -110,6 +113,7 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
         });
         if let (State::Stopped, Some(reason)) = (partition.state, &partition.reason) {
             losses.insert(format!("{name} is stopped: {reason}"));
+            losses.insert(format!("{name}: group offsets are not copied since it stopped; see `vltava groups reset`"));
         }
         if partition.is_unverified {
             losses.insert(format!("{name} may hold records that the source has deleted or aborted"));
@@ -199,6 +203,13 @@ mod tests {
             "refuse"
         );
         assert_eq!(verdict(outstanding(&[], &survey((0, 0)))), "wait");
+    }
+
+    #[test]
+    fn losses_include_absent_partitions_and_the_groups_of_stopped_ones() {
+        assert!(losses(&[], Some(&survey((9, 9)))).contains("t-0 exists only on the source"));
+        let stopped = copied(|status| (status.state, status.reason) = (State::Stopped, Some("x".into())));
+        assert!(losses(&stopped, None).iter().any(|loss| loss.contains("group offsets are not copied")));
     }
 
     #[test]

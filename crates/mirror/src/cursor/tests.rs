@@ -100,3 +100,16 @@ fn a_transaction_that_is_open_only_here_has_lost_its_marker() {
     assert!(start(&local, response(2)).is_ok());
     assert_eq!(start(&local, response(5)).unwrap_err(), Divergence::MissedMarker(Offset(2)));
 }
+
+#[test]
+fn a_gap_in_a_topic_that_is_not_compacted_needs_verification() {
+    let response = fetched(0..9, &[batch(0..5, "a"), batch(7..9, "b")]);
+    assert!(start(&local(batch(0..5, "a"), None), response).unwrap().needs_verification);
+}
+
+#[test]
+fn retention_can_overtake_an_empty_copy() {
+    let mut cursor = start(&local(Bytes::new(), None), fetched(0..0, &[])).unwrap().cursor;
+    let outcome = cursor.locate(Offset(0)..Offset(0), Offset(3)..Offset(5));
+    assert_eq!(outcome, Err(Divergence::Overtaken(Offset(0)..Offset(3))));
+}

@@ -29,7 +29,7 @@ pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<
     let (mut admin, mut progress) = (mirror.admin(console).await?, Progress::new("partitions compared", 0));
     let mut show = |left: usize| _ = progress.show_left(left as u64, console);
     let results = admin.verify(&topics, mirror.common.limit().max(MIN_STALL), &mut show).await?;
-    drop(progress);
+    progress.finish(console)?;
     let columns = ["topic", "partition", "start_offset", "end_offset", "records", "checksum", "result"];
     let mut report = Report::new(&columns).with_alarm(|column, value| column == "result" && value != "equal");
     let mut failures = 0;
@@ -49,7 +49,13 @@ pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<
     }
     mirror.common.show(&report, console)?;
     ensure!(failures == 0, "{failures} partition(s) differ or were not compared");
-    let behind: i64 = admin.status().await?.partitions.iter().filter_map(|partition| partition.lag_records()).sum();
+    let status = admin.status().await?;
+    ensure!(
+        topics != TopicPattern::ALL || status.problems.is_empty(),
+        "{}",
+        Vec::from_iter(status.problems).join("\n")
+    );
+    let behind: i64 = status.partitions.iter().filter_map(|partition| partition.lag_records()).sum();
     if behind > 0 {
         console.complain(format_args!("the mirror has yet to copy {behind} record(s), which were not compared"))?;
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_acl::AclBinding;
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::{SourceTopic, mirrored, push, refusal, unfinished};
 use crate::controller::configs::alter_resource;
@@ -13,9 +13,11 @@ use crate::controller::security::QuotaAlteration;
 use crate::controller::topics::{add_partitions, create_topic};
 use crate::controller::{ConfigOperation, Controller, ControllerError, CreatePartitionsTopic, CreateTopic};
 use crate::image::ClusterImage;
-use crate::mirrors::{MirrorRecord, MirroredTopic, Owned, Phase, is_local_config, with_local_configs};
+use crate::mirrors::{MirrorRecord, MirroredTopic, Owned, PartitionFlag, Phase, is_local_config, with_local_configs};
 use crate::quotas::{QuotaEntity, QuotaKey, QuotaValues};
 use crate::record::{ConfigResource, MetadataRecord};
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// Refuses a change that the mirror would undo. A paused mirror allows it, so that an operator can handle an outage.
 pub(in crate::controller) fn check_configs_alterable(
@@ -27,16 +29,18 @@ pub(in crate::controller) fn check_configs_alterable(
     use ConfigOperation::{Append, Delete, Set, Subtract};
     let ConfigResource::Topic(topic_id) = resource else { return Ok(()) };
     let Some(topic) = image.mirrors.topics.get(topic_id) else { return Ok(()) };
-    let is_local = |operation: &ConfigOperation| {
+    let is_paused = image.mirrors.by_name[&topic.mirror].settings.is_paused;
+    let is_allowed = |operation: &ConfigOperation| {
         let (Set { name, .. } | Delete { name } | Append { name, .. } | Subtract { name, .. }) = operation;
-        is_local_config(name)
+        // Resuming could not bring back what compaction has removed.
+        is_local_config(name) || (is_paused && name != CLEANUP_POLICY)
     };
-    if image.mirrors.by_name[&topic.mirror].settings.is_paused || (!replace_all && operations.iter().all(is_local)) {
+    if !replace_all && operations.iter().all(is_allowed) {
         return Ok(());
     }
     let message = format!(
-        "The topic's configs follow the source of mirror {}. Change them there, or pause the mirror to change them \
-         until it resumes.",
+        "The topic's configs follow the source of mirror {}. Change them there, or pause the mirror to change any but \
+         {CLEANUP_POLICY} until it resumes.",
         topic.mirror
     );
     Err(error(ErrorCode::PolicyViolation, message))
@@ -103,6 +107,15 @@ fn update_topic(
     }
     let resource = ConfigResource::Topic(topic_id);
     let configs = with_local_configs(&source.configs, draft.image.configs.get(&resource).map(AsRef::as_ref));
+    if draft.image.config(&resource, CLEANUP_POLICY) != configs.get(CLEANUP_POLICY).map(String::as_str) {
+        // One side may have compacted what the other now keeps.
+        for partition in (0..).map(|index| TopicPartition { topic_id, partition: PartitionIndex(index) }).take(current)
+        {
+            if !draft.image.mirrors.flags.contains_key(&partition) {
+                push(draft, MirrorRecord::Flag { partition, flag: Some(PartitionFlag::Unverified) });
+            }
+        }
+    }
     let operations: Vec<_> = configs.into_iter().map(|(name, value)| ConfigOperation::Set { name, value }).collect();
     alter_resource(draft, &resource, &operations, true)
 }

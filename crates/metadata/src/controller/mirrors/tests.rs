@@ -177,3 +177,12 @@ fn nothing_is_recorded_below_the_feature_level() {
     cluster.image.replay(&MetadataRecord::FeatureLevel { name: MIRROR_VERSION.name.into(), level: 0 });
     assert!(cluster.change(MirrorChange::Resume).unwrap_err().contains("vltava features upgrade"));
 }
+
+#[test]
+fn a_new_cleanup_policy_needs_verification() {
+    let mut cluster = Cluster::new();
+    let (resource, value) = (ConfigResource::Topic(cluster.id()), Some("compact".to_owned()));
+    cluster.image.replay(&MetadataRecord::Config { resource, name: "cleanup.policy".into(), value });
+    cluster.follow("t", 9, 1);
+    assert_eq!(cluster.image.mirrors.flags.values().collect::<Vec<_>>(), [&PartitionFlag::Unverified]);
+}
