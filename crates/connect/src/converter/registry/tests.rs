@@ -82,7 +82,8 @@ fn types_that_connect_lacks_keep_their_values() {
         "Struct{E=X}"
     );
     let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
-    assert!(shown(Format::Avro, "", list, r#"{"next":null}"#).contains("recursive"));
+    let error = read(Format::Avro, "", list, r#"{"next":null}"#).map(drop).unwrap_err();
+    assert!(error.is::<super::RegistryFailure>() && format!("{error:#}").contains("recursive"), "{error:#}");
 
     let message = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
         message M { uint64 u = 1; google.protobuf.Timestamp t = 2; oneof o { string a = 3; bool b = 4; } }";
