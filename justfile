@@ -52,6 +52,10 @@ bench-connect *arguments:
 bench-transactions *arguments:
     cargo xtask bench-transactions {{arguments}}
 
+# Measure share groups beside Apache Kafka's.
+bench-queues *arguments:
+    cargo xtask bench-queues {{arguments}}
+
 # Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
 bench-tls *arguments:
     cargo xtask bench-tls {{arguments}}

@@ -130,6 +130,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure share groups beside Apache Kafka's.
+    BenchQueues {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure a windowed count beside Kafka Streams.
     BenchStreams {
         /// Passed on to the script.
@@ -257,6 +263,7 @@ fn main() -> ExitCode {
         Task::BenchSchemas { arguments } => bench("performance.schema_registry", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
+        Task::BenchQueues { arguments } => bench("performance.queues", &arguments),
         Task::BenchStreams { arguments } => bench_streams(&arguments),
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),

@@ -42,6 +42,8 @@ pub enum Suite {
     Connect,
     /// Mirrors of Apache Kafka and of another Vltava.
     Mirror,
+    /// Share groups: timers, dead letters, failovers, and Kafka's Java tools.
+    Queues,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
     /// The web console, in headless Chromium.
@@ -100,6 +102,7 @@ impl Suite {
         Self::Connect,
         Self::Mirror,
         Self::Readme,
+        Self::Queues,
         Self::Java,
         Self::FranzGo,
         Self::Deploy,
@@ -169,6 +172,7 @@ impl Suite {
             Self::OldSecureClients => "Old clients with TLS and SASL",
             Self::Connect => "Connect and MirrorMaker 2",
             Self::Mirror => "Mirrors of Apache Kafka 4.4.0 and Vltava",
+            Self::Queues => "Queues: share groups and dead letters",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::Console => "Web console in Chromium",
             Self::KafkaPython => "kafka-python 3.0.12",
@@ -237,6 +241,7 @@ impl Suite {
             Self::Cli => with_cluster(&mut process_tests("cli")?),
             Self::Connect => run(&mut process_tests("connect")?),
             Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
+            Self::Queues => run(&mut process_tests("queues")?),
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);
@@ -248,7 +253,12 @@ impl Suite {
             Self::Confluent => python(
                 "confluent-kafka",
                 install::NEWEST_CONFLUENT,
-                &["test_confluent.py", "test_confluent_transactions.py", "test_confluent_consumer_protocol.py"],
+                &[
+                    "test_confluent.py",
+                    "test_confluent_transactions.py",
+                    "test_confluent_consumer_protocol.py",
+                    "test_confluent_share.py",
+                ],
             ),
             Self::Confluent2_6 => python(
                 "confluent-kafka-2.6.1",

@@ -191,6 +191,46 @@ def fetch_sessions(_broker: Broker, connection: Connection, count: int) -> Itera
     yield
 
 
+def share_members(_broker: Broker, connection: Connection, count: int) -> Iterator[None]:
+    prepare_topics(connection, SUBSCRIPTION)
+    prepare_groups(connection)
+    yield
+    members = [f"member-{index}" for index in range(count)]
+    epochs = [requests.share_heartbeat(connection, "group", member, 0, SUBSCRIPTION) for member in members]
+    for member, epoch in zip(members, epochs, strict=True):
+        requests.share_heartbeat(connection, "group", member, epoch, [])
+    yield
+    for member in members:
+        requests.share_heartbeat(connection, "group", member, -1, [])
+
+
+def prepare_queue(connection: Connection, topic: str, partitions: int) -> None:
+    """Creates a topic with one record in each partition."""
+    requests.create_topics(connection, [topic], partitions)
+    for index in range(partitions):
+        retried(partial(requests.produce, connection, topic, index))
+
+
+def share_groups(_broker: Broker, connection: Connection, count: int) -> Iterator[None]:
+    """Each has a member, a session and ten share partitions."""
+    prepare_queue(connection, TOPIC, 10)
+    prepare_groups(connection)
+    yield
+    for index in range(count):
+        requests.drain_share_partitions(connection, f"group-{index}", TOPIC, 10)
+        requests.share_heartbeat(connection, f"group-{index}", "member", 0, [TOPIC])
+    yield
+
+
+def share_partitions(_broker: Broker, connection: Connection, count: int) -> Iterator[None]:
+    """All are in one group and one session."""
+    prepare_queue(connection, TOPIC, count)
+    prepare_groups(connection)
+    yield
+    requests.drain_share_partitions(connection, "group", TOPIC, count)
+    yield
+
+
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
@@ -211,4 +251,7 @@ KINDS = {
     "producers": Kind(2000, producers),
     "connections": Kind(500, connections),
     "fetch-sessions": Kind(1000, fetch_sessions, {"max.incremental.fetch.session.cache.slots": "1000000"}),
+    "share-members": Kind(100, share_members, {"group.share.max.size": "1000"}),
+    "share-groups": Kind(200, share_groups, {"group.share.max.share.sessions": "1000000"}),
+    "share-partitions": Kind(500, share_partitions),
 }

@@ -11,7 +11,8 @@ from harness.wire import Connection, Reader, compact_string, string, uvarint
 FETCH, OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP, CREATE_TOPICS, DELETE_TOPICS = 1, 8, 10, 11, 14, 19, 20
 INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN, CREATE_ACLS, DELETE_ACLS, CREATE_PARTITIONS = 22, 24, 26, 30, 31, 37
 INCREMENTAL_ALTER_CONFIGS, ALTER_CLIENT_QUOTAS, ALTER_USER_SCRAM_CREDENTIALS = 44, 49, 51
-CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE = 68, 69
+CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE, SHARE_GROUP_HEARTBEAT, SHARE_FETCH = 68, 69, 76, 78
+ALTER_SHARE_GROUP_OFFSETS = 91
 
 TOPIC_RESOURCE, GROUP_RESOURCE, LITERAL, READ, ALLOW = 2, 32, 3, 3, 3
 MEMBER_ID_REQUIRED = 79
@@ -234,3 +235,65 @@ def fetch(connection: Connection, session: int, epoch: int, topic: str, partitio
     reader.int32()
     check(reader.int16())
     return int(reader.int32())
+
+
+def share_heartbeat(connection: Connection, group: str, member: str, epoch: int, topics: list[str]) -> int:
+    """Epoch 0 joins and -1 leaves. Returns the new epoch."""
+    subscription = compact_array(map(compact_string, topics)) if epoch == 0 else b"\0"
+    body = compact_string(group) + compact_string(member) + int32(epoch) + b"\0" + subscription + b"\0"
+    reader = call_share_api(connection, SHARE_GROUP_HEARTBEAT, 1, body)
+    reader.compact_string()
+    return int(reader.int32())
+
+
+def create_share_partitions(connection: Connection, group: str, topic: str, partitions: int) -> bytes:
+    """Makes the group start at offset 0. Returns the topic's id."""
+    offsets = compact_array(struct.pack(">iqx", index, 0) for index in range(partitions))
+    body = compact_string(group) + compact_array([compact_string(topic) + offsets + b"\0"]) + b"\0"
+    reader = call_share_api(connection, ALTER_SHARE_GROUP_OFFSETS, 0, body)
+    reader.uvarint(), reader.compact_string()
+    return reader.take(16)
+
+
+def share_fetch(connection: Connection, group: str, member: str, epoch: int, topic_id: bytes,
+                partitions: Iterable[int], accept: bool = False) -> set[int]:
+    """Waits for records and returns their partitions, or accepts offset 0 of each partition and does not wait."""
+    batches = compact_array([struct.pack(">qq", 0, 0) + compact_array([b"\1"]) + b"\0"] * accept)
+    topic = topic_id + compact_array(int32(index) + batches + b"\0" for index in partitions) + b"\0"
+    limits = struct.pack(">6i", epoch, 0 if accept else TIMEOUT_MS, 1, 1 << 20, 500, 500)
+    body = compact_string(group) + compact_string(member) + limits + compact_array([topic]) + compact_array([]) + b"\0"
+    reader, delivered = call_share_api(connection, SHARE_FETCH, 1, body), set()
+    reader.int32()
+    for _ in range(reader.uvarint() - 1):
+        reader.take(16)
+        for _ in range(reader.uvarint() - 1):
+            index = reader.int32()
+            for _error in ("fetch", "acknowledgement"):
+                check(reader.int16())
+                reader.compact_string()
+            _leader, _records = reader.take(9), reader.take(reader.uvarint() - 1)
+            if reader.compact_array(lambda: reader.take(19)):
+                delivered.add(index)
+            reader.tags()
+        reader.tags()
+    return delivered
+
+
+def drain_share_partitions(connection: Connection, group: str, topic: str, partitions: int) -> None:
+    """A new group accepts the only record of each partition. Its session stays open, so the partitions stay loaded."""
+    topic_id = retried(lambda: create_share_partitions(connection, group, topic, partitions))
+    waiting, epoch = set(range(partitions)), 0
+    while waiting:
+        delivered = share_fetch(connection, group, "member", epoch, topic_id, waiting)
+        waiting, epoch = waiting - delivered, epoch + 1
+        assert epoch <= 2 * partitions, f"{group} gets no records of partitions {waiting}"
+    share_fetch(connection, group, "member", epoch, topic_id, range(partitions), accept=True)
+
+
+def call_share_api(connection: Connection, key: int, version: int, body: bytes) -> Reader:
+    """Reads the throttle time, error code and message that begin the response."""
+    reader = connection.call(key, version, body, flexible=True)
+    reader.int32()
+    check(reader.int16())
+    reader.compact_string()
+    return reader
