@@ -14,6 +14,7 @@ import java.util.concurrent.Callable;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -57,6 +58,14 @@ abstract class ClientFixture {
         all.putAll(Map.of("bootstrap.servers", BOOTSTRAP, "auto.offset.reset", "earliest",
                 "enable.auto.commit", false, "fetch.max.wait.ms", 100));
         var consumer = new KafkaConsumer<>(all, new StringDeserializer(), new StringDeserializer());
+        clients.add(consumer);
+        return consumer;
+    }
+
+    KafkaShareConsumer<String, String> shareConsumer(Map<String, Object> settings) {
+        Map<String, Object> all = new HashMap<>(settings);
+        all.putAll(Map.of("bootstrap.servers", BOOTSTRAP, "group.id", id, "fetch.max.wait.ms", 100));
+        var consumer = new KafkaShareConsumer<>(all, new StringDeserializer(), new StringDeserializer());
         clients.add(consumer);
         return consumer;
     }
