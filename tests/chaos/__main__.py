@@ -22,9 +22,9 @@ from harness.processes import Cluster, wait_for
 from harness.pulse import Pulse
 from harness.small_disk import SmallDisk
 
-from . import checker, report, transactions
+from . import checker, queues, report, transactions
 from .clients import CommitWatcher, IdempotentProducer, JavaClient, Member, Reader, Worker
-from .events import Ack, Commit, Failure, Fault, History, Read, Transaction
+from .events import Ack, Commit, DeadLetter, Delivery, Failure, Fault, History, Read, Transaction
 from .faults import FAULTS, World, rotation
 from .network import Network, NotPossible
 
@@ -63,6 +63,8 @@ class Clients:
         self.all: list[Worker] = [*self.producers, self.reader, *self.members, self.watcher]
         self.transactional = transactions.TransactionalClients(bootstrap, f"{topic}-txn", history)
         self.all += [self.transactional.writer, self.transactional.reader]
+        self.queue = queues.QueueClients(bootstrap, topic, history)
+        self.all += self.queue.members
         if self.java is not None:
             self.all.append(self.java)
 
@@ -116,7 +118,7 @@ class Run:
         self.measured: list[report.Measured] = []
         self.ends = time.monotonic() + options.minutes * 60
         self.totals = {"acknowledged": 0, "read": 0, "commits": 0, "bytes compared": 0, "rounds": 0, "quiet": 0,
-                       "transactions": 0}
+                       "transactions": 0, "queue deliveries": 0, "dead letters": 0}
 
     def say(self, line: str) -> None:
         print(f"{time.strftime('%H:%M:%S')}  {line}", flush=True)
@@ -150,7 +152,7 @@ class Run:
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
         pulse_topic = f"{topic}-pulse"
         new = [NewTopic(topic, world.partitions, 3), NewTopic(pulse_topic, 1, 3),
-               NewTopic(f"{topic}-txn", transactions.PARTITIONS, 3)]
+               NewTopic(f"{topic}-txn", transactions.PARTITIONS, 3), queues.prepare(admin, topic)]
         for created in admin.create_topics(new, operation_timeout=30).values():
             created.result(60)
         cluster.wait_in_sync(topic, pulse_topic, timeout=HEALING_TIMEOUT)
@@ -195,13 +197,15 @@ class Run:
         undo()
         over = time.time()
         world.cluster.wait_in_sync(world.topic, pulse.topic, "__consumer_offsets", "__transaction_state",
-                                   clients.transactional.topic, timeout=HEALING_TIMEOUT)
+                                   clients.transactional.topic, f"dlq.{world.topic}", timeout=HEALING_TIMEOUT)
         healed = time.time()
         wait_for(f"records to get through after {what}",
                  lambda: clients.acknowledged_since(healed, world.partitions), 120)
         wait_for(f"the pulse to get through after {what}",
                  lambda: pulse.acknowledged_at[-1] > monotonic + healed - begun, 60)
         wait_for(f"a transaction to commit after {what}", lambda: clients.transactional.committed_since(healed), 120)
+        wait_for(f"the queue to deliver after {what}",
+                 lambda: clients.queue.confirmed_since(healed, world.partitions), 120)
         clients.check_alive()
         time.sleep(CALM)
         history.note(Fault(kind, what, begun, over, healed))
@@ -257,7 +261,7 @@ class Run:
         log_reader.stop()
         cluster.wait_in_sync(topic, timeout=HEALING_TIMEOUT)
         log = log_reader.log()
-        violations = clients.transactional.finish()
+        violations = clients.transactional.finish() + clients.queue.finish(log)
         started = time.monotonic()
         violations += checker.check(history, log)
         try:
@@ -270,6 +274,8 @@ class Run:
         self.totals["acknowledged"] += acknowledged
         self.totals["read"] += read
         self.totals["transactions"] += len(history.of[Transaction])
+        self.totals["queue deliveries"] += len(history.of[Delivery])
+        self.totals["dead letters"] += len(history.of[DeadLetter])
         self.totals["commits"] += sum(commit.ok for commit in history.of[Commit])
         self.totals["bytes compared"] += compared
         self.say(f"{topic}: {acknowledged} records acknowledged, {read} reads, {len(history.of[Fault])} faults, replicas "

@@ -116,9 +116,35 @@ class TransactionalRead(NamedTuple):
     at: float
 
 
+class Delivery(NamedTuple):
+    """A share consumer received a record from a fetch sent after `requested_after`, and acknowledged it with `action`."""
+
+    member: str
+    partition: int
+    offset: int
+    value: str
+    delivery_count: int
+    action: str
+    requested_after: float
+    #: None if the acknowledgement failed or timed out.
+    confirmed_at: float | None
+    at: float
+
+
+class DeadLetter(NamedTuple):
+    """The dead-letter topic has a copy of the record at this partition and offset."""
+
+    partition: int
+    offset: int
+    value: str
+    delivery_count: int
+    at: float
+
+
 KINDS = {
     kind.__name__: kind
-    for kind in (Ack, Failure, Assigned, Read, Reset, Commit, Committed, Fault, Transaction, TransactionalRead)
+    for kind in (Ack, Failure, Assigned, Read, Reset, Commit, Committed, Fault, Transaction, TransactionalRead,
+                 Delivery, DeadLetter)
 }
 
 
