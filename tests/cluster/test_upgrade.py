@@ -5,7 +5,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, ShareConsumer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from harness.history import read_all
 from harness.processes import wait_for
 from harness.startup import command, formation_id
@@ -81,7 +82,8 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
 def test_data_of_the_second_release_is_whole_and_gains_a_formation_id(upgraded):
     (broker,) = upgraded.brokers
     assert_whole(upgraded)
-    assert "the upgrade is not finalized (controller.version, mirror.version, schema.version)" in broker.log_text()
+    pending = "controller.version, mirror.version, schema.version, share.version"
+    assert f"the upgrade is not finalized ({pending})" in broker.log_text()
     assert formation_id(broker) is None
     command(broker, "features", "upgrade")
     gained = formation_id(broker)
@@ -123,3 +125,24 @@ def test_the_consumer_protocol_waits_for_its_feature_level(upgraded):
     assert "new" not in {row["group"] for row in json.loads(command(broker, "groups", "list", "-o", "json"))}
     command(broker, "features", "upgrade")
     assert first_message().value() == b"event 0"
+
+
+@pytest.mark.parametrize("release", ["d515edb", "865f5ab"])
+@pytest.mark.parametrize("upgraded", ["stopped"], indirect=True)
+def test_share_groups_wait_for_their_feature_level(upgraded):
+    def first_value():
+        with ShareConsumer({"bootstrap.servers": upgraded.bootstrap, "group.id": "new"}) as consumer:
+            consumer.subscribe(["events"])
+            return wait_for("a record", lambda: consumer.poll(0.2))[0].value()
+
+    (broker,) = upgraded.brokers
+    with pytest.raises(KafkaException, match="(?i)version"):
+        first_value()
+    assert "new" not in {row["group"] for row in json.loads(command(broker, "groups", "list", "-o", "json"))}
+    command(broker, "features", "upgrade")
+    admin = AdminClient({"bootstrap.servers": upgraded.bootstrap})
+    reset = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
+    (altered,) = admin.incremental_alter_configs([ConfigResource("group", "new", incremental_configs=[reset])]).values()
+    altered.result(30)
+    assert first_value() == b"event 0"
+    assert "cannot be d" in command(broker, "features", "downgrade", "share.version=0", code=1)

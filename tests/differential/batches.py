@@ -2,9 +2,9 @@
 
 import struct
 import time
-from typing import Any
+from typing import Any, NamedTuple
 
-from harness.wire import crc32c, varint
+from harness.wire import Reader, crc32c, varint
 
 Batch = dict[str, Any]
 
@@ -17,7 +17,7 @@ HEADER = struct.Struct(">qiibihiqqqhii")
 #: Where the bytes that `Length` counts begin, and those that `Crc` covers.
 LENGTH_END, CRC_END = 12, 21
 
-TRANSACTIONAL = 0x10
+COMPRESSION, TRANSACTIONAL, CONTROL = 0x07, 0x10, 0x20
 
 STARTED_MS = int(time.time() * 1000)
 #: Records are an hour old, which tells their timestamps from those that a broker's clock sets.
@@ -61,3 +61,31 @@ def decode_batches(data: bytes) -> list[Batch]:
         batches.append({**fields, "Payload": data[HEADER.size:end]})
         data = data[end:]
     return batches
+
+
+class Record(NamedTuple):
+    key: bytes | None
+    value: bytes | None
+    headers: dict[str, str]
+
+
+def decode_records(fields: Batch) -> list[Record]:
+    """The records of an uncompressed batch whose headers are text."""
+    assert not fields["Attributes"] & COMPRESSION
+    reader = Reader(fields["Payload"])
+
+    def number() -> int:
+        zigzag = reader.uvarint()
+        return (zigzag >> 1) ^ -(zigzag & 1)
+
+    def data() -> bytes | None:
+        return None if (length := number()) < 0 else reader.take(length)
+
+    def text() -> str:
+        return reader.take(number()).decode()
+
+    records = []
+    for _ in range(fields["RecordCount"]):
+        _length, _attributes, _timestamp_delta, _offset_delta = number(), reader.int8(), number(), number()
+        records.append(Record(data(), data(), {text(): text() for _ in range(number())}))
+    return records

@@ -74,7 +74,7 @@ def boundaries(api: str, version: int) -> Iterator[Boundary]:
 
     for member in request.body.children:
         yield from walk((member,), request.flexible)
-    if api in ("ApiVersions", "JoinGroup", "ConsumerGroupHeartbeat"):
+    if api in ("ApiVersions", "JoinGroup", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat"):
         yield from walk((CLIENT_ID,), False)
 
 

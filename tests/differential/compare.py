@@ -7,17 +7,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from batches import STARTED_MS
+from batches import CONTROL, STARTED_MS
 from message_schemas import ZERO_UUID, Message
 
 #: A path, Kafka's value and Vltava's value.
 Difference = tuple[str, object, object]
 
-ERROR_SOURCE = Path(__file__).parents[2] / "crates/types/src/error_code.rs"
+ERROR_SOURCE = Path(__file__).resolve().parents[2] / "crates/types/src/error_code.rs"
 ERROR_NAMES = {int(code): name for code, name in re.findall(r'= (-?\d+), "(\w+)";', ERROR_SOURCE.read_text())}
 
 #: Text for people.
-PROSE = {"ErrorMessage", "BatchIndexErrorMessage", "Documentation"}
+PROSE = {"ErrorMessage", "AcknowledgeErrorMessage", "BatchIndexErrorMessage", "Documentation"}
 
 #: Values that depend on the machine or on the metadata log. Only their sign is compared.
 MEASURED = re.compile(
@@ -96,6 +96,23 @@ def errors(value: Any) -> set[str]:
 def outcome(value: Any) -> str:
     """The errors in a response or in a part of one, as one string."""
     return ",".join(sorted(errors(value))) or "NONE"
+
+
+def reduce_to_deliveries(partition: Message) -> None:
+    """Keeps what a consumer delivers of a ShareFetch response's partition: a range for each record, and their batches.
+
+    Kafka also acquires markers, sends batches that it has not acquired, and divides ranges as they were first acquired.
+    """
+    def offsets(batch: Message) -> range:
+        return range(batch["BaseOffset"], batch["BaseOffset"] + batch["LastOffsetDelta"] + 1)
+
+    markers = {batch["BaseOffset"] for batch in partition["Records"] if batch["Attributes"] & CONTROL}
+    partition["AcquiredRecords"] = [
+        each | {"FirstOffset": offset, "LastOffset": offset} for each in partition["AcquiredRecords"]
+        for offset in range(each["FirstOffset"], each["LastOffset"] + 1) if offset not in markers
+    ]
+    delivered = {each["FirstOffset"] for each in partition["AcquiredRecords"]}
+    partition["Records"] = [batch for batch in partition["Records"] if not delivered.isdisjoint(offsets(batch))]
 
 
 def _struct_differences(ids: Identifiers, path: str, kafka: Message, vltava: Message) -> Iterator[Difference]:

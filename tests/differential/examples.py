@@ -10,6 +10,7 @@ from endpoint import BROKER, GROUP
 from resources import TIMEOUT_MS, TOPIC_CONFIGS, UNKNOWN_UUID
 from message_schemas import Message
 from scope import Scope
+from shares import ACCEPT
 
 RETENTION = [{"Name": "retention.ms", "Value": "86400000"}]
 USER = {"PrincipalType": "User", "PrincipalName": "alice"}
@@ -200,6 +201,15 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "ConsumerGroupHeartbeat": lambda s: s.member().first_heartbeat(),
     "ConsumerGroupHeartbeat/again": lambda s: s.member().consuming().heartbeat(),
     "ConsumerGroupDescribe": lambda s: {"GroupIds": [s.member("instance").consuming().group]},
+    # Share groups.
+    "ShareGroupHeartbeat": lambda s: s.worker().positioned().heartbeat(),
+    "ShareGroupHeartbeat/again": lambda s: s.worker().positioned().joined().heartbeat(),
+    "ShareGroupDescribe": lambda s: {"GroupIds": [s.worker().positioned().joined().group]},
+    "ShareFetch": lambda s: s.worker().positioned().holding().fetch((0, 1, ACCEPT)),
+    "ShareAcknowledge": lambda s: s.worker().positioned().holding().acknowledge((0, 1, ACCEPT)),
+    "DescribeShareGroupOffsets": lambda s: s.worker().positioned(1).describe_offsets(),
+    "AlterShareGroupOffsets": lambda s: s.worker().alter_offsets(1, partitions=1),
+    "DeleteShareGroupOffsets": lambda s: s.worker().positioned().delete_offsets(),
     # Transactions.
     "InitProducerId": lambda s: s.producer(transactional=False).init(),
     "InitProducerId/again": lambda s: s.producer().initialized().init(),

@@ -67,6 +67,11 @@ SETTINGS: list[Intended] = [
         reason="An unknown assignor may be a Java class that Kafka could load. It is skipped with a warning.",
         subject="setting", path="starts", vltava="True", case=r"group\.consumer\.assignors=nonsense",
     ),
+    Intended(
+        reason="Share groups allow wider ranges, such as short locks. The bounds apply only to a group's own configs.",
+        subject="setting", path="starts", kafka="False", vltava="True",
+        case=r"group\.share\.[a-z.]+\.(ms|limit|locks|sessions)=[1-9]\d*",
+    ),
 ]
 
 # Requests and responses.
@@ -77,8 +82,11 @@ REQUESTS: list[Intended] = [
     # What Vltava does not have, or has in addition.
     Intended(
         subject="ApiVersions", vltava="absent",
-        path=r"ApiKeys\[(7[6-9]|8[3-9]|9[0-3])\]",
-        reason="Share groups and streams groups are not implemented.",
+        path=r"ApiKeys\[(88|89|93)\]", reason="Streams groups are not implemented.",
+    ),
+    Intended(
+        subject="ApiVersions", path=r"ApiKeys\[8[3-7]\]", vltava="absent",
+        reason="Only Kafka's brokers send these, to the share coordinator. Vltava has none (ADR 17).",
     ),
     Intended(
         subject="ApiVersions", path=r"ApiKeys\[94\]", vltava="absent",
@@ -93,7 +101,7 @@ REQUESTS: list[Intended] = [
         reason="The level is fixed at 4.3-IV0. It only tells tools which APIs are served.",
     ),
     Intended(
-        subject="ApiVersions", path=r"\w+Features\[(kraft|share|streams)\.version\]", vltava="absent",
+        subject="ApiVersions", path=r"\w+Features\[(kraft|streams)\.version\]", vltava="absent",
         reason="These features version Kafka's own metadata log, or group types that are not implemented.",
     ),
     Intended(
@@ -297,7 +305,75 @@ REQUESTS: list[Intended] = [
         kafka="UNKNOWN_TOPIC_OR_PARTITION", vltava="NONE",
         reason="Vltava waits for a topic that it creates automatically, which saves the client a retry.",
     ),
+    # Share groups.
+    Intended(
+        subject="DescribeShareGroupOffsets", case=r"(?!.*ShareGroup).*", path=r".*\.StartOffset",
+        kafka=r"\d+", vltava=r"[1-9]\d*",
+        reason="After an acknowledgement, Kafka reports the start offset from before it. The lag is the same.",
+    ),
+    Intended(
+        subject="ShareGroupHeartbeat", case=".* ShareGroupHeartbeat GroupId=.*", path="Assignment.TopicPartitions",
+        kafka="absent", reason="A new group's first heartbeat has the assignment. Kafka first creates the state.",
+    ),
+    Intended(
+        subject="ShareGroupHeartbeat|AlterShareGroupOffsets", case=".* GroupId=longest", vltava="INVALID_GROUP_ID",
+        reason="Each write of a share partition repeats the group id, so it is limited to 1,024 bytes.",
+    ),
+    Intended(
+        subject="ShareAcknowledge", case=".* gap of (accepted|rejected)", kafka="INVALID_RECORD_STATE", vltava="NONE",
+        reason="A finished offset has no state, so it cannot be told from a gap. Neither changes anything.",
+    ),
+    Intended(
+        subject="Share(Fetch|Acknowledge)", case=r".*\.PartitionIndex=1", kafka="UNKNOWN_TOPIC_OR_PARTITION",
+        vltava="INVALID_RECORD_STATE", reason="The error does not depend on whether the share partition is loaded.",
+    ),
+    Intended(
+        subject="Share(Fetch|Acknowledge)", case=r".*( Topics(.Partitions)?=twice|\.FirstOffset=-1)", kafka="NONE",
+        vltava="INVALID_REQUEST", reason="Kafka ignores the first of two entries for a partition, and the offset -1.",
+    ),
+    Intended(
+        subject="ShareFetch", case=".* MaxBytes=0", path=r".*\.(Acquired)?Records", kafka="absent",
+        reason="As in Fetch, the first batch is delivered whatever the limit. Kafka does so from a limit of 1.",
+    ),
+    Intended(
+        subject=r"\w+ShareGroupOffsets", case=".*=twice", kafka="NONE", vltava="NONE NONE",
+        reason="Each entry of the request is answered. Kafka merges repeated ones.",
+    ),
+    Intended(
+        subject="DescribeShareGroupOffsets", case=r".* Alter\S+ \S+\.(StartOffset=(min|max|-2)|PartitionIndex=1)",
+        path=r".*\.(StartOffset|Lag)", vltava="-1|0",
+        reason="Every negative start offset means none, and the lag is 0 past the log's end. Kafka only subtracts.",
+    ),
+    Intended(
+        subject="ShareGroupHeartbeat", case=".*/older in share-bumped", path="Assignment", kafka="None",
+        reason="A member with the previous epoch has missed a response, so it gets its assignment again.",
+    ),
+    Intended(
+        subject="ShareGroupDescribe", case=".*/leave in share-bumped", path="Groups.AssignmentEpoch",
+        reason="No target assignment is stored, so its epoch is the group's. Kafka's follows at the next heartbeat.",
+    ),
+    Intended(
+        subject="ShareGroupDescribe", case=r".* Alter\S+ Topics.Partitions(=empty|.PartitionIndex=(2|max))",
+        kafka="NONE", vltava="GROUP_ID_NOT_FOUND", reason="A request that sets no offset leaves no empty group behind.",
+    ),
+    Intended(
+        subject="AlterShareGroupOffsets", case=".* as Read.Group: .*", path="Responses.TopicId", vltava="[0-]+",
+        reason="Kafka reveals the id, and so the existence, of a topic that it denies.",
+    ),
+    Intended(
+        subject="ShareAcknowledge", case=r"v\d (follower|no replica)", kafka="UNKNOWN_TOPIC_OR_PARTITION|absent",
+        path=r"NodeEndpoints|.*\.ErrorCode", vltava="NOT_LEADER_OR_FOLLOWER|NONE",
+        reason="A broker that is not the leader names the leader, as it does in ShareFetch.",
+    ),
     # Where Kafka fails with an unhandled exception, or returns a meaningless value.
+    Intended(
+        subject="ShareFetch", case=r".* (unknown group|ShareAcquireMode=.*|MaxBytes=(min|-\d))", kafka=SERVER_ERROR,
+        reason="Kafka throws on a group without state, on an undefined mode and on a negative size limit.",
+    ),
+    Intended(
+        subject="(Describe|Alter)ShareGroupOffsets", case=r".*\.(GroupId|Partition\S+)=(empty|min|-\d)",
+        kafka=SERVER_ERROR, reason="Kafka throws on an empty group id or partition list, and on a negative partition.",
+    ),
     Intended(
         subject=r"\w+", case=".*=longest", path=r".*ErrorCode", kafka=SERVER_ERROR,
         reason="Kafka cannot encode a message or an id that contains a string of 32,767 bytes. Vltava shortens those.",

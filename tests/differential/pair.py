@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from compare import Identifiers, differences, errors, outcome
+from compare import Identifiers, differences, errors, outcome, reduce_to_deliveries
 from endpoint import CLOSED, Endpoint
 from harness.processes import Cluster
 from mismatch import Mismatch
@@ -29,6 +29,13 @@ SETTINGS = {
     "group.consumer.assignment.interval.ms": "0",
     "group.consumer.session.timeout.ms": HOUR_MS,
     "group.consumer.max.session.timeout.ms": HOUR_MS,
+    "group.share.assignment.interval.ms": "0",
+    "group.share.session.timeout.ms": HOUR_MS,
+    "group.share.max.session.timeout.ms": HOUR_MS,
+    "group.share.record.lock.duration.ms": HOUR_MS,
+    "group.share.max.record.lock.duration.ms": HOUR_MS,
+    "share.coordinator.state.topic.num.partitions": "1",
+    "share.coordinator.append.linger.ms": "0",
     "log.initial.task.delay.ms": HOUR_MS,
     "log.retention.check.interval.ms": HOUR_MS,
     "offsets.retention.check.interval.ms": HOUR_MS,
@@ -114,6 +121,10 @@ class Pair:
             if api in LISTINGS and not any(map(request.get, ("Topics", "TopicPartitions", "Users"))):
                 for response in (kafka, vltava):
                     self._drop_foreign(response, *LISTINGS[api])
+            if api == "ShareFetch":
+                for topic in kafka.get("Responses", []) + vltava.get("Responses", []):
+                    for partition in topic["Partitions"]:
+                        reduce_to_deliveries(partition)
             if api == "ConsumerGroupDescribe":
                 # A name of its own lets intended.py cover the epoch of an empty group and no other.
                 for group in kafka.get("Groups", []) + vltava.get("Groups", []):

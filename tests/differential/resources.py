@@ -34,7 +34,7 @@ class Topic:
 
     def entry(self, **fields: Any) -> list[Message]:
         """A request's array of topics, with this topic under each field name that some API or version uses."""
-        return [{"Name": self.name, "Topic": self.name, "TopicId": self.id, **fields}]
+        return [{"Name": self.name, "Topic": self.name, "TopicName": self.name, "TopicId": self.id, **fields}]
 
     def partition(self, index: int = 0, **fields: Any) -> list[Message]:
         return self.entry(Partitions=[{"PartitionIndex": index, "Partition": index, **fields}])

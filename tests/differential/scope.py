@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 from pair import Pair
 from resources import Member, Producer, Topic
+from shares import Worker
 
 
 class Scope:
@@ -59,6 +60,12 @@ class Scope:
         member = Member(self.pair, self.name(), self.topic(), instance)
         self.checks.append(member.compare)
         return member
+
+    def worker(self, topic: Topic | None = None) -> Worker:
+        """A client of a share group that does not exist yet."""
+        worker = Worker(self.pair, self.name(), topic or self.topic())
+        self.checks.append(worker.compare)
+        return worker
 
     def producer(self, transactional: bool = True) -> Producer:
         """A producer that has no producer id yet."""

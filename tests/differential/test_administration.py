@@ -36,7 +36,8 @@ def test_configs_of_other_resources_than_topics(scope):
 
 
 def test_feature_updates(scope):
-    for feature in ("transaction.version", "group.version", "eligible.leader.replicas.version", "colour"):
+    features = ["transaction.version", "group.version", "share.version", "eligible.leader.replicas.version", "colour"]
+    for feature in features:
         for level in range(4):
             for upgrade_type in (1, 2, 3):
                 with scope.case(f"{feature}={level} type {upgrade_type}"):

@@ -14,6 +14,7 @@ from harness.processes import Cluster, wait_for
 from intended import assert_all_intended
 from pair import SETTINGS, Pair
 from resources import TIMEOUT_MS, Member, Topic
+from shares import acquired
 from users import DENY, LITERAL, PREFIXED, Users, acl, secure, user_with
 
 #: The permissions that an example needs, all of them. "|" separates alternatives. An API's entry covers its variants.
@@ -62,6 +63,14 @@ NEEDS = {
     "ConsumerGroupHeartbeat": "Read.Group Describe.Topic",
     "ConsumerGroupHeartbeat/again": "Read.Group",
     "ConsumerGroupDescribe": "Describe.Group Describe.Topic",
+    "ShareGroupHeartbeat": "Read.Group Describe.Topic",
+    "ShareGroupHeartbeat/again": "Read.Group",
+    "ShareGroupDescribe": "Describe.Group Describe.Topic",
+    "ShareFetch": "Read.Group Read.Topic",
+    "ShareAcknowledge": "Read.Group Read.Topic",
+    "DescribeShareGroupOffsets": "Describe.Group Describe.Topic",
+    "AlterShareGroupOffsets": "Read.Group Read.Topic",
+    "DeleteShareGroupOffsets": "Delete.Group Read.Topic",
     "InitProducerId": "Write.Topic | IdempotentWrite.Cluster",
     "InitProducerId/again": "Write.TransactionalId",
     "AddPartitionsToTxn": "Write.TransactionalId Write.Topic",
@@ -186,6 +195,9 @@ def test_denied_and_allowed(scope, users, choose_versions, example):
                     users["nobody"].call(api, version, **boundary.apply(request, scope.name()))
             assert stored(pair) == before, f"a denied request of v{version} has changed something"
             pair.label = f"{example} valid"
+            if "ShareSessionEpoch" in request:
+                # The request that was denied only the topic has used an epoch.
+                request["ShareSessionEpoch"] += 1
             assert not is_denied(api, users[first].call(api, version, **request)), f"v{version} as {first}"
         for user in others:
             if version in choose_versions(f"{example} {user}", pair.versions[api]):
@@ -285,6 +297,7 @@ def test_each_topic_of_a_request_is_decided_alone(scope, users):
 def test_authorized_operations(scope, users):
     with scope.case("operations"):
         classic, consumer = scope.member().stable(), scope.member().consuming()
+        worker = scope.worker().positioned().joined()
         topics = [{"Name": scope.topic().name}]
         names = [user_with(OBSERVER), "nobody", "Alter.Cluster", "Read.Group-Read.Topic", "Delete.Group-Read.Topic"]
         for user in map(users.__getitem__, names):
@@ -293,6 +306,7 @@ def test_authorized_operations(scope, users):
             user.call("DescribeCluster", IncludeClusterAuthorizedOperations=True)
             user.call("DescribeGroups", Groups=[classic.group], IncludeAuthorizedOperations=True)
             user.call("ConsumerGroupDescribe", GroupIds=[consumer.group], IncludeAuthorizedOperations=True)
+            user.call("ShareGroupDescribe", GroupIds=[worker.group], IncludeAuthorizedOperations=True)
     assert_all_intended(scope.pair.mismatches)
 
 
@@ -330,6 +344,29 @@ def test_a_waiting_fetch_gets_no_records_after_its_permission_is_revoked(scope, 
     scope.pair.require("DeleteAcls", Filters=[acl(GUEST, "Read.Topic", topic.name)])
     topic.fill()
     assert errors(receive()) == {"TOPIC_AUTHORIZATION_FAILED"}
+
+
+def test_a_share_session_follows_the_acls(scope, users):
+    pair = scope.pair
+    with scope.case("share session"):
+        worker = replace(scope.worker().positioned(), pair=users[GUEST])
+        permission = ("Read.Topic", worker.topic.name)
+        grant(scope, ("Read.Group", worker.group), permission)
+        worker.holding()
+        pair.require("DeleteAcls", Filters=[acl(GUEST, *permission)])
+        assert is_denied("ShareFetch", worker.send("ShareFetch", worker.fetch(), Topics=[]))
+        listed = worker.pair.require("DescribeShareGroupOffsets", Groups=[{"GroupId": worker.group, "Topics": None}])
+        assert not listed["Groups"][0]["Topics"]
+        grant(scope, permission)
+        assert worker.take(Topics=[]) == {2: 1, 3: 1}
+
+        # Kafka authorizes a fetch only before it waits.
+        request = pair.ids.translate(worker.fetch() | {"MaxWaitMs": TIMEOUT_MS})
+        receive = worker.pair.vltava.begin("ShareFetch", 2, request)
+        pair.require("DeleteAcls", Filters=[acl(GUEST, *permission)])
+        worker.topic.fill()
+        assert not acquired(receive())
+    assert_all_intended(pair.mismatches)
 
 
 def test_a_pattern_matches_only_topics_that_the_member_may_describe(scope, users):

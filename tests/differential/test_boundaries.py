@@ -19,6 +19,8 @@ OMITTED = re.compile("|".join([
     r"JoinGroup/again MemberId=empty|JoinGroup GroupId=blank",
     # The group would outlive the case and its topic.
     r"ConsumerGroupHeartbeat GroupId=blank",
+    # Kafka fetches while it applies the release, so which records it delivers is a race.
+    r"ShareFetch .*AcknowledgeTypes\[0\]=2",
     # Lists what only Kafka has accepted from other cases. test_administration.py covers filters.
     r"DescribeClientQuotas Components=empty",
 ]))
@@ -29,6 +31,8 @@ UNANSWERED_BY_KAFKA = re.compile("|".join([
     r"WriteTxnMarkers Markers.Topics(.PartitionIndexes)?=twice",
     r"AlterConfigs Resources=twice",
     r"DescribeClientQuotas Components.EntityType=longest",
+    # Kafka looks for the partition's state for 30 seconds.
+    r"DescribeShareGroupOffsets Groups.Topics.Partitions\[0\]=(2|max)",
     r"JoinGroup (Protocols=twice|Protocols.Metadata=long)",
     r"Produce\S* TopicData.PartitionData.Records=null",
 ]))

@@ -152,6 +152,18 @@ def large_consumer_group(scope):
     return {"GroupIds": [member.group]}
 
 
+def large_share_group(scope):
+    worker = scope.worker()
+    topics = [f"{index:0200}" for index in range(1000)]
+    scope.pair.require("ShareGroupHeartbeat", **worker.heartbeat() | {"SubscribedTopicNames": topics})
+    return {"GroupIds": [worker.group]}
+
+
+def all_share_offsets(scope):
+    worker = scope.worker(scope.new_topic().create(50)).positioned(partitions=50)
+    return {"Groups": [{"GroupId": worker.group, "Topics": None}]}
+
+
 def many_producers(scope):
     for _ in range(100):
         scope.producer(transactional=False).initialized().written()
@@ -176,6 +188,9 @@ CASES = EXAMPLES | {
     "OffsetFetch/all": all_offsets,
     "DescribeGroups/large": large_classic_group,
     "ConsumerGroupDescribe/large": large_consumer_group,
+    "ShareGroupDescribe/large": large_share_group,
+    "DescribeShareGroupOffsets/all": all_share_offsets,
+    "ShareFetch/open": lambda scope: scope.worker().positioned().fetch(),
     "DescribeProducers/many": many_producers,
     "DescribeConfigs/broker": broker_configs,
     "Produce/rejected": rejected_records,
@@ -210,6 +225,9 @@ def test_each_array_is_served_or_refused_within_the_limit(broker, name, pytestco
                 "few under long strings": inflated.repeated(fitting // 200, long_strings=True),
             }
             for kind, body in bodies.items():
+                if request.get("ShareSessionEpoch"):
+                    # A request with a stale epoch would be refused early, so each one gets a new session.
+                    broker.require("ShareFetch", GroupId=request["GroupId"], MemberId=request["MemberId"])
                 # The frame's buffer is copied once as it grows.
                 with broker.growing_at_most(broker.limit + 2 * len(body) + 8 * MIB, f"{label} {kind}"):
                     response = broker.send(api, version, body)

@@ -9,6 +9,7 @@ from harness.processes import Cluster
 from intended import assert_all_intended
 from pair import SETTINGS, Pair
 from resources import TIMEOUT_MS, Member, Producer, Topic
+from shares import ACCEPT, WAIT_MS, Worker
 
 
 @pytest.fixture(scope="module")
@@ -45,6 +46,11 @@ def test_partition_requests(scope, role, replicas):
     topic = create(scope.pair, scope.name(), replicas)
     (directory,) = scope.pair.require("DescribeLogDirs", Topics=[])["Results"]
     indexes = {"Topics": topic.entry(Partitions=[0], PartitionIndexes=[0])}
+    for version in scope.pair.versions["ShareFetch"]:
+        with scope.case(role):
+            worker = Worker(scope.pair, scope.name(), topic)
+            worker.send("ShareFetch", worker.fetch(), version, MaxWaitMs=WAIT_MS)
+            worker.send("ShareAcknowledge", worker.acknowledge((0, 1, ACCEPT)), version)
     check(scope, role, {
         "Produce": topic.produce(batch()),
         "Fetch": topic.fetch(),
@@ -66,6 +72,7 @@ def test_coordinator_requests(scope):
     topic = create(pair, scope.name(), [1])
     member = Member(pair, scope.name(), topic, id="member", epoch=1)
     producer = Producer(pair, scope.name(), topic, id=5, epoch=0)
+    worker = Worker(pair, scope.name(), topic)
     check(scope, "not the coordinator", {
         "FindCoordinator": {"Key": member.group, "CoordinatorKeys": [member.group]},
         "JoinGroup": member.join(),
@@ -80,6 +87,11 @@ def test_coordinator_requests(scope):
         "ListGroups": {},
         "ConsumerGroupHeartbeat": member.heartbeat(),
         "ConsumerGroupDescribe": {"GroupIds": [member.group]},
+        "ShareGroupHeartbeat": worker.heartbeat(),
+        "ShareGroupDescribe": {"GroupIds": [worker.group]},
+        "DescribeShareGroupOffsets": {"Groups": [{"GroupId": worker.group, "Topics": None}]},
+        "AlterShareGroupOffsets": worker.alter_offsets(),
+        "DeleteShareGroupOffsets": worker.delete_offsets(),
         "InitProducerId": producer.init(),
         "AddPartitionsToTxn": producer.add_partition(),
         "AddOffsetsToTxn": producer.identity() | member.identity(),

@@ -10,6 +10,7 @@ from compare import errors
 from resources import TIMEOUT_MS, Member, Producer, Topic
 from message_schemas import Message
 from scope import Scope
+from shares import ACCEPT, OPEN, RECORD_LIMIT, REJECT, RELEASE, RENEW, Worker
 
 CONFIG_VALUES = {
     "cleanup.policy": ["delete", "compact", "compact,delete", "neither"],
@@ -201,4 +202,43 @@ class Transactions(Workload):
         self.send("ListOffsets", self.topic.list_offsets(random.choice([-1, RECORD_TIME_MS])), IsolationLevel=1)
 
 
-WORKLOADS = [Topics, Records, ClassicGroup, ConsumerGroup, Transactions]
+class Queue(Workload):
+    """Members of a share group take and acknowledge single records. None nears the delivery limit."""
+
+    def __init__(self, scope: Scope, random: Random) -> None:
+        super().__init__(scope, random)
+        first = Worker(self.pair, scope.name(), self.topic).positioned()
+        self.workers = [first, first.other()]
+        #: The holder and the delivery count of each acquired offset.
+        self.held: dict[int, tuple[Worker, int]] = {}
+        self.available = 0
+
+    def step(self) -> None:
+        if self.held and self.random.random() < 0.6:
+            self._acknowledge(self.random.choice(list(self.held)), self.random.choice([ACCEPT, RELEASE, REJECT, RENEW]))
+        elif self.available:
+            worker = self.random.choice(self.workers)
+            for offset, count in worker.take(1, ShareAcquireMode=RECORD_LIMIT).items():
+                self.held[offset] = worker, count
+                self.available -= 1
+        else:
+            self.available = self.random.randint(1, 8)
+            self.pair.require("Produce", **self.topic.produce(batch(self.available)))
+
+    def compare(self) -> None:
+        """Also ends the sessions. Whether a delivery counts that a restart interrupts is a race."""
+        for offset in list(self.held):
+            self._acknowledge(offset, RELEASE)
+        for worker in self.workers:
+            if worker.session_epoch != OPEN:
+                worker.closed()
+        self.workers[0].compare()
+
+    def _acknowledge(self, offset: int, kind: int) -> None:
+        worker, count = self.held[offset] if kind == RENEW else self.held.pop(offset)
+        kind = ACCEPT if kind == RELEASE and count > 2 else kind
+        worker.acknowledged((offset, offset, kind))
+        self.available += kind == RELEASE
+
+
+WORKLOADS = [Topics, Records, ClassicGroup, ConsumerGroup, Transactions, Queue]

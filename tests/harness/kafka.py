@@ -67,6 +67,8 @@ class KafkaCluster(Cluster):
             "offsets.topic.replication.factor": str(min(brokers, 3)),
             "transaction.state.log.replication.factor": str(min(brokers, 3)),
             "transaction.state.log.min.isr": "2" if brokers >= 3 else "1",
+            "share.coordinator.state.topic.replication.factor": str(min(brokers, 3)),
+            "share.coordinator.state.topic.min.isr": "2" if brokers >= 3 else "1",
             **overrides,
         }
         super().__init__(directory, brokers, False, None, None, None, **settings)
