@@ -14,6 +14,7 @@ from chaos.network import Network
 from harness import wire
 from harness.kafka import java_command
 from harness.processes import Cluster, wait_for
+from performance.growth import requests
 
 HERE = Path(__file__).parent
 MAX_PAUSE_SECONDS = 5
@@ -91,10 +92,16 @@ def test_clients_reach_the_new_leader_and_coordinator_while_the_cut_lasts(tmp_pa
         wait_for_round_trips(0, timeout=120)
         waiting = cleanup.enter_context(leader.connect())
         begin_endless_fetch(waiting, "idle")
+        worker = cleanup.enter_context(leader.connect())
+        topic_id = requests.create_share_partitions(worker, "workers", "java", 1)
+        assert requests.share_fetch(worker, "workers", "member", 0, topic_id, [0]) == {0}
 
         for other in cluster.others(leader):
             network.cut_both_ways(leader.node_id, other.node_id)
         cut = time.monotonic()
+        worker.socket.settimeout(MAX_PAUSE_SECONDS)
+        with pytest.raises(requests.Refused, match="NOT_LEADER_OR_FOLLOWER"):
+            requests.share_fetch(worker, "workers", "member", 1, topic_id, [0], accept=True)
         wait_for_round_trips(cut, timeout=30)
         pauses = {name: max(end - max(start, cut) for start, end in pairwise(round_trips(name))) for name in clients}
         print(f"pauses in seconds: {pauses}")

@@ -136,7 +136,9 @@ def under_load(system: str, brokers: int, options: argparse.Namespace) -> tuple[
             # The backlog's write-back would otherwise delay the measured flushes.
             os.sync()
             throughput(cluster, load, options.kafka_warm_up if system == "kafka" else options.warm_up, options.records)
-            result = throughput(cluster, load, options.seconds, options.records) if "throughput" in options.parts else None
+            result = None
+            if "throughput" in options.parts:
+                result = throughput(cluster, load, options.seconds, options.records)
             kills = options.kills if brokers > 1 and "failover" in options.parts else 0
             return result, [pause_after_kill(cluster, load) for _ in range(kills)]
 
@@ -189,7 +191,7 @@ def parse_arguments() -> argparse.Namespace:
         ("--kafka-warm-up", 60, "seconds of load before Kafka is measured"),
         ("--consumers", 16, "members of the share group"),
         ("--partitions", 6, "partitions of the topic"),
-        ("--records", 8_000_000, "records in the backlog"),
+        ("--records", 6_000_000, "records in the backlog"),
         ("--max-poll-records", 500, "the consumers' max.poll.records"),
         ("--kills", 2, "how often the leader is killed"),
         ("--idle-groups", 60, f"groups of {IDLE_PARTITIONS_PER_GROUP} idle share partitions"),

@@ -17,9 +17,11 @@ func TestShareGroupMembersAcknowledgeRecordsOfOnePartition(t *testing.T) {
 	admin := kadm.NewClient(producer)
 	var start kadm.Offsets
 	start.AddOffset(topic, 0, 0, -1)
-	altered, err := admin.AlterShareGroupOffsets(deadline(t), group, start)
-	must(t, err)
-	must(t, altered.Error())
+	// franz-go does not repeat this request while the coordinator starts.
+	eventually(t, "the group's offsets", func() bool {
+		altered, err := admin.AlterShareGroupOffsets(deadline(t), group, start)
+		return err == nil && altered.Ok()
+	})
 	member := func() *kgo.Client {
 		return client(t, kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(200*time.Millisecond),
 			kgo.ShareMaxRecords(3), kgo.ShareMaxRecordsStrict(),
