@@ -4,6 +4,8 @@
 mod data_path;
 #[path = "serving/rust_client.rs"]
 mod rust_client;
+#[path = "serving/share_consumer.rs"]
+mod share_consumer;
 mod support;
 #[path = "serving/transactions.rs"]
 mod transactions;

@@ -1,6 +1,7 @@
 //! A Kafka client for the command line, the tests and the simulator. It uses only the public protocol.
 //!
 //! - [`Producer`] and [`Consumer`] are for applications. Their settings have Kafka's names.
+//! - [`ShareConsumer`] takes records from a queue, and acknowledges each.
 //! - [`TransactionalProducer`] writes records and consumer offsets atomically.
 //! - [`Admin`] sends administrative requests, and retries them within a time limit.
 //! - [`Client`] finds partition leaders and sends each request once. The caller decides whether to retry, with the help
@@ -21,6 +22,7 @@ mod options;
 pub mod producer;
 mod security;
 mod settings;
+pub mod share;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -42,6 +44,7 @@ pub use producer::{
 };
 pub use security::Security;
 pub use settings::{SettingError, Settings};
+pub use share::{Acknowledgement, ShareConsumer, ShareConsumerConfig, ShareError, ShareRecord};
 pub use view::{ClusterView, PartitionView, TopicView};
 // The types of the records' fields, so that an application needs no other crate.
 pub use vltava_protocol::batch::RecordHeader;

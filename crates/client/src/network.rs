@@ -147,6 +147,11 @@ impl Network {
         Err(last_error)
     }
 
+    /// Closes one connection to this broker. Its outstanding requests fail.
+    pub(crate) fn disconnect(&self, broker: i32, purpose: Purpose) {
+        self.state.lock().links.remove(&(Peer::Broker(broker), purpose));
+    }
+
     /// Advances to the next broker, so that the next call succeeds if only one broker rejects this client.
     fn rotate_after(&self, error: ClientError) -> ClientError {
         self.state.lock().rotation += 1;

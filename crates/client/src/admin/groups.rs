@@ -224,7 +224,7 @@ impl Admin {
     }
 
     /// Sends a request to the group's coordinator, and finds the coordinator again if it has moved.
-    async fn call_coordinator<R: RequestResponsePair>(
+    pub(super) async fn call_coordinator<R: RequestResponsePair>(
         &mut self,
         group: &str,
         version: i16,

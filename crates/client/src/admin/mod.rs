@@ -10,6 +10,7 @@ mod groups;
 mod offsets;
 mod quorum;
 mod quotas;
+mod share_groups;
 mod topics;
 mod transactions;
 mod users;
@@ -23,8 +24,10 @@ pub use offsets::{
 };
 pub use quorum::{QuorumState, silent_voters};
 pub use quotas::{QuotaEntity, QuotaMatch};
+pub use share_groups::{ShareOffsets, SharePartition};
 pub use transactions::{ListedTransaction, TransactionFilter};
 pub use users::{ScramChange, ScramIterations};
+pub use vltava_protocol::share::ShareDetails;
 
 use std::collections::BTreeMap;
 use std::fmt;

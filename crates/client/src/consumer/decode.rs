@@ -29,32 +29,32 @@ pub struct ConsumerRecord {
 
 /// A transaction that was aborted, by its producer and its first offset in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Aborted {
-    pub(super) producer_id: i64,
-    pub(super) first_offset: i64,
+pub(crate) struct Aborted {
+    pub(crate) producer_id: i64,
+    pub(crate) first_offset: i64,
 }
 
 /// Bounds what a step decompresses, unless one batch is larger.
 const BYTES_PER_STEP: usize = 1 << 20;
 
-pub(super) fn payload_size(key: Option<&Bytes>, value: Option<&Bytes>) -> usize {
+pub(crate) fn payload_size(key: Option<&Bytes>, value: Option<&Bytes>) -> usize {
     key.map_or(0, Bytes::len) + value.map_or(0, Bytes::len)
 }
 
 /// The result of one decoding step.
 #[derive(Debug, Default)]
-pub(super) struct Decoded {
-    pub(super) records: Vec<ConsumerRecord>,
+pub(crate) struct Decoded {
+    pub(crate) records: Vec<ConsumerRecord>,
     /// The offset after the last complete batch.
-    pub(super) next_offset: Option<Offset>,
+    pub(crate) next_offset: Option<Offset>,
     /// The leader epoch and base offset of each batch whose epoch differs from the one before.
-    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 /// Decodes the fetched records at or after `from`. It works a few batches at a time, because decoded records take
 /// several times the memory of their bytes. It skips control records, and under `ReadCommitted` the records of aborted
 /// transactions. It also skips a partial last batch, which the next fetch returns in full.
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     topic: Arc<str>,
     partition: i32,
     /// The batches that are not decoded yet.
@@ -67,7 +67,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new(
+    pub(crate) fn new(
         topic: &Arc<str>,
         partition: i32,
         bytes: Bytes,
@@ -80,7 +80,7 @@ impl Decoder {
     }
 
     /// Decodes the next complete batches. The result has no records only at the end. An error ends the decoding.
-    pub(super) fn decode(&mut self) -> Result<Decoded, RecordError> {
+    pub(crate) fn decode(&mut self) -> Result<Decoded, RecordError> {
         let bytes = std::mem::take(&mut self.bytes);
         let mut decoded = Decoded::default();
         let (mut position, mut payload_bytes) = (0, 0);

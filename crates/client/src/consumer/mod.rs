@@ -6,7 +6,7 @@
 pub mod assignor;
 mod committed;
 mod config;
-mod decode;
+pub(crate) mod decode;
 mod epochs;
 mod group;
 mod offsets;

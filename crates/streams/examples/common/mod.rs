@@ -57,6 +57,19 @@ impl Demo {
         Ok(names)
     }
 
+    /// Creates a topic with one partition, at whose beginning the share group [`Demo::id`] starts. Returns its full name.
+    pub async fn queue(&self, name: &str) -> Result<String> {
+        let (name, mut admin) = (format!("{}-{name}", self.id), self.admin().await?);
+        let topic = make!(CreatableTopic { name: name.as_str().into(), num_partitions: 1, replication_factor: -1 });
+        admin.create_topic(topic).await?;
+        let start = [((name.clone(), 0), 0)].into();
+        // The group's coordinator may not know the topic yet. The admin client's time limit ends the loop.
+        while admin.alter_share_offsets(&self.id, &start).await?.values().any(Result::is_err) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(name)
+    }
+
     /// Writes a record whose timestamp is `seconds` after [`Demo::start`].
     pub async fn send(&self, topic: &str, key: &str, value: impl Codec, seconds: i64) -> Result<()> {
         let mut bytes = Vec::new();
