@@ -21,10 +21,12 @@ DESCRIBE_QUORUM = 55
 ARGUMENTS = {
     "topics create": ["new other"], "topics grow": ["t --partitions 9"], "topics delete": ["doomed other"],
     "produce": ["t x", "t", "t x --transactional-id id", "absent x"],
-    "consume": ["t", "t --follow", "t --group reader"],
+    "consume": ["t", "t --follow", "t --group reader", "t --queue q"],
     "perf produce": ["t", "t --transaction-ms 10"], "perf consume": ["t"],
     "groups describe": ["g"], "groups members": ["g"], "groups reset": ["g --topic t --to earliest --execute"],
     "groups delete": ["g h"], "streams reset": ["application"],
+    "queues create": ["q --topic t"], "queues reset": ["q --to earliest --execute"],
+    **{f"queues {action}": ["q"] for action in ("describe", "members", "configure", "delete", "redrive")},
     "transactions describe": ["id"], "transactions abort": ["id"],
     "configs describe": ["topic t"], "configs set": ["topic t retention.ms=1"],
     "configs unset": ["topic t retention.ms"],
@@ -57,9 +59,11 @@ KAFKA_TOOLS = {
     "kafka-console-consumer": "--topic t --timeout-ms 2000",
     "kafka-producer-perf-test": "--topic t --num-records 1 --record-size 1 --throughput -1",
     "kafka-consumer-perf-test": "--topic t --num-records 1 --timeout 2000",
+    "kafka-share-groups": "--list", "kafka-console-share-consumer": "--topic t --timeout-ms 2000",
+    "kafka-share-consumer-perf-test": "--topic t --num-records 1 --timeout 2000",
 }
 OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens",
-                     "kafka-share-groups", "kafka-streams-groups"}
+                     "kafka-streams-groups"}
 
 
 def command_lines(path: tuple[str, ...] = ()) -> list[str]:

@@ -112,6 +112,9 @@ def test_tools_do_not_wait_for_a_broker_that_is_not_running(machine):
         "kafka-leader-election --election-type preferred --all-topic-partitions",
         "kafka-console-producer --topic t",
         "kafka-console-consumer --topic t",
+        "kafka-share-groups --list",
+        "kafka-console-share-consumer --topic t",
+        "kafka-share-consumer-perf-test --topic t --num-records 1",
         "kafka-producer-perf-test --topic t --num-records 1 --throughput 1 --record-size 1",
         "kafka-consumer-perf-test --topic t --num-records 1",
     ]
@@ -126,6 +129,13 @@ def test_the_schema_registrys_page(machine, type_page):
     machine.start("vltava cluster")
     output = type_page("docs/schemas.md")
     assert '"version":1,"id":1,' in output and '"version":3,"id":1042,' in output and "error_code" not in output
+
+
+def test_the_page_on_queues(machine, type_page):
+    machine.install_built_binary()
+    machine.start("vltava cluster")
+    output = type_page("docs/queues.md")
+    assert re.findall(r"^(resize|encode|publish)$", output, re.M) == ["resize", "encode", "publish", "publish"]
 
 
 def test_links_resolve():

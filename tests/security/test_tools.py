@@ -44,6 +44,9 @@ def test_every_login_serves_admin_transactions_and_groups(every_login, tmp_path,
     run(f"produce {topic} hello --transactional-id {topic}", VLTAVA_COMMAND_CONFIG=file)
     read = run(f"consume {topic} --group {topic} --read-committed --max 1", VLTAVA_COMMAND_CONFIG=file)
     assert "hello" in read
+    run(f"queues create {topic}-queue --topic {topic}", VLTAVA_COMMAND_CONFIG=file)
+    assert "hello" in run(f"consume {topic} --queue {topic}-queue --max 1", VLTAVA_COMMAND_CONFIG=file)
+    assert "SENT" in run(f"queues redrive {topic}-queue", VLTAVA_COMMAND_CONFIG=file)
 
 
 @pytest.mark.parametrize(("line", "expected"), [

@@ -29,6 +29,7 @@ mod progress;
 pub mod properties;
 pub mod providers;
 pub mod settings_file;
+mod signals;
 pub mod text_file;
 mod time;
 mod watchdog;

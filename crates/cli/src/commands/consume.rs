@@ -7,6 +7,7 @@ mod encoding;
 mod last;
 mod output;
 mod progress;
+mod queue;
 mod range;
 mod schemas;
 mod template;
@@ -69,6 +70,11 @@ pub struct Consume {
     /// Read as a member of this group, and commit its offsets. Runs until Ctrl-C.
     #[arg(short, long, conflicts_with_all = ["partition", "follow"])]
     group: Option<String>,
+    /// Take records from this queue (share group), and accept each once it is printed. Runs until Ctrl-C. A queue that
+    /// `vltava queues create` has not made begins at the end.
+    #[arg(short, long, conflicts_with_all = ["group", "partition", "follow", "from", "until", "last"])]
+    #[arg(conflicts_with_all = ["read_committed", "value_filters", "key_filters"])]
+    queue: Option<String>,
     /// Skip aborted transactions, and do not read past an open one.
     #[arg(long)]
     read_committed: bool,
@@ -98,6 +104,9 @@ pub async fn run(mut arguments: Consume, console: &mut Console<'_>) -> Outcome {
     let mut seen = BTreeSet::new();
     arguments.topics.retain(|topic| seen.insert(topic.clone()));
     arguments.check()?;
+    if let Some(queue) = &arguments.queue {
+        return queue::run(&arguments, queue, console).await;
+    }
     let mut consumer = consumer(arguments.consumer_settings()?)?;
     let Consume { common, topics, partition, .. } = &arguments;
     let transfer = Transfer { common, settings: &arguments.settings, topics, partition: *partition, is_write: false };

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use serde_json::{Value, json};
-use vltava_client::Admin;
 use vltava_client::admin::Partition;
+use vltava_client::{Admin, AdminError};
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_types::Offset;
 
@@ -75,7 +75,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Describe { common, group } => {
             let mut admin = common.admin(console).await?;
             let what = || cannot(format!("describe {group}"));
-            let described = Group::describe(&mut admin, &group).await.map_err(what())?;
+            let described = describe(&mut admin, &group).await?;
             let rows = group_offsets::collect(&group, &described, &mut admin).await.map_err(what())?;
             let mut lags = Vec::with_capacity(rows.len());
             for row in &rows {
@@ -84,8 +84,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             common.show(&offsets(&rows, &lags), console)
         }
         Command::Members { common, group } => {
-            let described = Group::describe(&mut common.admin(console).await?, &group).await;
-            let described = described.map_err(cannot(format!("describe {group}")))?;
+            let described = describe(&mut common.admin(console).await?, &group).await?;
             common.show(&members(&described), console)
         }
         Command::Reset { common, group, topics, to, execute } => {
@@ -104,6 +103,19 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     }
 }
 
+async fn describe(admin: &mut Admin, group: &str) -> anyhow::Result<Group> {
+    let described = Group::describe(admin, group).await;
+    refuse_queue(group, &described)?;
+    described.map_err(cannot(format!("describe {group}")))
+}
+
+/// Brokers report a group of another type as not found, and only their message tells the two apart.
+fn refuse_queue(group: &str, described: &Result<Group, AdminError>) -> Outcome {
+    let is_queue = described.as_ref().is_err_and(|error| error.to_string().ends_with("is not a consumer group."));
+    anyhow::ensure!(!is_queue, "{group} is not a consumer group; for share groups, use `vltava queues`");
+    Ok(())
+}
+
 async fn reset(
     common: &Common,
     group: &str,
@@ -115,6 +127,9 @@ async fn reset(
     let mut admin = common.admin(console).await?;
     let what = || cannot(format!("reset the offsets of {group}"));
     let committed = admin.committed_offsets(group).await.map_err(what())?;
+    if committed.is_empty() {
+        refuse_queue(group, &Group::describe(&mut admin, group).await)?;
+    }
     let partitions: Vec<Partition> = match topics {
         [] => committed.keys().cloned().collect(),
         topics => lookup::partitions(&mut admin, topics).await?,

@@ -15,6 +15,7 @@ mod partitions;
 mod perf;
 mod probe;
 mod produce;
+mod queues;
 mod quotas;
 mod rebalance;
 mod registry;
@@ -52,6 +53,9 @@ pub enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Groups(groups::Command),
+    /// Create, list and reset queues (share groups), and send their dead letters back.
+    #[command(subcommand)]
+    Queues(queues::Command),
     /// Reset a stream application, so that it processes its input again.
     #[command(subcommand)]
     Streams(streams::Command),
@@ -108,6 +112,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Schemas(command) => schemas::run(command, console).await,
         Command::Perf(command) => perf::run(command, console).await,
         Command::Groups(command) => groups::run(command, console).await,
+        Command::Queues(command) => queues::run(command, console).await,
         Command::Streams(command) => streams::run(command, console).await,
         Command::Transactions(command) => transactions::run(command, console).await,
         Command::Configs(command) => configs::run(command, console).await,

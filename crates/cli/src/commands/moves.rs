@@ -1,7 +1,6 @@
 //! What `brokers drain` and `brokers rebalance` share: the cluster's assignment, and the moves that change it.
 
 mod execution;
-mod signals;
 mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -245,7 +245,7 @@ fn start(offset: &str) -> Result<Start, Failure> {
     }
 }
 
-fn formatter(options: &Options) -> Result<Formatter, Failure> {
+pub(super) fn formatter(options: &Options) -> Result<Formatter, Failure> {
     let mut properties: Vec<(String, String)> = match options.value("formatter-config")? {
         Some(file) => settings_file::read_settings(file)?.into_iter().collect(),
         None => vec![],

@@ -5,7 +5,7 @@
 
 mod description;
 mod offsets;
-mod reset;
+pub(super) mod reset;
 mod text;
 
 /// The parts that `vltava groups` and `vltava streams` use too.
@@ -114,6 +114,16 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         })?;
         return Ok(0);
     }
+    run_action("consumer", &options, console, act).await
+}
+
+/// Runs `act` within `--timeout`, and prints its error as the tool for this `kind` of groups does.
+pub(super) async fn run_action(
+    kind: &str,
+    options: &Options,
+    console: &mut Console<'_>,
+    act: impl AsyncFnOnce(&Options, &Target, &mut Console<'_>) -> Result<(), GroupError>,
+) -> Result<u8, Failure> {
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let mut connection = Target::new(bootstrap, options.value("command-config")?)?;
     let timeout = options.number("timeout")?.unwrap_or(30_000);
@@ -121,13 +131,13 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         if options.has("timeout") { Ok(()) } else { fail_if_refused(bootstrap, connection.limit, console).await };
     connection.limit = connection.limit.min(std::time::Duration::from_millis(timeout));
     let outcome = match probed {
-        Ok(()) => act(&options, &connection, console).await,
+        Ok(()) => act(options, &connection, console).await,
         Err(failure) => Err(GroupError::Failed(failure.to_string())),
     };
     match outcome {
         Ok(()) => Ok(0),
         Err(GroupError::Failed(message)) => {
-            error(&format!("Executing consumer group command failed due to {message}"), console)?;
+            error(&format!("Executing {kind} group command failed due to {message}"), console)?;
             Ok(0)
         }
         Err(GroupError::Other(failure)) => Err(failure),
@@ -164,7 +174,7 @@ async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) 
 }
 
 /// The values of `--state` or `--type`, as brokers spell them.
-fn chosen(options: &Options, name: &str, valid: &[&str], plural: &str) -> Result<Vec<String>, GroupError> {
+pub(super) fn chosen(options: &Options, name: &str, valid: &[&str], plural: &str) -> Result<Vec<String>, GroupError> {
     let Some(text) = options.value(name)?.filter(|text| !text.is_empty()) else { return Ok(vec![]) };
     let known = |word: &str| valid.iter().find(|valid| valid.eq_ignore_ascii_case(word.trim()));
     match text.split(',').map(known).collect::<Option<BTreeSet<_>>>() {
@@ -192,7 +202,7 @@ async fn consumer_groups(
     Ok(groups.into_iter().filter(is_of_consumers).collect())
 }
 
-fn names(groups: &[ListedGroup]) -> Vec<String> {
+pub(super) fn names(groups: &[ListedGroup]) -> Vec<String> {
     groups.iter().map(|group| group.group_id.to_string()).collect()
 }
 
@@ -265,23 +275,30 @@ async fn delete(groups: &[String], admin: &mut Admin, console: &mut Console<'_>)
             Err(error) => failed.push((group, java_text(&error))),
         }
     }
+    report_deletion("consumer", &deleted, failed, console)
+}
+
+pub(super) fn report_deletion(
+    kind: &str,
+    deleted: &[String],
+    failed: Vec<(&String, String)>,
+    console: &mut Console<'_>,
+) -> Result<(), GroupError> {
     let deleted_names = deleted.join(", ");
     if failed.is_empty() {
-        return Ok(
-            console.line(format_args!("Deletion of requested consumer groups ({deleted_names}) was successful."))?
-        );
+        return Ok(console.line(format_args!("Deletion of requested {kind} groups ({deleted_names}) was successful."))?);
     }
-    error("Deletion of some consumer groups failed:", console)?;
+    error(&format!("Deletion of some {kind} groups failed:"), console)?;
     for (group, error) in failed {
         console.line(format_args!("* Group '{group}' could not be deleted due to: {error}"))?;
     }
     if !deleted.is_empty() {
-        console.line(format_args!("\nThese consumer groups were deleted successfully: {deleted_names}"))?;
+        console.line(format_args!("\nThese {kind} groups were deleted successfully: {deleted_names}"))?;
     }
     Ok(())
 }
 
-fn error(message: &str, console: &mut Console<'_>) -> std::io::Result<()> {
+pub(super) fn error(message: &str, console: &mut Console<'_>) -> std::io::Result<()> {
     console.line(format_args!("\nError: {message}"))
 }
 

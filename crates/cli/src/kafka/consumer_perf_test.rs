@@ -64,21 +64,7 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
     options.require(&["bootstrap-server"])?;
     deprecated(&options, console, "messages", "num-records")?;
     deprecated(&options, console, "consumer.config", "command-config")?;
-    if options.has("print-metrics") {
-        return Err(options.usage("--print-metrics is not supported"));
-    }
-    if options.value("date-format")?.is_some_and(|format| format != DATE_FORMAT) {
-        return Err(options.usage(&format!("only {DATE_FORMAT} is supported as --date-format")));
-    }
-    let wanted: u64 = match (options.number("num-records")?, options.number("messages")?) {
-        (Some(count), _) | (None, Some(count)) => count,
-        (None, None) => return Err(options.usage("Missing required argument \"[num-records]\"")),
-    };
-    let timeout = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
-    let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000));
-    if interval.is_zero() {
-        return Err(options.usage("Reporting interval must be greater than 0."));
-    }
+    let limits @ Limits { wanted, timeout, interval } = Limits::parse(&options)?;
     let (config, protocol, security) = config(&options, console)?;
     let wait = if options.has("timeout") { timeout } else { bootstrap::DEFAULT_TIMEOUT };
     bootstrap::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
@@ -106,11 +92,7 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
         if !records.is_empty() {
             last_record = Instant::now();
         } else if timeout <= last_record.elapsed() {
-            console.line(format_args!(
-                "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use \
-                 the --timeout option to increase the timeout.",
-                timeout.as_millis()
-            ))?;
+            console.line(limits.timeout_warning())?;
             break;
         }
         for record in &records {
@@ -130,6 +112,43 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
         console.line(format_args!("{}, {}, {row}", date_time(started_at.0), date_time(ended_at.0)))?;
     }
     Ok((consumer, figures.records >= wanted))
+}
+
+/// The options that the share consumer's test has too.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub wanted: u64,
+    pub timeout: Duration,
+    pub interval: Duration,
+}
+
+impl Limits {
+    pub fn parse(options: &Options) -> Result<Self, Failure> {
+        if options.has("print-metrics") {
+            return Err(options.usage("--print-metrics is not supported"));
+        }
+        if options.value("date-format")?.is_some_and(|format| format != DATE_FORMAT) {
+            return Err(options.usage(&format!("only {DATE_FORMAT} is supported as --date-format")));
+        }
+        let wanted: u64 = match (options.number("num-records")?, options.number("messages")?) {
+            (Some(count), _) | (None, Some(count)) => count,
+            (None, None) => return Err(options.usage("Missing required argument \"[num-records]\"")),
+        };
+        let timeout = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
+        let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000));
+        if interval.is_zero() {
+            return Err(options.usage("Reporting interval must be greater than 0."));
+        }
+        Ok(Self { wanted, timeout, interval })
+    }
+
+    pub fn timeout_warning(&self) -> String {
+        format!(
+            "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use \
+             the --timeout option to increase the timeout.",
+            self.timeout.as_millis()
+        )
+    }
 }
 
 /// The figures at the last report.

@@ -38,8 +38,13 @@ impl Formatter {
     }
 
     pub fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<(), String> {
+        self.write_delivery(record, None, out)
+    }
+
+    /// Only share groups have a delivery `count`.
+    pub fn write_delivery(&self, record: &ConsumerRecord, count: Option<i16>, out: &mut Vec<u8>) -> Result<(), String> {
         match self {
-            Self::Default(formatter) => formatter.write(record, out),
+            Self::Default(formatter) => formatter.write(record, count, out),
             Self::Logging => {
                 let text = |bytes: &Option<Bytes>| {
                     bytes.as_ref().map_or("null".into(), |bytes| String::from_utf8_lossy(bytes).into_owned())
@@ -121,7 +126,7 @@ impl DefaultFormatter {
         })
     }
 
-    fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<(), String> {
+    fn write(&self, record: &ConsumerRecord, delivery_count: Option<i16>, out: &mut Vec<u8>) -> Result<(), String> {
         let mut fields: Vec<Vec<u8>> = Vec::new();
         if self.print_timestamp {
             fields.push(timestamp(record).unwrap_or_else(|| "NO_TIMESTAMP".to_owned()).into());
@@ -133,8 +138,8 @@ impl DefaultFormatter {
             fields.push(format!("Offset:{}", record.offset).into());
         }
         if self.print_delivery {
-            // Only share groups count deliveries.
-            fields.push(b"Delivery:NOT_PRESENT".to_vec());
+            let count = delivery_count.map_or_else(|| "NOT_PRESENT".to_owned(), |count| count.to_string());
+            fields.push(format!("Delivery:{count}").into());
         }
         if self.print_epoch {
             // Kafka's tool does not pass it on to its formatter.

@@ -12,6 +12,7 @@ mod configs;
 mod connection;
 mod console_consumer;
 mod console_producer;
+mod console_share_consumer;
 mod consumer_groups;
 pub(crate) mod consumer_perf_test;
 mod delete_records;
@@ -30,6 +31,8 @@ pub mod options;
 pub(crate) mod producer_perf_test;
 pub(crate) mod reassign_partitions;
 mod server;
+mod share_consumer_perf_test;
+mod share_groups;
 mod storage;
 pub(crate) mod streams_application_reset;
 mod subcommands;
@@ -97,6 +100,8 @@ tools! {
     StreamsGroups = "kafka-streams-groups",
     Groups = "kafka-groups",
     StreamsApplicationReset = "kafka-streams-application-reset",
+    ConsoleShareConsumer = "kafka-console-share-consumer",
+    ShareConsumerPerfTest = "kafka-share-consumer-perf-test",
 }
 
 impl Tool {
@@ -111,7 +116,7 @@ impl Tool {
     /// Whether the tool does more than say that its feature is missing.
     #[must_use]
     pub const fn is_implemented(self) -> bool {
-        !matches!(self, Self::DelegationTokens | Self::ShareGroups | Self::StreamsGroups)
+        !matches!(self, Self::DelegationTokens | Self::StreamsGroups)
     }
 
     /// The tool that the program name or the first argument names, and the remaining arguments.
@@ -153,7 +158,9 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::DelegationTokens => Err(not_built(tool, "delegation tokens")),
         Tool::Features => features::run(arguments, console).await,
         Tool::StreamsApplicationReset => streams_application_reset::run(arguments, console).await,
-        Tool::ShareGroups => Err(not_built(tool, "share groups")),
+        Tool::ShareGroups => share_groups::run(arguments, console).await,
+        Tool::ConsoleShareConsumer => console_share_consumer::run(arguments, console).await,
+        Tool::ShareConsumerPerfTest => share_consumer_perf_test::run(arguments, console).await,
         Tool::StreamsGroups => Err(not_built(tool, "streams groups")),
     };
     match outcome {

@@ -21,6 +21,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         nodes::disks,
         partitions::replication,
         partitions::transactions,
+        queues,
         partitions::reassignments,
         maintenance::certificates,
         maintenance::throttles,
@@ -49,7 +50,12 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         // Either may be why the quorum is lost.
         Check::Brokers => "Start it on its own data with `vltava serve FILE`. ",
         Check::Disks => "Repair or enlarge the disk, and keep its data. ",
-        Check::Partitions | Check::Transactions | Check::Reassignments | Check::Throttles | Check::Upgrade => "",
+        Check::Partitions
+        | Check::Transactions
+        | Check::Queues
+        | Check::Reassignments
+        | Check::Throttles
+        | Check::Upgrade => "",
     };
     (finding.fix, finding.command) = (format!("{harmless}{restore}"), None);
 }
@@ -57,6 +63,20 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
 fn connection(facts: &Facts) -> Vec<Finding> {
     let fix = "Correct --bootstrap-server and --command-config, or start the cluster's brokers on their own data.";
     facts.connection_failure.iter().map(|failure| Finding::critical(Check::Connection, failure, fix)).collect()
+}
+
+fn queues(facts: &Facts) -> Vec<Finding> {
+    let fix = "Remove the cause, and the brokers write them. A partition stops delivering once they reach \
+               share.partition.max.record.locks. To see where they are:";
+    let mut findings = vec![];
+    for (queue, offsets) in facts.brokers.values().flat_map(|broker| &broker.queues) {
+        for (problem, count) in offsets.problems() {
+            let problem = format!("dead letters of queue {queue} are blocked ({count} pending): {problem}");
+            let finding = Finding::warning(Check::Queues, problem, fix);
+            findings.push(finding.with_command(["queues", "describe"]).with_operands([queue]));
+        }
+    }
+    findings
 }
 
 /// One finding for each check and cause.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_client::admin::{FeatureLevels, Partition};
+use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
 
 #[derive(Debug, Default)]
@@ -34,6 +34,7 @@ pub enum Check {
     Disks,
     Partitions,
     Transactions,
+    Queues,
     Certificates,
     Reassignments,
     Throttles,
@@ -93,6 +94,8 @@ pub struct Broker {
     /// The names of the throttle rates that are set dynamically on this broker.
     pub throttles: Vec<String>,
     pub features: Option<BTreeMap<String, FeatureLevels>>,
+    /// The share groups that it coordinates.
+    pub queues: BTreeMap<String, ShareOffsets>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -149,13 +152,14 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 10] = [
+    pub const OF_CLUSTER: [Self; 11] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
         Self::Disks,
         Self::Partitions,
         Self::Transactions,
+        Self::Queues,
         Self::Certificates,
         Self::Reassignments,
         Self::Throttles,
@@ -171,6 +175,7 @@ impl Check {
             Self::Disks => "disks",
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",
+            Self::Queues => "queues",
             Self::Certificates => "certificates",
             Self::Reassignments => "reassignments",
             Self::Throttles => "throttles",

@@ -10,13 +10,13 @@ use vltava_client::Admin;
 use vltava_client::admin::{Partition, QuorumState};
 use vltava_types::ErrorCode;
 
-use super::signals::Signals;
 use super::tracker::{Round, Tracker, name, names};
 use super::{Assignment, Move};
 use crate::commands::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot, together};
 use crate::progress::Progress;
+use crate::signals::Signals;
 
 /// The pause between two checks of the reassignments in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -21,6 +21,25 @@ pub use offsets_file::csv;
 /// New offsets by group.
 pub type Plan = BTreeMap<String, BTreeMap<Partition, i64>>;
 
+/// The tool for share groups has no `--shift-by` and no `--by-duration`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum GroupKind {
+    Consumer,
+    Share,
+}
+
+impl GroupKind {
+    /// The group's partitions, each with its committed offset or its start offset.
+    async fn offsets(self, group: &str, admin: &mut Admin) -> Result<BTreeMap<Partition, Option<i64>>, AdminError> {
+        if self == Self::Share {
+            let partitions = admin.share_offsets(group).await?.partitions.into_iter();
+            return Ok(partitions.map(|(partition, found)| (partition, found.start_offset)).collect());
+        }
+        let committed = admin.committed_offsets(group).await?.into_iter();
+        Ok(committed.map(|(partition, found)| (partition, Some(found.offset))).collect())
+    }
+}
+
 /// Plans for each group, and carries it out if asked to.
 pub async fn run(
     options: &Options,
@@ -38,7 +57,7 @@ pub async fn run(
         };
         let mut offsets = BTreeMap::new();
         if state == "Empty" || state == "Dead" {
-            offsets = plan_group(options, group, from_file.as_ref(), admin, console).await?;
+            offsets = plan_group(options, GroupKind::Consumer, group, from_file.as_ref(), admin, console).await?;
             if options.has("execute") && !offsets.is_empty() {
                 admin.commit_offsets(group, &offsets).await.map_err(without_class)?;
             }
@@ -54,7 +73,7 @@ pub async fn run(
 }
 
 /// Reads `--from-file` once, because it may be a pipe, and reports the groups in it that are not being reset.
-fn read_file(options: &Options, groups: &[String], console: &mut Console<'_>) -> Result<Option<Plan>, GroupError> {
+pub fn read_file(options: &Options, groups: &[String], console: &mut Console<'_>) -> Result<Option<Plan>, GroupError> {
     let Some(file) = options.value("from-file")? else { return Ok(None) };
     let text = json::read_file(file).map_err(|failure| GroupError::Failed(failure.to_string()))?;
     let single = options.value("group").ok().flatten();
@@ -66,14 +85,15 @@ fn read_file(options: &Options, groups: &[String], console: &mut Console<'_>) ->
     Ok(Some(parsed.plan))
 }
 
-async fn plan_group(
+pub async fn plan_group(
     options: &Options,
+    kind: GroupKind,
     group: &str,
     from_file: Option<&Plan>,
     admin: &mut Admin,
     console: &mut Console<'_>,
 ) -> Result<BTreeMap<Partition, i64>, GroupError> {
-    let scope = scope(options, group, admin).await?;
+    let scope = scope(options, kind, group, admin).await?;
     check_scope(&scope, admin).await?;
     let all = |offset: i64| scope.iter().map(|partition| (partition.clone(), offset)).collect::<BTreeMap<_, _>>();
     if let Some(offset) = options.number("to-offset")? {
@@ -85,7 +105,9 @@ async fn plan_group(
     if options.has("to-latest") {
         return found(admin.list_offsets(&all(LATEST)).await?);
     }
-    if let Some(shift) = options.number::<i64>("shift-by")? {
+    if kind == GroupKind::Consumer
+        && let Some(shift) = options.number::<i64>("shift-by")?
+    {
         let committed = admin.committed_offsets(group).await?;
         let mut shifted = BTreeMap::new();
         for partition in scope {
@@ -105,7 +127,9 @@ async fn plan_group(
             .ok_or_else(|| GroupError::Failed(format!("java.text.ParseException: Unparseable date: \"{text}\"")))?;
         return since(all(timestamp), admin, console).await;
     }
-    if let Some(text) = options.value("by-duration")? {
+    if kind == GroupKind::Consumer
+        && let Some(text) = options.value("by-duration")?
+    {
         let duration =
             parse_duration(text).ok_or_else(|| GroupError::Failed("Text cannot be parsed to a Duration".to_owned()))?;
         let timestamp = clock::now().value().saturating_sub(duration);
@@ -120,15 +144,11 @@ async fn plan_group(
         return within_log(plan.clone(), admin, console).await;
     }
     if options.has("to-current") {
-        let committed = admin.committed_offsets(group).await?;
-        let (known, unknown): (Vec<_>, Vec<_>) =
-            scope.into_iter().partition(|partition| committed.contains_key(partition));
-        let ends = admin.list_offsets(&unknown.into_iter().map(|partition| (partition, LATEST)).collect()).await?;
-        let mut offsets = found(ends)?;
-        offsets.extend(known.into_iter().map(|partition| {
-            let offset = committed[&partition].offset;
-            (partition, offset)
-        }));
+        let current = kind.offsets(group, admin).await?;
+        let known = scope.iter().filter_map(|partition| Some((partition.clone(), (*current.get(partition)?)?)));
+        let mut offsets: BTreeMap<_, _> = known.collect();
+        let unknown = all(LATEST).into_iter().filter(|(partition, _)| !offsets.contains_key(partition)).collect();
+        offsets.extend(found(admin.list_offsets(&unknown).await?)?);
         return Ok(offsets);
     }
     let scenarios = super::SCENARIOS.iter().map(|name| format!("[{name}]")).collect::<Vec<_>>().join(", ");
@@ -137,9 +157,14 @@ async fn plan_group(
 }
 
 /// The partitions to reset.
-async fn scope(options: &Options, group: &str, admin: &mut Admin) -> Result<BTreeSet<Partition>, GroupError> {
+async fn scope(
+    options: &Options,
+    kind: GroupKind,
+    group: &str,
+    admin: &mut Admin,
+) -> Result<BTreeSet<Partition>, GroupError> {
     if options.has("all-topics") {
-        return Ok(admin.committed_offsets(group).await?.into_keys().collect());
+        return Ok(kind.offsets(group, admin).await?.into_keys().collect());
     }
     let mut scope = BTreeSet::new();
     for argument in options.values("topic") {
@@ -204,7 +229,7 @@ pub fn partitions(argument: &str) -> Result<Vec<Partition>, String> {
 }
 
 /// Kafka prints some errors without their exception class.
-fn without_class(error: AdminError) -> GroupError {
+pub fn without_class(error: AdminError) -> GroupError {
     match error {
         AdminError::Api(error) => GroupError::Failed(exceptions::message(&error)),
         other => other.into(),

@@ -9,16 +9,17 @@ use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult
 use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_types::ErrorCode;
 
-use super::{DESCRIBE_CLUSTER, DYNAMIC_BROKER_CONFIG, broker_configs, cause, throttle_rates, value};
+use super::{DESCRIBE_CLUSTER, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates, value};
 use crate::bootstrap::Target;
 use crate::commands::doctor::facts::{Broker, Cause, Check, Directory, Gap};
 use crate::commands::moves::name;
 
 /// The checks that need every live broker to answer.
-pub const CHECKS: [Check; 4] = [Check::Disks, Check::Certificates, Check::Throttles, Check::Upgrade];
+pub const CHECKS: [Check; 5] = [Check::Disks, Check::Queues, Check::Certificates, Check::Throttles, Check::Upgrade];
 
 const DESCRIBE_CLUSTER_VERSION: i16 = 1;
 
+const DESCRIBE_GROUPS: &str = "Describe on all groups";
 const READ_TOPICS: &str = "Read on all topics";
 
 pub struct Visit {
@@ -77,6 +78,7 @@ pub async fn visit(
         Err(error) => visit.add_gap(Check::Disks, cause(error, DESCRIBE_CLUSTER)),
     }
     visit.find_open_transactions(&mut admin, &led).await;
+    visit.find_queues(&mut admin).await;
     visit
 }
 
@@ -110,6 +112,26 @@ impl Visit {
                     let cause = cause(error, READ_TOPICS);
                     self.gaps.push(Gap { check: Check::Transactions, subject: name(&partition), cause });
                 }
+            }
+        }
+    }
+
+    async fn find_queues(&mut self, admin: &mut Admin) {
+        let found = timeout(admin.time_left() / 2, queues::of_broker(admin, self.id)).await;
+        let queues = match found.unwrap_or(Err(ClientError::TimedOut.into())) {
+            Ok(queues) => queues,
+            Err(error) => return self.add_gap(Check::Queues, cause(error, DESCRIBE_GROUPS)),
+        };
+        for (queue, offsets) in queues {
+            let mut add_gap = |cause| self.gaps.push(Gap { check: Check::Queues, subject: queue.clone(), cause });
+            match offsets {
+                Ok(offsets) => {
+                    if offsets.partitions.values().any(|it| it.start_offset.is_some() && it.lag.is_none()) {
+                        add_gap(Cause::Outage("a leader does not answer"));
+                    }
+                    self.broker.queues.insert(queue, offsets);
+                }
+                Err(error) => add_gap(cause(error, DESCRIBE_GROUPS)),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The signals that end a drain or a rebalance.
+//! The signals that end a command which must clean up.
 
 use std::{fs, io};
 

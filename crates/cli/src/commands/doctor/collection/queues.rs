@@ -1,0 +1,27 @@
+//! The share groups that one broker coordinates.
+
+use vltava_client::admin::ShareOffsets;
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_protocol::make;
+use vltava_protocol::messages::ListGroupsRequest;
+
+const LIST_GROUPS_VERSION: i16 = 5;
+const DESCRIBE_OFFSETS_VERSION: i16 = 1;
+const GROUPS_PER_REQUEST: usize = 200;
+
+/// Each group's offsets, or why they are unknown.
+pub async fn of_broker(
+    admin: &mut Admin,
+    id: i32,
+) -> Result<Vec<(String, Result<ShareOffsets, ApiError>)>, AdminError> {
+    let request = make!(ListGroupsRequest { types_filter: vec!["share".into()] });
+    let listed = admin.client().call_broker(id, LIST_GROUPS_VERSION, &request).await?;
+    ApiError::check(listed.error_code, None)?;
+    let names: Vec<_> = listed.groups.iter().map(|group| group.group_id.as_str()).collect();
+    let mut queues = Vec::new();
+    for names in names.chunks(GROUPS_PER_REQUEST) {
+        let response = admin.client().call_broker(id, DESCRIBE_OFFSETS_VERSION, &ShareOffsets::request(names)).await?;
+        queues.extend(response.groups.iter().map(|it| (it.group_id.to_string(), ShareOffsets::from_response(it))));
+    }
+    Ok(queues)
+}

@@ -1,0 +1,85 @@
+//! `vltava queues list`, `describe` and `members`. An unknown count is null.
+
+use serde_json::{Value, json};
+use vltava_client::admin::{ShareDetails, ShareOffsets};
+use vltava_host::clock;
+
+use super::Queue;
+use crate::commands::probe::Probe;
+use crate::commands::report::Report;
+use crate::commands::{Common, Outcome};
+use crate::console::Console;
+use crate::failures::{Failures, cannot};
+
+const COUNTS: [&str; 8] =
+    ["waiting", "in_flight", "delayed", "dead_pending", "dead", "discarded", "deleted", "oldest_seconds"];
+
+pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
+    let mut admin = common.admin(console).await?;
+    let groups = Probe::new(&mut admin, "list queues").await?.watch(admin.list_share_groups()).await?;
+    let (mut report, mut failures) = (with_counts(&["queue", "topics", "members", "lag"]), Failures::to("describe"));
+    for name in groups.iter().map(|group| group.group_id.as_str()) {
+        let members =
+            failures.check(name, admin.describe_share_group(name).await).map(|(_, group)| group.members.len());
+        let offsets = match members {
+            Some(_) => failures.check(name, admin.share_offsets(name).await).unwrap_or_default(),
+            None => ShareOffsets::default(),
+        };
+        let lag = offsets.partitions.values().map(|it| it.lag).reduce(|sum, lag| Some(sum? + lag?)).flatten();
+        report.push(row([json!(name), json!(offsets.topics()), json!(members), json!(lag)], offsets.total().as_ref()));
+        warn_of_problems(name, &offsets, console)?;
+    }
+    common.show_partial(&report, failures, console)
+}
+
+pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
+    let (_, offsets) = queue.open(console).await?;
+    let (mut report, mut failures) =
+        (with_counts(&["topic", "partition", "start_offset", "lag"]), Failures::to("describe"));
+    for ((topic, index), found) in &offsets.partitions {
+        report.push(row(
+            [json!(topic), json!(index), json!(found.start_offset), json!(found.lag)],
+            found.details.as_ref(),
+        ));
+        if let Some(error) = &found.error {
+            failures.add(format_args!("{topic}-{index}"), error);
+        }
+    }
+    warn_of_problems(&queue.name, &offsets, console)?;
+    queue.common.show_partial(&report, failures, console)
+}
+
+pub async fn members(Queue { common, name }: &Queue, console: &mut Console<'_>) -> Outcome {
+    let described = common.admin(console).await?.describe_share_group(name).await;
+    let mut report = Report::new(&["member", "client", "host", "partitions"]);
+    for member in described.map_err(cannot(format!("describe {name}")))?.1.members {
+        let topics = member.assignment.topic_partitions.iter();
+        let partitions = topics.flat_map(|it| it.partitions.iter().map(|index| format!("{}-{index}", it.topic_name)));
+        let names = [&member.member_id, &member.client_id, &member.client_host].map(|name| json!(name.as_str()));
+        report.push(names.into_iter().chain([partitions.collect()]).collect());
+    }
+    common.show(&report, console)
+}
+
+fn with_counts(columns: &[&'static str]) -> Report {
+    Report::new(&[columns, &COUNTS].concat()).with_alarm(|column, value| {
+        matches!(column, "dead_pending" | "discarded" | "deleted") && value.as_i64() > Some(0)
+    })
+}
+
+fn row(first: [Value; 4], details: Option<&ShareDetails>) -> Vec<Value> {
+    let counts = details.map_or([None; 7], |it| {
+        [it.waiting, it.in_flight, it.delayed, it.pending_dead_letters, it.dead_lettered, it.discarded, it.deleted]
+            .map(Some)
+    });
+    let age =
+        details.and_then(|it| it.oldest_timestamp).map(|time| clock::now().0.saturating_sub(time.0).max(0) / 1000);
+    first.into_iter().chain(counts.into_iter().chain([age]).map(Value::from)).collect()
+}
+
+fn warn_of_problems(queue: &str, offsets: &ShareOffsets, console: &mut Console<'_>) -> Outcome {
+    for problem in offsets.problems().keys() {
+        console.complain(format_args!("warning: dead letters of {queue} are blocked: {problem}"))?;
+    }
+    Ok(())
+}

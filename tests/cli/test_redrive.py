@@ -1,0 +1,104 @@
+"""`vltava queues redrive` sends each dead letter back once."""
+
+import signal
+
+import pytest
+from harness.processes import Cluster, wait_for
+
+from queueing import SMALL, Queue
+from shell import DEADLINE, running
+
+HEADERS_ONLY = "--config errors.deadletterqueue.copy.record.enable=false"
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    with running(Cluster(tmp_path_factory.mktemp("redrive"), 1, **SMALL)) as cluster:
+        yield cluster.bootstrap
+
+
+def letter(queue, offset, value, **changes):
+    """A copied dead letter, as a broker writes it."""
+    context = {"topic": queue.name, "partition": 0, "offset": offset, "group": queue.name, "vltava.copied": "true"}
+    return {"value": value, "headers": [(f"__dlq.errors.{key}", str(it)) for key, it in (context | changes).items()]}
+
+
+def redrive(queue, options="", code=0):
+    """The totals that are not 0."""
+    rows = queue.shell.rows(f"queues redrive {queue.name} {options}", code)
+    totals = {name: sum(row[name] for row in rows) for name in ("sent", "duplicates", "skipped", "failed")}
+    return {name: total for name, total in totals.items() if total}
+
+
+@pytest.mark.parametrize(("name", "options"), [("copied", ""), ("referenced", HEADERS_ONLY)])
+def test_records_return_unchanged_to_their_partitions(address, name, options):
+    queue = Queue(address, name).create(options, partitions=2)
+    own = [("trace", b"\xff"), ("__dlq.errors.topic", "earlier"), ("__dlq.errors.vltava.copied", "true"), ("no", None)]
+    queue.produce([{"key": "k", "value": b"\x00v", "headers": own, "partition": 1},
+                   {"value": None, "partition": 0}, {"key": "", "value": "", "partition": 0}])
+
+    def contents():
+        return sorted(str([it[field] for field in ("partition", "key", "value", "headers")]) for it in queue.records())
+
+    originals, topics = contents(), queue.shell.rows("topics list")
+    queue.reject(3)
+    queue.expect(dead=3)
+    assert redrive(queue, "--dry-run") == {"sent": 3}
+    assert (contents(), queue.shell.rows("topics list")) == (originals, topics)
+    assert f"other groups that read {name} get these records again" in queue.shell.run(f"queues redrive {name}").stderr
+    assert redrive(queue, "--dry-run") == redrive(queue) == {}
+    assert contents() == sorted(originals * 2)
+    with queue.tools.background(queue.console("--reject")):
+        queue.expect(dead=6)
+        assert redrive(queue) == {"sent": 3}, "it ends although the records fail again"
+        queue.expect(dead=9)
+
+
+def test_duplicates_are_dropped_across_runs_and_other_groups_are_left(address):
+    queue = Queue(address, "twice").create()
+    first, second = letter(queue, 0, "a"), letter(queue, 1, "a")
+    queue.produce([first, second, first, letter(queue, 2, "x", group="other"), {"value": "stray"}], "dlq.twice")
+    assert redrive(queue) == {"sent": 2, "duplicates": 1}
+    queue.produce([second, letter(queue, 0, "recreated")], "dlq.twice")
+    assert redrive(queue) == {"sent": 1, "duplicates": 1}
+    queue.shell.run("topics delete dlq.twice")
+    queue.shell.run("queues configure twice --dead-letter-topic dlq.twice")
+    queue.produce([letter(queue, 9, "z")], "dlq.twice")
+    assert redrive(queue) == {"sent": 1}
+    assert queue.take(4) == ["a", "a", "recreated", "z"]
+
+
+def test_what_cannot_be_sent_is_named(address):
+    queue = Queue(address, "gone").create()
+    queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),
+                   letter(queue, "x", "c"), letter(queue, 3, "d")], "dlq.gone")
+    said = queue.shell.run("queues redrive gone", 1).stderr
+    for cause in ("0:0: it has no copy, and gone-0 no longer has offset 7", "0:1: absent-0", "0:2: its headers"):
+        assert cause in said
+    assert redrive(queue) == {}
+
+    queue.shell.run("configs set topic gone max.message.bytes=200")
+    queue.produce([letter(queue, 4, "e"), letter(queue, 5, bytes(range(256))), letter(queue, 6, "g")], "dlq.gone")
+    assert "add --skip 0:5" in queue.shell.run("queues redrive gone", 1).stderr
+    assert redrive(queue, "--skip 0:5") == {"sent": 2, "skipped": 1}
+    assert queue.take(3) == ["d", "e", "g"]
+
+
+def test_interrupted_and_fenced_runs_send_each_record_once(address):
+    queue, count = Queue(address, "many").create(), 30_000
+    queue.produce([letter(queue, offset, str(offset)) for offset in range(count)], "dlq.many")
+
+    def end():
+        return int(queue.tools.run("kafka-get-offsets --topic many").stdout.split(":")[-1])
+
+    for number in (signal.SIGKILL, signal.SIGINT, signal.SIGKILL, signal.SIGSTOP):
+        goal = end() + 3000
+        with queue.shell.background("queues redrive many") as run:
+            wait_for("some commits", lambda goal=goal, run=run: run.poll() is not None or end() > goal, 60)
+            run.send_signal(number)
+            if number == signal.SIGSTOP:
+                assert redrive(queue).get("sent", 0) < count - 3000
+                run.send_signal(signal.SIGCONT)
+            print(run.communicate(timeout=DEADLINE))
+    assert redrive(queue) == {}
+    assert [int(record["value"]) for record in queue.records()] == list(range(count))
