@@ -16,7 +16,8 @@ from harness.processes import binary, free_ports, wait_for
 ROUTES = {
     None: ["cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
            "group?name=a", "transactions", "users", "acls", "quotas", "broker/configs?id=1",
-           "broker/directories?id=1", "subjects", "subject?name=a", "mirrors"],
+           "broker/directories?id=1", "subjects", "subject?name=a", "mirrors", "queues", "queue?name=a",
+           "queue/configs?name=a"],
     "POST": ["topics/create", "topic/configs", "topic/partitions", "topic/delete", "records", "produce",
              "group/preview", "group/reset", "group/delete", "transactions/abort", "users", "acls", "acls/delete",
              "connect", "connect/plugins", "connect/plugin", "connector/status", "connector/config", "connector/topics",

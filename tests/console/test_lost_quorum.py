@@ -4,7 +4,7 @@ from playwright.sync_api import expect
 
 from console.pages import create_topic, visit
 
-ROUTES = ["topics", "topic?name=orders", "groups", "transactions", "security", "connect", ""]
+ROUTES = ["topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
 
 
 def test_every_page_says_that_it_is_stale(page, make_cluster):

@@ -11,6 +11,7 @@ import { loginPage, standalone } from "./login.js";
 import { mirrorsPage } from "./mirrors.js";
 import { Monitor } from "./monitor.js";
 import { overviewPage } from "./overview.js";
+import { queuePage, queuesPage } from "./queues.js";
 import { schemasPage, subjectPage } from "./schemas.js";
 import { securityPage } from "./security.js";
 import { topicPage } from "./topic.js";
@@ -34,6 +35,8 @@ const ROUTES = new Map([
   ["subject", ["Schemas", subjectPage]],
   ["groups", ["Groups", groupsPage]],
   ["group", ["Groups", groupPage]],
+  ["queues", ["Queues", queuesPage]],
+  ["queue", ["Queues", queuePage]],
   ["transactions", ["Transactions", transactionsPage]],
   ["security", ["Security", securityPage]],
   ["connect", ["Connect", connectPage]],

@@ -30,6 +30,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "payload.js",
     "produce.js",
     "purge.js",
+    "queues.js",
     "reading.js",
     "records.js",
     "schemas.js",

@@ -38,12 +38,14 @@ pub struct Topics {
     names: String,
 }
 
-struct Listing {
-    layout: Layout,
+pub struct Listing {
+    pub layout: Layout,
     /// Each with its coordinator.
     groups: BTreeMap<String, (i32, ListedGroup)>,
+    /// The share groups, which `groups` leaves out.
+    pub queues: BTreeMap<String, (i32, ListedGroup)>,
     /// Why groups may be missing.
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -64,7 +66,7 @@ struct Member {
 }
 
 pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
-    let Listing { layout, groups, warnings } = listing(&cluster).await?;
+    let Listing { layout, groups, warnings, .. } = listing(&cluster).await?;
     let (groups, page) = paging.select(groups);
     let committed = committed_of_all(&cluster, &layout, &groups).await;
     let lags = Lags::measure(&cluster, &committed, true).await?;
@@ -87,7 +89,7 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
 /// The groups that have offsets in each of some topics.
 pub async fn of_topics(User { cluster, .. }: User, Query(topics): Query<Topics>) -> Reply {
     let wanted: BTreeSet<&str> = topics.names.split(',').collect();
-    let Listing { layout, groups, warnings } = listing(&cluster).await?;
+    let Listing { layout, groups, warnings, .. } = listing(&cluster).await?;
     let groups: Vec<_> = groups.into_iter().collect();
     let mut committed = BTreeMap::new();
     for groups in groups.chunks(GROUPS_PER_ROUND) {
@@ -114,11 +116,7 @@ pub async fn of_topics(User { cluster, .. }: User, Query(topics): Query<Topics>)
 }
 
 pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
-    let found = cluster
-        .call_any(FIND_COORDINATOR_VERSION, &make!(FindCoordinatorRequest { key: name.as_str().into() }))
-        .await?;
-    Error::check(found.error_code)?;
-    let coordinator = address(&found.host, found.port);
+    let (coordinator_id, coordinator) = coordinator(&cluster, &name).await?;
     let group = members(&cluster, &coordinator, &name).await?;
     let request = make!(OffsetFetchRequest { groups: vec![all_offsets(&name)] });
     let response = cluster.call(&coordinator, OFFSET_FETCH_VERSION, &request).await?;
@@ -156,7 +154,7 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
     let has_offsets = offsets.values().any(|partitions| !partitions.is_empty());
     Ok(Json(json!({
         "group": group,
-        "coordinator": found.node_id,
+        "coordinator": coordinator_id,
         "partitions": partitions,
         "lag": lag.records.filter(|_| has_offsets).map(Long),
         "lag_ms": lag.millis.filter(|_| has_offsets).map(Long),
@@ -168,16 +166,25 @@ pub async fn delete(User { cluster, .. }: User, Json(Named { name }): Json<Named
     done()
 }
 
-async fn listing(cluster: &Cluster) -> Result<Listing, Error> {
+/// The id and the address of a group's coordinator.
+pub async fn coordinator(cluster: &Cluster, group: &str) -> Result<(i32, String), Error> {
+    let request = make!(FindCoordinatorRequest { key: group.into() });
+    let found = cluster.call_any(FIND_COORDINATOR_VERSION, &request).await?;
+    Error::check(found.error_code)?;
+    Ok((found.node_id, address(&found.host, found.port)))
+}
+
+pub async fn listing(cluster: &Cluster) -> Result<Listing, Error> {
     let layout = cluster.layout(Some(Vec::new())).await?;
-    let (mut groups, mut warnings) = (BTreeMap::new(), Vec::new());
+    let (mut groups, mut warnings) = (Vec::new(), Vec::new());
     for (broker, response) in cluster.call_all(&layout, LIST_GROUPS_VERSION, ListGroupsRequest::default()).await {
         match response.and_then(|response| Error::check(response.error_code).map(|()| response.groups)) {
             Ok(listed) => groups.extend(listed.into_iter().map(|group| (group.group_id.to_string(), (broker, group)))),
             Err(error) => warnings.push(format!("the groups of broker {broker} are missing: {}", error.message)),
         }
     }
-    Ok(Listing { layout, groups, warnings })
+    let (queues, groups) = groups.into_iter().partition(|(_, (_, group))| group.group_type.as_str() == "share");
+    Ok(Listing { layout, groups, queues, warnings })
 }
 
 /// Leaves out a group whose coordinator fails.

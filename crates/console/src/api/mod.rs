@@ -10,6 +10,7 @@ mod mirrors;
 mod overview;
 mod produce;
 mod purge;
+mod queues;
 mod records;
 mod reset;
 mod schemas;
@@ -74,6 +75,9 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/group/preview", post(reset::preview))
             .route("/api/group/reset", post(reset::apply))
             .route("/api/group/delete", post(groups::delete))
+            .route("/api/queues", get(queues::list))
+            .route("/api/queue", get(queues::describe))
+            .route("/api/queue/configs", get(queues::configs))
             .route("/api/mirrors", get(mirrors::list))
             .route("/api/transactions", get(transactions::list))
             .route("/api/transactions/abort", post(transactions::abort))

@@ -1,0 +1,92 @@
+// Queues (share groups): their records by state, their members and their settings.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { UNKNOWN, count, duration, plural, some } from "./format.js";
+import { card, filter, heading, href, live, notice, pagedTable, pager, table, tile, topicLink } from "./widgets.js";
+
+const oldest = (counts) => (counts?.is_empty ? "none" : duration(counts?.oldest_ms));
+
+const COUNT_COLUMNS = {
+  "#Waiting": ({ counts }) => count(counts?.waiting),
+  "#In flight": ({ counts }) => count(counts?.in_flight),
+  "#Delayed": ({ counts }) => count(counts?.delayed),
+  "#Dead, pending": ({ counts }) => count(counts?.dead_pending),
+  "#Dead": ({ counts }) => count(counts?.dead),
+  "#Oldest": ({ counts }) => oldest(counts),
+};
+
+export function queuesPage(view) {
+  const list = live(view, 2000, async () => {
+    const { q = "", page } = view.parameters;
+    const found = await get("queues", { q, page: page || 0 }, view.signal);
+    return [
+      found.warnings.map((warning) => notice(warning)),
+      found.queues.flatMap(notices),
+      h("div.card", table(found.queues, {
+        Name: ({ name }) => h("a.name", { href: href("queue", { name }) }, name),
+        Topics: ({ topics }) => some(topics) || UNKNOWN,
+        "#Members": ({ members }) => count(members),
+        ...COUNT_COLUMNS,
+      }, q ? "No queue matches." : "There are no queues yet. Start with: vltava queues create"), pager(view, found.page, list.refresh)),
+    ];
+  });
+  return [heading("Queues"), h("div.row", filter(view, "Filter queues", list.refresh)), list];
+}
+
+export function queuePage(view) {
+  const name = view.parameters.name ?? "";
+  const unfinished = ({ topic, partition, start }) =>
+    href("topic", { name: topic, partition: String(partition), from: "offset", at: start });
+  const content = live(view, 1500, async () => {
+    const { counts, problems, partitions, members } = await get("queue", { name }, view.signal);
+    if (!settings.hasChildNodes()) settings.append(live(view, 5000, () => settingsCard(view, name)));
+    return [
+      notices({ name, counts, problems }),
+      h("div.tiles",
+        tile("Waiting", count(counts?.waiting), "available to members"),
+        tile("In flight", count(counts?.in_flight), `with ${plural(members.length, "member")}`),
+        tile("Delayed", count(counts?.delayed), "in their back-off"),
+        tile("Dead", count(counts?.dead), counts && `${count(counts.dead_pending)} more pending`, problems.length > 0 && "bad"),
+        tile("Oldest", oldest(counts), "unfinished record")),
+      card("Partitions", pagedTable(view, content.refresh, partitions, {
+        Topic: (row) => topicLink(row.topic),
+        "#Partition": (row) => row.partition,
+        "#Start offset": (row) => row.start && h("a", { href: unfinished(row), title: "Read from here" }, count(row.start)),
+        ...COUNT_COLUMNS,
+      }, "The queue has not started in any partition.")),
+      card("Members", table(members, {
+        Client: (member) => member.client,
+        "Member id": (member) => h("code", member.id),
+        Host: (member) => member.host.replace(/^\//, ""),
+        Assignment: ({ assignment }) =>
+          Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
+      }, "The queue has no members.")),
+    ];
+  });
+  // Brokers describe the default configs for any name, so these wait until the queue is known to exist.
+  const settings = h("div");
+  return [heading(name, { parent: "Queues" }), content, settings];
+}
+
+async function settingsCard(view, name) {
+  const configs = await get("queue/configs", { name }, view.signal);
+  const [topic, backoff] = [configs["errors.deadletterqueue.topic.name"], configs["vltava.share.redelivery.backoff.ms"]];
+  const first = Number(backoff) < 1000 ? `${backoff} ms` : duration(backoff);
+  return card("Settings", table([configs], {
+    "Delivery limit": () => configs["share.delivery.count.limit"],
+    Lock: () => duration(configs["share.record.lock.duration.ms"]),
+    "Back-off": () => (Number(backoff) > 0 ? `${first}, up to ${duration(configs["vltava.share.redelivery.backoff.max.ms"])}` : "none"),
+    Isolation: () => configs["share.isolation.level"],
+    "Dead-letter topic": () => (topic ? topicLink(topic) : "none"),
+  }));
+}
+
+function notices({ name, counts, problems }) {
+  const loss = (number, cause) => Number(number) > 0 && notice(`queue ${name} lost ${plural(number, "record")} ${cause}`);
+  return [
+    ...problems.map((problem) => notice(`dead letters of ${name} are blocked: ${problem}`, "bad")),
+    loss(counts?.discarded, "that failed while it had no dead-letter topic"),
+    loss(counts?.deleted, "to retention or a purge"),
+  ];
+}

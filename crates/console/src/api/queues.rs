@@ -1,0 +1,106 @@
+//! Share groups with their members, and their records by state. An unknown count is null.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Query;
+use serde_json::{Value, json};
+use vltava_client::ClientError;
+use vltava_client::admin::{ConfigResourceType, ShareDetails, ShareOffsets};
+use vltava_host::clock;
+use vltava_protocol::make;
+use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use vltava_protocol::messages::share_group_describe_response::Member;
+use vltava_protocol::messages::{DescribeConfigsRequest, ShareGroupDescribeRequest};
+
+use super::groups::{Listing, coordinator, listing};
+use super::{Long, Named, Paging, Reply};
+use crate::Error;
+use crate::sessions::User;
+
+const DESCRIBE_VERSION: i16 = 1;
+const DESCRIBE_OFFSETS_VERSION: i16 = 1;
+const DESCRIBE_CONFIGS_VERSION: i16 = 4;
+
+pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
+    let Listing { layout, queues, warnings, .. } = listing(&cluster).await?;
+    let (queues, page) = paging.select(queues);
+    let mut names: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
+    for (name, (coordinator, _)) in &queues {
+        names.entry(*coordinator).or_default().push(name);
+    }
+    let for_members = names.iter().map(|(broker, names)| (*broker, describe_request(names))).collect();
+    let for_offsets = names.iter().map(|(broker, names)| (*broker, ShareOffsets::request(names))).collect();
+    let members = cluster.call_each(&layout, DESCRIBE_VERSION, for_members).await;
+    let offsets = cluster.call_each(&layout, DESCRIBE_OFFSETS_VERSION, for_offsets).await;
+    let queues = queues.iter().map(|(name, _)| {
+        let described = members.values().flatten().flat_map(|it| &it.groups).find(|it| it.group_id.as_str() == name);
+        let offsets = offsets.values().flatten().flat_map(|it| &it.groups).find(|it| it.group_id.as_str() == name);
+        let offsets = offsets.and_then(|group| ShareOffsets::from_response(group).ok()).unwrap_or_default();
+        json!({
+            "name": name,
+            "members": described.filter(|group| group.error_code == 0).map(|group| group.members.len()),
+            "topics": offsets.topics(),
+            "counts": offsets.total().as_ref().map(counts),
+            "problems": Vec::from_iter(offsets.problems().into_keys()),
+        })
+    });
+    Ok(Json(json!({ "page": page, "queues": queues.collect::<Vec<_>>(), "warnings": warnings })))
+}
+
+pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let (_, address) = coordinator(&cluster, &name).await?;
+    let described = cluster.call(&address, DESCRIBE_VERSION, &describe_request(&[&name])).await?;
+    let group = described.groups.first().ok_or(ClientError::Incomplete)?;
+    Error::check(group.error_code)?;
+    let response = cluster.call(&address, DESCRIBE_OFFSETS_VERSION, &ShareOffsets::request(&[&name])).await?;
+    let offsets = ShareOffsets::from_response(response.groups.first().ok_or(ClientError::Incomplete)?)?;
+    let partitions = offsets.partitions.iter().map(|((topic, index), found)| {
+        let (start, counts) = (found.start_offset.map(Long), found.details.as_ref().map(counts));
+        json!({ "topic": topic, "partition": index, "start": start, "counts": counts })
+    });
+    Ok(Json(json!({
+        "members": group.members.iter().map(member).collect::<Vec<_>>(),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "counts": offsets.total().as_ref().map(counts),
+        "problems": Vec::from_iter(offsets.problems().into_keys()),
+    })))
+}
+
+/// The group's configs by name. They need another right than its records do.
+pub async fn configs(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let (resource_type, resource_name) = (ConfigResourceType::Group as i8, name.as_str().into());
+    let resources = vec![make!(DescribeConfigsResource { resource_type, resource_name })];
+    let response = cluster.call_any(DESCRIBE_CONFIGS_VERSION, &make!(DescribeConfigsRequest { resources })).await?;
+    let group = response.results.first().ok_or(ClientError::Incomplete)?;
+    Error::check(group.error_code)?;
+    Ok(Json(group.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())).collect()))
+}
+
+fn describe_request(names: &[&str]) -> ShareGroupDescribeRequest {
+    make!(ShareGroupDescribeRequest { group_ids: names.iter().map(|name| (*name).into()).collect() })
+}
+
+fn counts(details: &ShareDetails) -> Value {
+    json!({
+        "waiting": Long(details.waiting),
+        "in_flight": Long(details.in_flight),
+        "delayed": Long(details.delayed),
+        "dead_pending": Long(details.pending_dead_letters),
+        "dead": Long(details.dead_lettered),
+        "discarded": Long(details.discarded),
+        "deleted": Long(details.deleted),
+        "is_empty": details.lag() == 0,
+        "oldest_ms": details.oldest_timestamp.map(|time| Long(clock::now().0.saturating_sub(time.0).max(0))),
+    })
+}
+
+fn member(member: &Member) -> Value {
+    let topics = member.assignment.topic_partitions.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions));
+    json!({
+        "id": member.member_id.as_str(),
+        "client": member.client_id.as_str(),
+        "host": member.client_host.as_str(),
+        "assignment": topics.collect::<BTreeMap<_, _>>(),
+    })
+}

@@ -1,0 +1,71 @@
+"""Queues: their records by state, their members and blocked dead letters."""
+
+import re
+import subprocess
+import time
+
+from playwright.sync_api import expect
+
+from console.pages import create_topic, produce, row, visit
+from console.test_narrow import OUTSIDE
+from harness.processes import binary
+
+NAME = "<img/src=x/onerror=alert(1)>?a=b&c#d"
+
+
+def command(broker, line):
+    return [binary(), *line.split(), "--bootstrap-server", broker.address]
+
+
+def run(broker, line):
+    subprocess.run(command(broker, line), check=True, timeout=120, stdout=subprocess.DEVNULL)
+
+
+def test_records_by_state_and_blocked_dead_letters(page, make_cluster, tmp_path):
+    cluster = make_cluster(group_share_max_record_lock_duration_ms="600000").start()
+    [broker] = cluster.brokers
+    create_topic(cluster, "jobs")
+    three_hours_ago = int(time.time() - 3 * 3600) * 1000
+    produce(cluster, "jobs", [{"value": "x" * 100_000, "timestamp": three_hours_ago}] * 15)
+    run(broker, f"queues create {NAME} --topic jobs --backoff 10m --lock 10m --dead-letter-topic dlq.jobs")
+    consumer = f"kafka-console-share-consumer --topic jobs --group {NAME} --max-messages"
+    run(broker, f"{consumer} 2 --reject")
+    run(broker, f"{consumer} 3 --release")
+    visit(page, broker, "queues")
+    age = re.compile(r"^3 h \d+ min$")
+    expect(row(page, "jobs")).to_have_text([NAME, "jobs", "0", "10", "0", "3", "0", "2", age])
+    run(broker, "topics delete dlq.jobs")
+    run(broker, f"{consumer} 4 --reject")
+    # Nobody reads the pipe, so the member holds its record.
+    with subprocess.Popen(command(broker, f"{consumer} 1"), stdout=subprocess.PIPE) as member:
+        try:
+            expect(row(page, "jobs")).to_have_text([NAME, "jobs", "1", "5", "1", "3", "4", "2", age])
+            expect(page.locator(".notice.bad")).to_contain_text("dlq.jobs does not exist")
+            page.get_by_role("link", name=NAME).click()
+            expect(page.locator(".tile strong")).to_have_text(["5", "1", "3", "2", age])
+            expect(row(page, "console-share-consumer").last).to_have_text("jobs: 0")
+            expect(row(page, "read_committed").last).to_have_text("dlq.jobs")
+            page.screenshot(path=tmp_path / "queue.png")
+            page.set_viewport_size({"width": 390, "height": 844})
+            assert page.evaluate(OUTSIDE) == []
+        finally:
+            member.kill()
+    visit(page, broker, "groups")
+    expect(page.get_by_role("main")).to_contain_text("There are no groups yet.")
+    visit(page, broker, "queue?name=absent")
+    expect(page.get_by_role("alert")).to_contain_text("group")
+
+
+def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, make_cluster):
+    cluster = make_cluster(3).start()
+    broker = cluster.broker(1)
+    run(broker, "kafka-topics --create --topic jobs --replica-assignment 1,3")
+    cluster.wait_in_sync("jobs")
+    run(broker, "queues create workers --topic jobs --timeout 60")
+    visit(page, broker, "queues")
+    expect(row(page, "workers")).to_have_text(["workers", "jobs", *"000000", "none"])
+    cluster.broker(3).kill()
+    expect(row(page, "workers")).to_have_text(["workers", "jobs", "0", *"––––––"])
+    page.get_by_role("link", name="workers").click()
+    expect(row(page, "jobs")).to_have_text(["jobs", *"0000000", "none", "jobs", "1", "0", *"––––––"])
+    expect(page.locator(".tile strong")).to_have_text([*"–––––"])
