@@ -72,6 +72,15 @@ enum Demo {
     /// The child process of exactly-once.
     #[command(hide = true)]
     ExactlyOnceProcessor { bootstrap: String },
+    /// Run jobs from a queue while workers and brokers are killed, and account for every job.
+    Queue(demo::queue::Arguments),
+    /// A child process of queue.
+    #[command(hide = true)]
+    QueueWorker {
+        bootstrap: String,
+        #[arg(long)]
+        accept_early: bool,
+    },
 }
 
 #[derive(clap::Args)]
@@ -169,6 +178,10 @@ fn main() -> ExitCode {
         Command::Demo(Demo::Failover(arguments)) => demo::run(&arguments),
         Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),
         Command::Demo(Demo::ExactlyOnceProcessor { bootstrap }) => demo::exactly_once::processor::run(&bootstrap),
+        Command::Demo(Demo::Queue(arguments)) => demo::queue::run(&arguments),
+        Command::Demo(Demo::QueueWorker { bootstrap, accept_early }) => {
+            demo::queue::worker::run(&bootstrap, accept_early)
+        }
         Command::Log(command) => match log_command::run(&command, &mut Console::of_process()) {
             Ok(code) => return ExitCode::from(code),
             Err(error) => Err(error),

@@ -5,7 +5,9 @@
 
 mod display;
 pub mod exactly_once;
+mod faults;
 mod load;
+pub mod queue;
 mod sandbox;
 mod timeline;
 mod verdict;
