@@ -5,6 +5,7 @@
 
 pub mod lag;
 pub(crate) mod settings;
+mod shares;
 
 use std::sync::{Arc, Weak};
 
@@ -13,7 +14,8 @@ use tokio::sync::watch;
 use vltava_coordinator::Outcome;
 use vltava_coordinator::group::ServiceEvent::{self, Classic};
 use vltava_coordinator::group::{
-    Caller, CommittedOffsets, GroupEvent, GroupResponse, GroupService, ServiceResponse, TopicExists, TopicFilter,
+    Caller, ClusterSource, CommittedOffsets, GroupEvent, GroupResponse, GroupService, ServiceResponse, TopicExists,
+    TopicFilter,
 };
 use vltava_host::{random, task};
 use vltava_metadata::ClusterImage;
@@ -40,6 +42,7 @@ use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 /// All groups whose coordinator is this broker.
 pub struct GroupCoordinators {
     shards: Arc<ShardSet<GroupService>>,
+    cluster: ClusterSource,
 }
 
 /// Extracts the expected variant from a shard's response. Any other variant is a bug.
@@ -54,6 +57,7 @@ macro_rules! expect_response {
         })
     };
 }
+use expect_response;
 
 impl GroupCoordinators {
     /// Starts and stops shards as the replica manager's images change, until the replica manager is dropped.
@@ -69,7 +73,10 @@ impl GroupCoordinators {
         };
         let (classic, consumer) = (settings::group_config(&config.groups), settings::consumer_group_config(config));
         let cluster = settings::cluster_source(config, images.clone());
-        let new_service = move |_, _| GroupService::new(classic.clone(), consumer.clone(), Arc::clone(&cluster));
+        let new_service = {
+            let cluster = Arc::clone(&cluster);
+            move |_, _| GroupService::new(classic.clone(), consumer.clone(), Arc::clone(&cluster))
+        };
         let started = {
             let images = images.clone();
             // Topics may have been deleted while the partition had no coordinator.
@@ -77,7 +84,7 @@ impl GroupCoordinators {
         };
         let shards = ShardSet::start(CONSUMER_OFFSETS_TOPIC, config.node_id, options, replicas, new_service, started);
         task::spawn(task::critical("topic deletions", watch_topic_deletions(Arc::downgrade(&shards), images)));
-        Arc::new(Self { shards })
+        Arc::new(Self { shards, cluster })
     }
 
     pub async fn join_group(&self, caller: Caller, request: JoinGroupRequest) -> Outcome<JoinGroupResponse> {

@@ -13,11 +13,13 @@ pub mod lifecycle;
 pub mod metrics;
 mod mirror_groups;
 mod network;
+mod peer_calls;
 mod producer_ids;
 pub mod quotas;
 pub mod schemas;
 pub mod security;
 mod shards;
+pub mod shares;
 pub mod topic_creation;
 mod transactions;
 
@@ -70,6 +72,7 @@ pub struct Broker {
     pub groups: Arc<GroupCoordinators>,
     pub group_lags: GroupLags,
     pub mirrors: Mirrors,
+    pub shares: shares::Shares,
     pub topic_creation: TopicCreation,
     pub quotas: Quotas,
     pub metrics: Metrics,
@@ -106,6 +109,7 @@ impl Broker {
             groups: GroupCoordinators::start(&config, &replicas, controller.images()),
             transactions: TransactionCoordinators::start(broker.clone(), &config, &replicas),
             group_lags: GroupLags::default(),
+            shares: shares::Shares::new(&config),
             mirrors: Mirrors::start(
                 Arc::clone(&config),
                 Arc::clone(&controller),
@@ -132,6 +136,7 @@ impl Broker {
             schemas: schemas::Schemas::default(),
         });
         task::spawn(group_lag::refresh_periodically(Arc::downgrade(&broker)));
+        task::spawn(shares::progress::refresh_periodically(Arc::downgrade(&broker)));
         broker
     }
 

@@ -20,17 +20,18 @@ use vltava_coordinator::transaction::{
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::features::TRANSACTION_VERSION;
+use vltava_peer::transactions::TransactionsClient;
 use vltava_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
 use vltava_types::{ErrorCode, ProducerId, ProducerIdAndEpoch};
 
 use crate::Broker;
 use crate::config::BrokerConfig;
+use crate::peer_calls::Peers;
 use crate::replica_manager::ReplicaManager;
 use crate::shards::set::ShardSet;
 use crate::shards::shard::ShardOptions;
 use crate::topic_creation::TRANSACTION_STATE_TOPIC;
 pub(crate) use markers::write_marker;
-use peers::Peers;
 pub(crate) use verification::{is_coordinator_unavailable, verify, verify_all};
 
 /// How long a response waits for the replication of its state record.
@@ -57,7 +58,7 @@ pub(crate) const fn downgrade_fenced(error: ErrorCode, is_old_version: bool) -> 
 pub(crate) struct TransactionCoordinators {
     config: TransactionConfig,
     shards: Arc<ShardSet<TransactionCoordinator>>,
-    peers: Peers,
+    peers: Peers<TransactionsClient>,
 }
 
 impl TransactionCoordinators {

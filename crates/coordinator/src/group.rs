@@ -1,4 +1,4 @@
-//! The group coordinator: both group protocols and committed offsets, over one partition of `__consumer_offsets`.
+//! The group coordinator: the group protocols and committed offsets, over one partition of `__consumer_offsets`.
 //!
 //! It has two kinds of state:
 //! - [`Replicated`] holds each classic group's last stored generation and all committed offsets. Only replay changes
@@ -10,7 +10,7 @@
 //!
 //! `rebalance` handles JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers. `offsets` commits and fetches
 //! offsets, and `offset_expiry` expires them. `admin` describes, lists and deletes groups. `consumer` implements the
-//! groups of KIP-848.
+//! groups of KIP-848, and `share` those of KIP-932.
 
 mod admin;
 mod classic;
@@ -21,6 +21,7 @@ mod offsets;
 mod pending_offsets;
 mod rebalance;
 mod service;
+mod share;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TopicId, Uuid}
 
 use crate::core::{Coordinator, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::consumer_group::ConsumerGroupRecord;
+use crate::records::share_group::ShareGroupRecord;
 use crate::records::{GroupMetadataValue, GroupRecord, OffsetCommitValue, RecordError};
 use classic::ClassicGroup;
 pub use classic::GroupState;
@@ -55,6 +57,8 @@ use offsets::{CommitKind, PendingPolicy};
 use pending_offsets::{OffsetKey, PendingOffsets};
 pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
 pub use service::{GroupService, ServiceCompletion, ServiceEvent, ServiceResponse};
+use share::ShareGroups;
+pub use share::{ShareEvent, ShareOffset, ShareResponse};
 use timers::{Timer, Timers};
 
 /// The broker settings for classic groups and their offsets.
@@ -232,6 +236,7 @@ pub struct GroupCoordinator {
     /// Every group with stored members or a rebalance in progress. Excludes groups that have only offsets.
     live: BTreeMap<String, ClassicGroup>,
     consumers: ConsumerGroups,
+    shares: ShareGroups,
     /// Groups whose offsets were deleted. As in Kafka, they exist at least until the next retention check.
     emptied: BTreeSet<String>,
     timers: Timers,
@@ -249,6 +254,7 @@ impl GroupCoordinator {
             live: BTreeMap::new(),
             emptied: BTreeSet::new(),
             consumers: ConsumerGroups::default(),
+            shares: ShareGroups::default(),
             timers: Timers::default(),
         }
     }
@@ -266,6 +272,7 @@ impl GroupCoordinator {
             || self.replicated.offsets.contains_key(group_id)
             || self.pending_offsets.has_group(group_id)
             || self.consumers.contains(group_id)
+            || self.shares.contains(group_id)
             || self.emptied.contains(group_id)
     }
 
@@ -315,6 +322,8 @@ impl Coordinator for GroupCoordinator {
             None => {
                 if let Some((group_id, record)) = ConsumerGroupRecord::decode(record)? {
                     self.consumers.replay(group_id, record);
+                } else if let Some((group_id, record)) = ShareGroupRecord::decode(record)? {
+                    self.shares.replay(group_id, record);
                 }
             }
         }
@@ -347,6 +356,7 @@ impl Coordinator for GroupCoordinator {
             .collect();
         self.schedule_retention(now);
         self.restart_consumer_sessions(now);
+        self.restart_share_sessions(now);
         self.restart_sessions(now)
     }
 
@@ -380,7 +390,10 @@ impl Coordinator for GroupCoordinator {
             }
             GroupEvent::DeleteGroups { token, group_ids } => self.delete_groups(token, group_ids),
             GroupEvent::CommittedOffsets { token, limit } => self.committed_offsets(token, limit),
-            GroupEvent::TopicsDeleted { exists } => self.delete_offsets_of_missing_topics(exists, now),
+            GroupEvent::TopicsDeleted { exists } => {
+                self.schedule_share_cleanup(now);
+                self.delete_offsets_of_missing_topics(exists, now)
+            }
         }
     }
 
@@ -413,6 +426,8 @@ impl Coordinator for GroupCoordinator {
             Timer::Session { group_id, member_id } => self.expire_session(&group_id, &member_id, now),
             Timer::Join { group_id } => self.expire_join(&group_id, now),
             Timer::Sync { group_id } => self.expire_sync(&group_id, now),
+            Timer::ShareSession { group_id, member_id } => self.expire_share_member(group_id, &member_id, now),
+            Timer::DeletedShareTopics { group_id } => self.delete_orphaned_share_partitions(group_id, now),
             Timer::Retention => self.expire_offsets(now),
             Timer::DeletedTopics => self.delete_orphaned_offsets(now),
         })

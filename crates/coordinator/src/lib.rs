@@ -3,7 +3,7 @@
 //! A [`Coordinator`] turns events into decisions (records, replies, and an action for when the records are durable),
 //! and replays records. A shell owns the log, the clock, sockets and channels; see the broker's `shards` module.
 //! [`group`] is the group coordinator, with its state in `__consumer_offsets`. [`transaction`] is the transaction
-//! coordinator.
+//! coordinator. [`share`] holds the decisions that a partition leader makes for share groups.
 //!
 //! This crate never awaits, reads a clock or draws a random number.
 
@@ -12,6 +12,7 @@ mod counts;
 pub mod group;
 mod partition;
 pub mod records;
+pub mod share;
 mod timers;
 pub mod transaction;
 

@@ -7,6 +7,7 @@
 pub(crate) mod codec;
 pub(crate) mod consumer_group;
 mod flexible;
+pub(crate) mod share_group;
 
 use bytes::{BufMut, Bytes};
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, Uuid};

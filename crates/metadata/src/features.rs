@@ -42,6 +42,9 @@ pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level:
 /// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
 pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
 
+/// Level 1 enables share groups (KIP-932), and level 2 their dead letters (KIP-1191).
+pub const SHARE_VERSION: Feature = Feature { name: "share.version", min_level: 0, max_level: 2 };
+
 /// Level 1 enables the journal in each log directory.
 pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_level: 0, max_level: 1 };
 
@@ -60,6 +63,7 @@ pub const ALL: &[Feature] = &[
     MIRROR_VERSION,
     SCHEMA_VERSION,
     SECURITY_VERSION,
+    SHARE_VERSION,
     STORAGE_VERSION,
     TRANSACTION_VERSION,
 ];

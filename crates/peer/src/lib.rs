@@ -16,6 +16,7 @@ pub mod client;
 mod compat;
 pub mod controller;
 pub mod features;
+mod fields;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod gate;
@@ -27,6 +28,7 @@ pub mod registry;
 pub mod replica;
 pub mod security;
 pub mod server;
+pub mod shares;
 pub mod transactions;
 pub mod transport;
 

@@ -4,18 +4,15 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_metadata::Endpoint;
-use vltava_types::{
-    EndTxnMarker, ErrorCode, LeaderEpoch, PartitionIndex, ProducerIdAndEpoch, TopicId, TopicPartition, Uuid,
-};
+use vltava_types::{EndTxnMarker, ErrorCode, LeaderEpoch, ProducerIdAndEpoch, TopicPartition};
 
 use crate::client::{connect, unary};
 use crate::positions::refuse;
 use crate::server::Routes;
-use crate::{CallError, Plane};
+use crate::{CallError, Plane, fields};
 
 use messages::write_markers_request::Target;
 
@@ -178,29 +175,19 @@ fn read_producer(id: i64, epoch: i32) -> Result<ProducerIdAndEpoch, CallError> {
 }
 
 fn write_partition(id: TopicPartition) -> messages::Partition {
-    messages::Partition { topic_id: Bytes::copy_from_slice(&id.topic_id.0.0), index: id.partition.value() }
+    messages::Partition { topic_id: fields::write_topic_id(id), index: id.partition.value() }
 }
 
 fn read_partition(message: &messages::Partition) -> Result<TopicPartition, CallError> {
-    let id =
-        message.topic_id[..].try_into().map_err(|_| CallError::Refused("a topic id must have 16 bytes".to_owned()))?;
-    Ok(TopicPartition { topic_id: TopicId(Uuid(id)), partition: PartitionIndex(message.index) })
+    fields::read_partition(&message.topic_id, message.index)
 }
 
 fn write_results(results: Results) -> Response<messages::Results> {
-    let codes = results.into_iter().map(|result| i32::from(result.err().unwrap_or(ErrorCode::None).code()));
-    Response::new(messages::Results { error_codes: codes.collect() })
+    Response::new(messages::Results { error_codes: results.iter().map(fields::write_error_code).collect() })
 }
 
 fn read_results(message: messages::Results, count: usize) -> Result<Results, CallError> {
-    if message.error_codes.len() != count {
-        return Err(CallError::Refused(format!("{} results for {count} partitions", message.error_codes.len())));
-    }
-    let result = |code| match i16::try_from(code).ok().and_then(ErrorCode::from_code) {
-        Some(ErrorCode::None) => Ok(()),
-        error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),
-    };
-    Ok(message.error_codes.into_iter().map(result).collect())
+    fields::one_each(message.error_codes.into_iter().map(fields::read_error_code), count)
 }
 
 mod messages {

@@ -11,4 +11,5 @@ pub mod fetch_frame;
 pub mod frame;
 pub mod messages;
 mod refusal;
+pub mod share;
 pub mod versions;

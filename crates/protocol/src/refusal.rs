@@ -31,9 +31,6 @@ macro_rules! refusals {
 refusals! {
     71 GetTelemetrySubscriptionsResponse UnsupportedVersion;
     72 PushTelemetryResponse UnsupportedVersion;
-    76 ShareGroupHeartbeatResponse UnsupportedVersion;
-    78 ShareFetchResponse UnsupportedVersion;
-    79 ShareAcknowledgeResponse UnsupportedVersion;
     88 StreamsGroupHeartbeatResponse UnsupportedVersion;
 }
 

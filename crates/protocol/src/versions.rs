@@ -117,8 +117,15 @@ apis! {
     ConsumerGroupDescribe = 69, 0..=1, flexible from 0;
     ListConfigResources = 74, 0..=1, flexible from 0;
     DescribeTopicPartitions = 75, 0..=0, flexible from 0;
+    ShareGroupHeartbeat = 76, 1..=1, flexible from 0;
+    ShareGroupDescribe = 77, 1..=1, flexible from 0;
+    ShareFetch = 78, 1..=2, flexible from 0;
+    ShareAcknowledge = 79, 1..=2, flexible from 0;
     AddRaftVoter = 80, 0..=1, flexible from 0;
     RemoveRaftVoter = 81, 0..=0, flexible from 0;
+    DescribeShareGroupOffsets = 90, 0..=1, flexible from 0;
+    AlterShareGroupOffsets = 91, 0..=0, flexible from 0;
+    DeleteShareGroupOffsets = 92, 0..=0, flexible from 0;
 }
 
 impl ApiKey {

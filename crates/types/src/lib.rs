@@ -7,6 +7,7 @@ mod error_code;
 mod ids;
 pub mod mutation;
 mod numbers;
+pub mod share;
 mod transactions;
 
 pub use durability::Durability;

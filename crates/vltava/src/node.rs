@@ -40,7 +40,7 @@ use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
 use vltava_peer::server::{Acceptor, Routes};
-use vltava_peer::{Plane, callback, positions, replica, server, transactions};
+use vltava_peer::{Plane, callback, positions, replica, server, shares, transactions};
 use vltava_quorum::{Handle, QuorumConfig};
 use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
@@ -128,6 +128,7 @@ impl Node {
         let routes = positions::add_routes(routes, Arc::clone(&replicas));
         let late_broker = Arc::new(LateBroker::default());
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
+        let routes = shares::add_routes(routes, Arc::clone(&late_broker).shares_handler());
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane))
             .with_registry(Arc::clone(&late_broker).registry_handler());

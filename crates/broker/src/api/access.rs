@@ -18,6 +18,8 @@ use crate::api::admission::Budget;
 use crate::api::audit::{self, Change, PendingChange};
 use crate::api::grants::Grants;
 use crate::api::{Caller, RequestContext};
+use crate::quotas::Meter;
+use crate::shares::sessions::ConnectionId;
 use crate::topic_creation::SCHEMAS_TOPIC;
 
 /// Decides whether a request may be served at all.
@@ -79,8 +81,17 @@ impl<R: RequestResponsePair + Clone> Access<R> {
         api: ApiKey,
         caller: &Caller<'a>,
     ) -> AccessContext<'a> {
-        let Caller { principal, budget, .. } = *caller;
-        AccessContext { request, api, principal, budget, grants: None, declared: Some(self.per_resource) }
+        let Caller { principal, budget, meter, connection_id, .. } = *caller;
+        AccessContext {
+            request,
+            api,
+            principal,
+            budget,
+            meter,
+            connection_id,
+            grants: None,
+            declared: Some(self.per_resource),
+        }
     }
 
     /// Returns the request if its handler may run, and otherwise the response that denies it.
@@ -125,6 +136,8 @@ pub struct AccessContext<'a> {
     pub api: ApiKey,
     pub principal: &'a Principal,
     pub budget: &'a Budget<'a>,
+    pub(super) meter: &'a Meter<'a>,
+    pub(super) connection_id: ConnectionId,
     grants: Option<&'a Grants>,
     /// The permissions that the handler may check. `None` during the check of the whole request.
     declared: Option<Permissions>,

@@ -169,6 +169,7 @@ pub(super) const fn is_repeatable(api: ApiKey) -> bool {
             | DescribeGroups
             | DescribeLogDirs
             | DescribeProducers
+            | DescribeShareGroupOffsets
             | DescribeTopicPartitions
             | DescribeTransactions
             | DescribeUserScramCredentials
@@ -179,6 +180,7 @@ pub(super) const fn is_repeatable(api: ApiKey) -> bool {
             | ListTransactions
             | Metadata
             | OffsetFetch
+            | ShareGroupDescribe
     )
 }
 
@@ -207,10 +209,13 @@ impl Cause {
                 Self::Busy,
                 AddOffsetsToTxn
                 | AddPartitionsToTxn
+                | AlterShareGroupOffsets
                 | ConsumerGroupDescribe
                 | ConsumerGroupHeartbeat
                 | DeleteGroups
+                | DeleteShareGroupOffsets
                 | DescribeGroups
+                | DescribeShareGroupOffsets
                 | DescribeTransactions
                 | EndTxn
                 | InitProducerId
@@ -221,6 +226,8 @@ impl Cause {
                 | OffsetCommit
                 | OffsetDelete
                 | OffsetFetch
+                | ShareGroupDescribe
+                | ShareGroupHeartbeat
                 | TxnOffsetCommit,
             ) => ErrorCode::CoordinatorLoadInProgress,
             (Self::Busy, _) => ErrorCode::RequestTimedOut,

@@ -25,7 +25,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Top
 use crate::Broker;
 use crate::api::access::{Access, AccessContext};
 use crate::api::admission::ENTRY_BYTES;
-use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation};
+use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};
@@ -477,7 +477,7 @@ fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: 
     }
     let mut response = make!(FetchResponse { session_id: outcome.session_id, responses });
     if context.version >= 16 {
-        response.node_endpoints = node_endpoints(context, &hints);
+        response.node_endpoints = node_endpoints!(NodeEndpoint, context, hints);
     }
     Fetched { response, records }
 }
@@ -561,22 +561,9 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
     })
 }
 
-const fn is_unknown_or_denied(error: ErrorCode) -> bool {
+pub(super) const fn is_unknown_or_denied(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAuthorizationFailed
     )
-}
-
-fn node_endpoints(context: &RequestContext<'_>, hints: &LeaderHints) -> Vec<NodeEndpoint> {
-    let addresses = hints.addresses(context.broker, &context.connection.listener);
-    let endpoint = |address: crate::api::routing::NodeAddress| {
-        make!(NodeEndpoint {
-            node_id: address.node_id.value(),
-            host: address.host.into(),
-            port: i32::from(address.port),
-            rack: address.rack.map(Into::into),
-        })
-    };
-    addresses.into_iter().map(endpoint).collect()
 }

@@ -87,7 +87,7 @@ fn topic_of(context: &RequestContext<'_>, key_type: i8) -> Result<&'static str, 
     match key_type {
         GROUP => Ok(CONSUMER_OFFSETS_TOPIC),
         TRANSACTION => check_enabled(&context.image).map(|()| TRANSACTION_STATE_TOPIC),
-        // Share groups are not implemented. Clients see an unavailable coordinator.
+        // Only Kafka's brokers ask for a share coordinator. Here the group coordinator stores the state (ADR 17).
         SHARE if context.version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
         _ => Err(ErrorCode::InvalidRequest),
     }

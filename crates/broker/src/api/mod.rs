@@ -18,6 +18,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
 mod audit;
@@ -33,6 +34,7 @@ mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_offsets;
 mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
@@ -42,6 +44,7 @@ mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -75,6 +78,11 @@ pub(crate) mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod security_changes;
+mod share_acknowledge;
+mod share_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod share_requests;
 mod sync_group;
 mod throttle_time;
 mod txn_offset_commit;
@@ -106,6 +114,7 @@ use crate::api::throttle_time::ThrottleTime as _;
 #[allow(deprecated, reason = "keeps the alias at its released path")]
 pub use crate::compat::Patience;
 use crate::quotas::Meter;
+use crate::shares::sessions::ConnectionId;
 pub(crate) use grants::Grants;
 
 /// What every handler is given besides its request.
@@ -134,6 +143,7 @@ pub(crate) struct Caller<'a> {
     pub grants: &'a Grants,
     pub meter: &'a Meter<'a>,
     pub budget: &'a Budget<'a>,
+    pub connection_id: ConnectionId,
 }
 
 /// What the connection writes for a request.
@@ -236,6 +246,7 @@ handlers! {
     AlterConfigsRequest => alter_configs,
     AlterPartitionReassignmentsRequest => alter_partition_reassignments,
     AlterReplicaLogDirsRequest => alter_replica_log_dirs,
+    AlterShareGroupOffsetsRequest => alter_share_group_offsets,
     AlterUserScramCredentialsRequest => alter_user_scram_credentials,
     ApiVersionsRequest => api_versions,
     ConsumerGroupDescribeRequest => consumer_group_describe,
@@ -247,6 +258,7 @@ handlers! {
     DeleteAclsRequest => delete_acls,
     DeleteGroupsRequest => delete_groups,
     DeleteRecordsRequest => delete_records,
+    DeleteShareGroupOffsetsRequest => delete_share_group_offsets,
     DeleteTopicsRequest => delete_topics,
     DescribeAclsRequest => describe_acls,
     DescribeClientQuotasRequest => describe_client_quotas,
@@ -257,6 +269,7 @@ handlers! {
     DescribeLogDirsRequest => describe_log_dirs,
     DescribeProducersRequest => describe_producers,
     DescribeQuorumRequest => describe_quorum,
+    DescribeShareGroupOffsetsRequest => describe_share_group_offsets,
     DescribeTopicPartitionsRequest => describe_topic_partitions,
     DescribeTransactionsRequest => describe_transactions,
     DescribeUserScramCredentialsRequest => describe_user_scram_credentials,
@@ -283,6 +296,10 @@ handlers! {
     RenewDelegationTokenRequest => renew_delegation_token,
     SaslAuthenticateRequest => sasl_authenticate,
     SaslHandshakeRequest => sasl_handshake,
+    ShareAcknowledgeRequest => share_acknowledge,
+    ShareFetchRequest => share_fetch,
+    ShareGroupDescribeRequest => share_group_describe,
+    ShareGroupHeartbeatRequest => share_group_heartbeat,
     SyncGroupRequest => sync_group,
     TxnOffsetCommitRequest => txn_offset_commit,
     UnregisterBrokerRequest => unregister_broker,
@@ -294,8 +311,13 @@ handlers! {
 pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
     static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
     let (api, size, budget) = (header.api, body.len(), Budget::new(&context.broker.request_memory));
-    let caller =
-        Caller { principal: &ANONYMOUS, grants: &Grants::default(), meter: &Meter::default(), budget: &budget };
+    let caller = Caller {
+        principal: &ANONYMOUS,
+        grants: &Grants::default(),
+        meter: &Meter::default(),
+        budget: &budget,
+        connection_id: ConnectionId::default(),
+    };
     let answer = admission::serve(&caller, context, header, body).await?;
     answer.ok_or(FrameError::TooLarge { api, size, limit: budget.limit() }.into())
 }
@@ -325,7 +347,13 @@ async fn begin(
         };
         return Box::pin(fetch::answer(&context, meter, header, request)).await;
     }
-    handle(caller, context, header, body).await
+    match handle(caller, context, header, body).await? {
+        Answer::Frame(frame) if header.api == ApiKey::ShareFetch => {
+            meter.on_fetched(frame.len());
+            Ok(Answer::Frame(context.broker.unsent_records.count(frame)))
+        }
+        answer => Ok(answer),
+    }
 }
 
 /// Whether requests of this key are served.

@@ -116,6 +116,23 @@ pub struct NodeAddress {
     pub rack: Option<String>,
 }
 
+/// The hinted leaders as a response's `NodeEndpoints`, whose generated type differs between APIs.
+macro_rules! node_endpoints {
+    ($endpoint:path, $context:expr, $hints:expr) => {{
+        let addresses = $hints.addresses($context.broker, &$context.connection.listener).into_iter();
+        let endpoints = addresses.map(|address| {
+            vltava_protocol::make!($endpoint {
+                node_id: address.node_id.value(),
+                host: address.host.into(),
+                port: i32::from(address.port),
+                rack: address.rack.map(Into::into),
+            })
+        });
+        endpoints.collect()
+    }};
+}
+pub(super) use node_endpoints;
+
 impl LeaderHints {
     /// Returns and records a partition's leader. Uses the newest image, because the request's own image may be stale.
     pub fn name(&mut self, broker: &Broker, partition: TopicPartition) -> Option<(BrokerId, LeaderEpoch)> {

@@ -49,5 +49,7 @@ with_throttle_time! {
     OffsetCommitResponse OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse SyncGroupResponse
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse AddRaftVoterResponse RemoveRaftVoterResponse
     ProduceResponse CreateDelegationTokenResponse RenewDelegationTokenResponse ExpireDelegationTokenResponse
-    DescribeDelegationTokenResponse
+    DescribeDelegationTokenResponse ShareGroupHeartbeatResponse ShareGroupDescribeResponse ShareFetchResponse
+    ShareAcknowledgeResponse DescribeShareGroupOffsetsResponse AlterShareGroupOffsetsResponse
+    DeleteShareGroupOffsetsResponse
 }

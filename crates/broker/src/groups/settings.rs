@@ -7,7 +7,8 @@ use tokio::sync::watch;
 use vltava_coordinator::group::{
     Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupConfig, GroupTimings, MigrationPolicy,
 };
-use vltava_metadata::configs::Configs;
+use vltava_coordinator::share::ShareConfig;
+use vltava_metadata::configs::{Configs, Values};
 use vltava_metadata::features::GROUP_VERSION;
 use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
 
@@ -76,7 +77,7 @@ pub(super) fn cluster_source(config: &BrokerConfig, images: watch::Receiver<Arc<
         if !Arc::ptr_eq(previous, &image) {
             let snapshot = Arc::make_mut(snapshot);
             update_topics(snapshot, previous, &image);
-            update_timings(snapshot, previous, &Configs { image: &image, broker_id, properties: &properties });
+            update_group_configs(snapshot, previous, &Configs { image: &image, broker_id, properties: &properties });
             *previous = image;
         }
         Arc::clone(snapshot)
@@ -106,8 +107,9 @@ fn update_topics(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, image:
     }
 }
 
-fn update_timings(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, configs: &Configs<'_>) {
+fn update_group_configs(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, configs: &Configs<'_>) {
     snapshot.default_timings = timings(configs, &ConfigImage::new());
+    snapshot.default_share_config = share_config(configs, &ConfigImage::new());
     let mut groups = Vec::new();
     for change in configs.image.configs.changes_since(&previous.configs) {
         match change.key {
@@ -121,10 +123,36 @@ fn update_timings(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, confi
     }
     for group_id in groups {
         match configs.image.configs.get(&ConfigResource::Group(group_id.clone())) {
-            Some(overrides) => snapshot.group_timings.insert(group_id, timings(configs, overrides)),
-            None => snapshot.group_timings.remove(&group_id),
-        };
+            Some(overrides) => {
+                snapshot.share_configs.insert(group_id.clone(), share_config(configs, overrides));
+                snapshot.group_timings.insert(group_id, timings(configs, overrides));
+            }
+            None => {
+                snapshot.share_configs.remove(&group_id);
+                snapshot.group_timings.remove(&group_id);
+            }
+        }
     }
+}
+
+fn share_config(configs: &Configs<'_>, overrides: &ConfigImage) -> Arc<ShareConfig> {
+    let number = |name| configs.share_group_number(overrides, name);
+    let text = |name: &str| overrides.get(name).map_or("", |value| value.trim());
+    let dead_letter_topic = text("errors.deadletterqueue.topic.name");
+    let mut config = ShareConfig::default();
+    config.max_size = Values::new(configs.properties).size("group.share.max.size");
+    config.session_timeout_ms = number("share.session.timeout.ms");
+    config.heartbeat_interval_ms = number("share.heartbeat.interval.ms");
+    config.lock_duration_ms = number("share.record.lock.duration.ms");
+    config.delivery_limit = number("share.delivery.count.limit").try_into().unwrap_or(i16::MAX);
+    config.max_record_locks = number("share.partition.max.record.locks").into();
+    config.is_read_committed = text("share.isolation.level").eq_ignore_ascii_case("read_committed");
+    config.allows_renewal = !text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false");
+    config.backoff_ms = number("vltava.share.redelivery.backoff.ms");
+    config.max_backoff_ms = number("vltava.share.redelivery.backoff.max.ms");
+    config.dead_letter_topic = (!dead_letter_topic.is_empty()).then(|| dead_letter_topic.to_owned());
+    config.copies_dead_letters = text("errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true");
+    Arc::new(config)
 }
 
 fn timings(configs: &Configs<'_>, overrides: &ConfigImage) -> GroupTimings {
@@ -158,7 +186,7 @@ mod tests {
             self.image.offset.0 += 1;
             update_topics(&mut self.snapshot, &previous, &self.image);
             let configs = Configs { image: &self.image, broker_id: BrokerId(1), properties: &BTreeMap::new() };
-            update_timings(&mut self.snapshot, &previous, &configs);
+            update_group_configs(&mut self.snapshot, &previous, &configs);
             &self.snapshot
         }
     }

@@ -46,6 +46,7 @@ use crate::network::connection::writer::{ResponseQueue, WriteError, response_que
 use crate::network::stopped;
 use crate::network::stream::Stream;
 use crate::quotas::Meter;
+use crate::shares::sessions::ConnectionGuard;
 
 /// A connection starts no further request while more response bytes than this are unwritten.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
@@ -194,6 +195,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         principal = session.insert(logged_in).principal.clone();
     }
     let mut discovery = Discovery::new(broker);
+    let share_sessions = ConnectionGuard::new(broker);
     loop {
         responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         let frame = tokio::select! {
@@ -232,7 +234,13 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 let context =
                     RequestContext { broker, image, version, client_id, connection: info, patience: &catch_up_timeout };
                 let budget = Budget::new(&broker.request_memory);
-                let caller = Caller { principal: &principal, grants: &grants, meter: &meter, budget: &budget };
+                let caller = Caller {
+                    principal: &principal,
+                    grants: &grants,
+                    meter: &meter,
+                    budget: &budget,
+                    connection_id: share_sessions.id,
+                };
                 let answer = begin(&caller, &context, &header, body)
                     .await
                     .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;

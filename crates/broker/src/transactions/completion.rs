@@ -14,8 +14,9 @@ use vltava_metadata::ClusterImage;
 use vltava_peer::transactions::WriteMarkers;
 use vltava_types::{BrokerId, EndTxnMarker, ErrorCode, LeaderEpoch, TopicPartition, mutation};
 
-use super::peers::{self, Backoff};
+use super::peers;
 use crate::Broker;
+use crate::peer_calls::Backoff;
 use crate::shards::shard::ShardHandle;
 
 type Shard = ShardHandle<TransactionCoordinator>;

@@ -10,10 +10,11 @@ use vltava_metadata::ClusterImage;
 use vltava_peer::transactions::{Results, Verify};
 use vltava_types::{ErrorCode, ProducerEpoch, ProducerId, ProducerIdAndEpoch, Sequence, TopicPartition};
 
-use super::peers::{self, Backoff};
+use super::peers;
 use super::{check_enabled, downgrade_fenced};
 use crate::Broker;
 use crate::partition::Partition;
+use crate::peer_calls::Backoff;
 use crate::topic_creation::TRANSACTION_STATE_TOPIC;
 
 /// How long an unavailable coordinator is retried before the client gets the error. A failover usually takes less.

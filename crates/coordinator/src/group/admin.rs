@@ -28,11 +28,11 @@ impl GroupCoordinator {
     }
 
     fn describe_group(&self, version: i16, group_id: &str) -> DescribedGroup {
-        let is_consumer_group = self.is_consumer_group(group_id);
-        let reason = if is_consumer_group { "is not a classic group" } else { "not found" };
+        let has_other_type = self.is_consumer_group(group_id) || self.shares.contains(group_id);
+        let reason = if has_other_type { "is not a classic group" } else { "not found" };
         match self.live.get(group_id) {
             Some(group) => describe_live(group),
-            None if self.exists(group_id) && !is_consumer_group => {
+            None if self.exists(group_id) && !has_other_type => {
                 make!(DescribedGroup { group_id: group_id.into(), group_state: GroupState::Empty.name().into() })
             }
             None if version >= 6 => make!(DescribedGroup {
@@ -51,11 +51,12 @@ impl GroupCoordinator {
         let known = self.live.keys().chain(self.replicated.groups.keys()).chain(self.replicated.offsets.keys());
         let known = known.chain(self.pending_offsets.iter().map(|((group_id, ..), _)| group_id));
         let known: BTreeSet<&String> = known.chain(self.consumers.ids()).chain(&self.emptied).collect();
-        let groups = known.into_iter().map(|group_id| self.listed_group(group_id)).filter(|group| {
-            (states.is_empty() || states.contains(&group.group_state.to_lowercase()))
-                && (types_filter.is_empty()
-                    || types_filter.iter().any(|name| name.eq_ignore_ascii_case(&group.group_type)))
-        });
+        let groups =
+            known.into_iter().map(|group_id| self.listed_group(group_id)).chain(self.shares.listed()).filter(|group| {
+                (states.is_empty() || states.contains(&group.group_state.to_lowercase()))
+                    && (types_filter.is_empty()
+                        || types_filter.iter().any(|name| name.eq_ignore_ascii_case(&group.group_type)))
+            });
         answer(token, GroupResponse::ListGroups(groups.collect()))
     }
 
@@ -82,6 +83,7 @@ impl GroupCoordinator {
                 Some(group) if group.state != GroupState::Empty => ErrorCode::NonEmptyGroup,
                 _ if self.consumer_group(&group_id).is_some_and(|group| !group.is_empty()) => ErrorCode::NonEmptyGroup,
                 _ if !self.exists(&group_id) => ErrorCode::GroupIdNotFound,
+                _ if self.shares.contains(&group_id) => self.shares.delete(&group_id, &mut records),
                 _ => {
                     records.extend(self.all_offset_tombstones(&group_id));
                     records.extend(self.consumers.tombstones(&group_id));

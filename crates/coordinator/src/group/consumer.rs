@@ -8,7 +8,7 @@
 //! becomes the decision's records, and only their replay changes the stored group. A refused request or a failed append
 //! therefore changes nothing.
 
-mod assignors;
+pub(super) mod assignors;
 mod classic_members;
 mod commits;
 mod config;
@@ -47,15 +47,15 @@ pub use patterns::is_valid_pattern;
 use state::ConsumerGroup;
 
 /// The limit for a member's subscription and for a downgraded group, so that each fits the default `message.max.bytes`.
-const MAX_RECORD_BYTES: usize = 900 * 1024;
+pub(super) const MAX_RECORD_BYTES: usize = 900 * 1024;
 
 /// How soon the removal of an expired member is tried again if the log refuses it.
-const EXPIRY_RETRY_MS: u64 = 1_000;
+pub(super) const EXPIRY_RETRY_MS: u64 = 1_000;
 
 /// The consumer groups of one partition of `__consumer_offsets`.
 pub(super) struct ConsumerGroups {
     config: ConsumerGroupConfig,
-    cluster: ClusterSource,
+    pub cluster: ClusterSource,
     /// Changed by replay alone.
     stored: BTreeMap<String, ConsumerGroup>,
     checks: BTreeMap<String, TopicsCheck>,
@@ -98,13 +98,13 @@ impl Default for ConsumerGroups {
 
 /// An error code with Kafka's message.
 #[derive(Debug)]
-struct GroupError {
-    code: ErrorCode,
-    message: String,
+pub(super) struct GroupError {
+    pub code: ErrorCode,
+    pub message: String,
 }
 
 impl GroupError {
-    fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
         // A message quotes strings of the request and must still fit a string itself.
         while message.len() > MAX_STRING_LENGTH {

@@ -90,6 +90,9 @@ impl GroupCoordinator {
         if request.topics.iter().any(|topic| topic.name.len() > MAX_STRING_LENGTH) {
             return Err(ErrorCode::InvalidTopicException);
         }
+        if self.shares.contains(group_id) {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
         if let Some(group) = self.consumer_group(group_id) {
             return group.validate_commit(kind, request);
         }
@@ -215,7 +218,7 @@ impl GroupCoordinator {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        if !self.exists(group_id) {
+        if !self.exists(group_id) || self.shares.contains(group_id) {
             return Err(ErrorCode::GroupIdNotFound);
         }
         match self.live.get(group_id) {

@@ -65,6 +65,9 @@ impl GroupCoordinator {
         if let Err(error) = self.validate_join(request) {
             return answer(token, join_error(member_id, error));
         }
+        if self.shares.contains(&request.group_id) {
+            return answer(token, join_error("", ErrorCode::InconsistentGroupProtocol));
+        }
         if self.consumer_group(&request.group_id).is_some_and(|group| !group.is_empty()) {
             return self.join_consumer_group(token, caller, request, new_member, now);
         }

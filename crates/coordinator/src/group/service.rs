@@ -1,7 +1,7 @@
 //! The group coordinator as a broker runs it.
 //!
 //! [`GroupEvent`] and [`GroupResponse`] are closed enums that cover the classic APIs. [`GroupService`] drives the same
-//! state with open enums, which add the APIs of transactions and of the consumer protocol.
+//! state with open enums, which add the APIs of transactions, consumer groups and share groups.
 
 use vltava_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -12,7 +12,7 @@ use super::consumer::ConsumerGroups;
 use super::offsets::{CommitKind, PendingPolicy};
 use super::{
     Caller, ClusterSource, ConsumerGroupConfig, GroupCompletion, GroupConfig, GroupCoordinator, GroupEvent,
-    GroupResponse, TopicFilter,
+    GroupResponse, ShareEvent, ShareResponse, TopicFilter,
 };
 use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::RecordError;
@@ -35,6 +35,7 @@ impl GroupService {
 #[non_exhaustive]
 pub enum ServiceEvent {
     Classic(GroupEvent),
+    Share(Token, ShareEvent),
     /// Shaped and answered like [`GroupEvent::OffsetCommit`]. The shell appends the records in the producer's transaction.
     TxnOffsetCommit {
         token: Token,
@@ -72,6 +73,7 @@ pub enum ServiceEvent {
 #[non_exhaustive]
 pub enum ServiceResponse {
     Classic(GroupResponse),
+    Share(ShareResponse),
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     ConsumerGroupDescribe(Vec<DescribedGroup>),
 }
@@ -108,6 +110,11 @@ impl Coordinator for GroupService {
     fn handle(&mut self, event: ServiceEvent, now: Now) -> Decision<Self> {
         match event {
             ServiceEvent::Classic(event) => widen(self.0.handle(event, now)),
+            ServiceEvent::Share(token, event) => {
+                let (decision, response) = self.0.handle_share_event(event, now);
+                let completion = ServiceCompletion::Answer(token, ServiceResponse::Share(response));
+                Decision { completion: Some(completion), ..widen(decision) }
+            }
             ServiceEvent::TxnOffsetCommit { token, request } => {
                 widen(self.0.offset_commit(token, CommitKind::Transactional, &request, now))
             }

@@ -16,6 +16,10 @@ pub(super) enum Timer {
     Rebalance { group_id: String, member_id: String },
     /// Starts the first rebalance of a downgraded group, once its record has been replayed.
     Downgraded { group_id: String },
+    /// The session of a share group's member.
+    ShareSession { group_id: String, member_id: String },
+    /// The next round of removing the share partitions of deleted topics, from this group on.
+    DeletedShareTopics { group_id: String },
 }
 
 impl Timer {

@@ -31,12 +31,21 @@ impl<'a> Reader<'a> {
     }
 
     pub fn varint(&mut self) -> Result<usize, RecordError> {
+        self.unsigned(35)
+    }
+
+    /// A number from 0 to `i64::MAX`.
+    pub fn varlong(&mut self) -> Result<i64, RecordError> {
+        self.unsigned(63)
+    }
+
+    fn unsigned<T: TryFrom<u64>>(&mut self, bits: u32) -> Result<T, RecordError> {
         let mut value: u64 = 0;
-        for shift in (0..35).step_by(7) {
+        for shift in (0..bits).step_by(7) {
             let [byte] = self.array()?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
-                return usize::try_from(value).map_err(|_| RecordError::InvalidLength);
+                return T::try_from(value).map_err(|_| RecordError::InvalidLength);
             }
         }
         Err(RecordError::InvalidLength)

@@ -163,21 +163,21 @@ pub(crate) fn of_topic(
     indexes.into_iter().map(move |index| TopicPartition { topic_id, partition: PartitionIndex(index) })
 }
 
-trait Value: Sized {
+pub(super) trait Value: Sized {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError>;
     fn write(&self, bytes: &mut Vec<u8>);
 }
 
-fn decode_value<V: Value>(record: &LogRecord) -> Result<Option<V>, RecordError> {
+pub(super) fn decode_value<V: Value>(record: &LogRecord) -> Result<Option<V>, RecordError> {
     let Some(bytes) = &record.value else { return Ok(None) };
     let mut reader = Reader(bytes);
     match reader.i16()? {
         VALUE_VERSION => V::read(&mut reader).map(Some),
-        version => Err(RecordError::UnknownVersion { schema: "a consumer group record", version }),
+        version => Err(RecordError::UnknownVersion { schema: "a consumer group or share group record", version }),
     }
 }
 
-fn encode_value(value: &impl Value) -> Bytes {
+pub(super) fn encode_value(value: &impl Value) -> Bytes {
     let mut bytes = Vec::new();
     bytes.put_i16(VALUE_VERSION);
     value.write(&mut bytes);

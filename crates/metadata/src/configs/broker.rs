@@ -6,6 +6,7 @@
 
 mod consumer_groups;
 mod security;
+mod share_groups;
 mod transactions;
 
 use std::sync::LazyLock;
@@ -18,7 +19,8 @@ use super::define::{
 
 /// All broker configs, sorted by name.
 pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let mut table = [GENERAL, consumer_groups::TABLE, security::TABLE, transactions::TABLE].concat();
+    let mut table =
+        [GENERAL, consumer_groups::TABLE, security::TABLE, share_groups::TABLE, transactions::TABLE].concat();
     table.sort_by_key(|config| config.name);
     table
 });
@@ -127,8 +129,6 @@ const GENERAL: &[ConfigDef] = &[
     int("delete.records.purgatory.purge.interval.requests", "1", Medium),
     boolean("delete.topic.enable", "true", High).honoured().doc("Whether topics can be deleted."),
     unset_list("early.start.listeners", High),
-    boolean("errors.deadletterqueue.auto.create.topics.enable", "false", Medium).cluster_wide(),
-    string("errors.deadletterqueue.topic.name.prefix", "dlq.", Medium).cluster_wide(),
     int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().doc("The maximum size of a fetch response."),
     int("fetch.purgatory.purge.interval.requests", "1000", Medium),
     boolean("follower.fetch.last.tiered.offset.enable", "false", Medium),
@@ -143,33 +143,6 @@ const GENERAL: &[ConfigDef] = &[
     int("group.max.session.timeout.ms", "1800000", Medium).honoured().doc("The longest session a member may ask for."),
     int("group.max.size", "2147483647", Medium).at_least(1).honoured().doc("The maximum number of members of a group."),
     int("group.min.session.timeout.ms", "6000", Medium).honoured().doc("The shortest session a member may ask for."),
-    int("group.share.assignment.interval.ms", "1000", Medium).cluster_wide(),
-    boolean("group.share.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
-    list("group.share.assignors", "simple", Medium),
-    int("group.share.delivery.count.limit", "5", Medium),
-    string("group.share.dlq.manager.class.name", "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Medium)
-        .internal(),
-    int("group.share.heartbeat.interval.ms", "5000", Medium),
-    int("group.share.initialize.retry.interval.ms", "30000", Low).internal(),
-    int("group.share.max.assignment.interval.ms", "15000", Medium),
-    int("group.share.max.delivery.count.limit", "10", Medium),
-    int("group.share.max.heartbeat.interval.ms", "15000", Medium),
-    int("group.share.max.partition.max.record.locks", "4000", Medium),
-    int("group.share.max.record.lock.duration.ms", "60000", Medium),
-    int("group.share.max.session.timeout.ms", "60000", Medium),
-    int("group.share.max.share.sessions", "2000", Medium),
-    int("group.share.max.size", "200", Medium),
-    int("group.share.min.assignment.interval.ms", "0", Medium),
-    int("group.share.min.delivery.count.limit", "2", Medium),
-    int("group.share.min.heartbeat.interval.ms", "5000", Medium),
-    int("group.share.min.partition.max.record.locks", "100", Medium),
-    int("group.share.min.record.lock.duration.ms", "15000", Medium),
-    int("group.share.min.session.timeout.ms", "45000", Medium),
-    int("group.share.partition.max.record.locks", "2000", Medium),
-    string("group.share.persister.class.name", "org.apache.kafka.server.share.persister.DefaultStatePersister", Medium)
-        .internal(),
-    int("group.share.record.lock.duration.ms", "30000", Medium),
-    int("group.share.session.timeout.ms", "45000", Medium),
     long("group.streams.acceptable.recovery.lag", "10000", Medium).internal(),
     int("group.streams.assignment.interval.ms", "1000", Medium).cluster_wide(),
     boolean("group.streams.assignor.offload.enable", "true", Medium).cluster_wide().internal(),

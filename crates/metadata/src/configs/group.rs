@@ -1,4 +1,4 @@
-//! The configs of a group. Those of share and streams groups are stored and have no effect.
+//! The configs of a group. Those of streams groups are stored and have no effect.
 
 use super::Configs;
 use super::define::Importance::{Low, Medium};
@@ -21,18 +21,44 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("The least time between two target assignments of a consumer group."),
     boolean("consumer.assignor.offload.enable", "true", Medium).internal(),
-    int("share.session.timeout.ms", "45000", Medium).at_least(1),
-    int("share.heartbeat.interval.ms", "5000", Medium).at_least(1),
-    int("share.record.lock.duration.ms", "30000", Medium).at_least(1),
-    int("share.delivery.count.limit", "5", Medium).at_least(1),
-    int("share.partition.max.record.locks", "2000", Medium).at_least(1),
-    string("share.auto.offset.reset", "latest", Medium),
-    string("share.isolation.level", "read_uncommitted", Medium),
-    boolean("share.renew.acknowledge.enable", "true", Medium),
+    int("share.session.timeout.ms", "45000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("How long a member of a share group may go without a heartbeat."),
+    int("share.heartbeat.interval.ms", "5000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("How often members of a share group send heartbeats."),
+    int("share.record.lock.duration.ms", "30000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("How long a member of a share group may hold a record without acknowledging it."),
+    int("share.delivery.count.limit", "5", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("How often a share group delivers a record before it gives up."),
+    int("share.partition.max.record.locks", "2000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("The most unfinished records that a share group takes from one partition."),
+    string("share.auto.offset.reset", "latest", Medium)
+        .honoured()
+        .doc("Where a share group starts in a topic: latest, earliest, or by_duration: and an ISO 8601 duration."),
+    string("share.isolation.level", "read_uncommitted", Medium)
+        .one_of(&["read_committed", "read_uncommitted"])
+        .honoured()
+        .doc("With read_committed, a share group gets no records of open or aborted transactions."),
+    boolean("share.renew.acknowledge.enable", "true", Medium)
+        .honoured()
+        .doc("Whether members of a share group may renew their locks."),
     int("share.assignment.interval.ms", "1000", Medium).at_least(1),
     boolean("share.assignor.offload.enable", "true", Medium).internal(),
-    string("errors.deadletterqueue.topic.name", "", Medium),
-    boolean("errors.deadletterqueue.copy.record.enable", "false", Medium),
+    string("errors.deadletterqueue.topic.name", "", Medium)
+        .honoured()
+        .doc("The topic for records that were rejected or reached the delivery limit. If empty, they are discarded."),
+    boolean("errors.deadletterqueue.copy.record.enable", "false", Medium)
+        .honoured()
+        .doc("Whether a dead letter has the record's key, value and headers besides its position."),
     int("streams.session.timeout.ms", "45000", Medium).at_least(1),
     int("streams.heartbeat.interval.ms", "5000", Medium).at_least(1),
     int("streams.num.standby.replicas", "0", Medium).at_least(0),
@@ -44,6 +70,14 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("streams.acceptable.recovery.lag", "10000", Medium).at_least(0).internal(),
     int("streams.num.warmup.replicas", "2", Medium).at_least(0).internal(),
     int("streams.task.offset.interval.ms", "60000", Medium).at_least(1).internal(),
+    int("vltava.share.redelivery.backoff.ms", "0", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("How long a share group waits before a record's second delivery. The wait doubles with each further one."),
+    int("vltava.share.redelivery.backoff.max.ms", "900000", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("The wait at which the doubling of vltava.share.redelivery.backoff.ms stops."),
 ];
 
 /// Each is a group config after `consumer.`, with a default after `group.consumer.` and bounds after
@@ -92,7 +126,7 @@ impl Configs<'_> {
         if self.consumer_group_timing(&after, session) <= self.consumer_group_timing(&after, heartbeat) {
             return Err(format!("consumer.{session} must be greater than consumer.{heartbeat}"));
         }
-        Ok(())
+        self.check_share_group(&after, operations)
     }
 
     fn broker_timing(&self, bound: &str, timing: &str) -> i32 {

@@ -45,7 +45,8 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("The minimum lifetime of a tombstone. It also stays until every replica has it."),
     boolean("errors.deadletterqueue.group.enable", "false", Medium)
-        .doc("Makes the topic a dead-letter queue of share groups, which Vltava does not have."),
+        .honoured()
+        .doc("Lets share groups write their dead letters to the topic."),
     long("file.delete.delay.ms", "60000", Medium)
         .at_least(0)
         .synonyms(from![same_unit("log.segment.delete.delay.ms")])

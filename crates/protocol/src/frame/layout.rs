@@ -63,6 +63,9 @@ const UUID: Field = fixed(16);
 const INDEXES: Field = numbers(4);
 /// Topic names, each with partition indexes.
 const TOPIC_INDEXES: Field = structs(&[STRING, INDEXES]);
+/// Topic ids, each with partitions and their acknowledgement batches. An array of 8-bit types is measured as a string.
+const ACKNOWLEDGEMENTS: Field = structs(&[UUID, structs(&[fixed(4), structs(&[fixed(16), STRING])])]);
+
 const ACL: &[Field] = &[fixed(1), STRING, fixed(1), STRING, STRING, fixed(2)];
 
 macro_rules! layouts {
@@ -201,6 +204,13 @@ layouts! {
     ConsumerGroupDescribe: &[STRINGS, fixed(1)];
     ListConfigResources: &[numbers(1).since(1)];
     DescribeTopicPartitions: &[structs(&[STRING]), fixed(4), Field::new(Kind::NullableStruct(&[STRING, fixed(4)]))];
+    ShareGroupHeartbeat: &[STRING, STRING, fixed(4), STRING, STRINGS];
+    ShareGroupDescribe: &[STRINGS, fixed(1)];
+    ShareFetch: &[STRING, STRING, fixed(24), fixed(2).since(2), ACKNOWLEDGEMENTS, structs(&[UUID, INDEXES])];
+    ShareAcknowledge: &[STRING, STRING, fixed(4), fixed(1).since(2), ACKNOWLEDGEMENTS];
     AddRaftVoter: &[STRING, fixed(8), UUID, structs(&[STRING, STRING, fixed(2)]), fixed(1).since(1)];
     RemoveRaftVoter: &[STRING, fixed(4), UUID];
+    DescribeShareGroupOffsets: &[structs(&[STRING, TOPIC_INDEXES])];
+    AlterShareGroupOffsets: &[STRING, structs(&[STRING, structs(&[fixed(12)])])];
+    DeleteShareGroupOffsets: &[STRING, structs(&[STRING])];
 }

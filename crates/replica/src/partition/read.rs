@@ -1,5 +1,6 @@
 //! The client read path: fetches, offset queries and DeleteRecords.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -131,6 +132,23 @@ impl Partition {
     /// Reads for a client without waiting for the disk. If it returns `None`, call [`Partition::fetch`] on a thread
     /// that may block. Long runs of records are returned as a file region.
     pub fn fetch_warm(&self, request: &ReadRequest) -> Result<Option<FetchResult>, ErrorCode> {
+        self.fetch_without_waiting(request, MIN_REGION_BYTES)
+    }
+
+    /// Reads into memory, for a caller that inspects the batches. A read from the disk does not block the calling thread.
+    pub async fn fetch_copied(self: &Arc<Self>, request: ReadRequest) -> Result<FetchResult, ErrorCode> {
+        if let Some(fetched) = self.fetch_without_waiting(&request, usize::MAX)? {
+            return Ok(fetched);
+        }
+        let partition = Arc::clone(self);
+        self.disk().cold_reads.run(move || partition.fetch(&request)).await
+    }
+
+    fn fetch_without_waiting(
+        &self,
+        request: &ReadRequest,
+        min_region_bytes: usize,
+    ) -> Result<Option<FetchResult>, ErrorCode> {
         loop {
             let (read, readable) = self.prepare_read(request)?;
             let Some(Readable { reader, limits, recent }) = readable else {
@@ -138,7 +156,7 @@ impl Partition {
             };
             let found = match recent {
                 Some(recent) => Ok(WarmRead::Bytes(recent.into_bytes())),
-                None => reader.read_warm(request.offset, limits, MIN_REGION_BYTES, request.max_copied_bytes),
+                None => reader.read_warm(request.offset, limits, min_region_bytes, request.max_copied_bytes),
             };
             let read = match found {
                 Ok(WarmRead::Bytes(records)) => {

@@ -1,8 +1,9 @@
-//! Answers transaction calls and schema registries of other brokers, which may arrive before this node's broker exists.
+//! Answers the coordinators and schema registries of other brokers, which may arrive before this node's broker exists.
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use vltava_broker::{Broker, schemas};
+use vltava_broker::{Broker, schemas, shares};
+use vltava_peer::shares::HandlerSource;
 use vltava_peer::transactions::{Results, TransactionsHandler, Verify, WriteMarkers};
 use vltava_peer::{CallError, registry};
 
@@ -23,6 +24,10 @@ impl LateBroker {
                 schemas::serve_peer(broker, connection, peer);
             }
         })
+    }
+
+    pub fn shares_handler(self: Arc<Self>) -> HandlerSource {
+        Box::new(move |cluster_id| shares::handler(self.get()?, cluster_id))
     }
 
     fn get(&self) -> Result<Arc<Broker>, CallError> {

@@ -6,6 +6,7 @@
 mod kafka_names;
 mod mirrors;
 mod out;
+mod shares;
 mod state;
 
 use std::collections::BTreeMap;
@@ -89,6 +90,7 @@ impl Collector for Scrape {
             log_directories(out, &replicas.log_dirs)?;
             cleaner(out, broker)?;
             group_lags(out, broker)?;
+            shares::encode(out, broker)?;
             transactions(out, broker)?;
             mirrors::encode(out, broker)?;
         }

@@ -56,9 +56,11 @@ impl<'a> ErrorResponse<'a> {
             (AddPartitionsToTxn, 4..) => with_code!(AddPartitionsToTxnResponse),
             (AddRaftVoter, _) => with_message!(AddRaftVoterResponse),
             (AlterPartitionReassignments, _) => with_message!(AlterPartitionReassignmentsResponse),
+            (AlterShareGroupOffsets, _) => with_message!(AlterShareGroupOffsetsResponse),
             (ApiVersions, _) => with_code!(ApiVersionsResponse),
             (ConsumerGroupHeartbeat, _) => with_message!(ConsumerGroupHeartbeatResponse),
             (CreateDelegationToken, _) => with_code!(CreateDelegationTokenResponse),
+            (DeleteShareGroupOffsets, _) => with_message!(DeleteShareGroupOffsetsResponse),
             (DescribeAcls, _) => with_message!(DescribeAclsResponse),
             (DescribeClientQuotas, _) => with_message!(DescribeClientQuotasResponse),
             (DescribeCluster, _) => with_message!(DescribeClusterResponse),
@@ -85,6 +87,9 @@ impl<'a> ErrorResponse<'a> {
             (RenewDelegationToken, _) => with_code!(RenewDelegationTokenResponse),
             (SaslAuthenticate, _) => with_message!(SaslAuthenticateResponse),
             (SaslHandshake, _) => with_code!(SaslHandshakeResponse),
+            (ShareAcknowledge, _) => with_message!(ShareAcknowledgeResponse),
+            (ShareFetch, _) => with_message!(ShareFetchResponse),
+            (ShareGroupHeartbeat, _) => with_message!(ShareGroupHeartbeatResponse),
             (SyncGroup, _) => with_code!(SyncGroupResponse),
             (UnregisterBroker, _) => with_message!(UnregisterBrokerResponse),
             (UpdateFeatures, _) => with_message!(UpdateFeaturesResponse),
@@ -114,6 +119,7 @@ impl<'a> ErrorResponse<'a> {
             DescribeConfigs => self.respond(self.describe_configs(body.decode()?)),
             DescribeGroups => self.respond(self.describe_groups(body.decode()?)),
             DescribeProducers => self.respond(self.describe_producers(body.decode()?)),
+            DescribeShareGroupOffsets => self.respond(self.describe_share_group_offsets(body.decode()?)),
             DescribeTopicPartitions => self.respond(self.describe_topic_partitions(body.decode()?)),
             DescribeTransactions => self.respond(self.describe_transactions(body.decode()?)),
             ElectLeaders => self.respond(self.elect_leaders(body.decode()?)),
@@ -129,6 +135,7 @@ impl<'a> ErrorResponse<'a> {
                 ProduceRequest { acks: 0, .. } => return Ok(None),
                 request => self.respond(self.produce(request)),
             },
+            ShareGroupDescribe => self.respond(self.share_group_describe(body.decode()?)),
             TxnOffsetCommit => self.respond(txn_offset_commit::deny(&body.decode()?, error)),
             WriteTxnMarkers => self.respond(write_txn_markers::deny(version, body.decode()?, error)),
             _ => return Ok(None),
@@ -299,6 +306,17 @@ impl<'a> ErrorResponse<'a> {
         make!(DescribeProducersResponse { topics })
     }
 
+    fn describe_share_group_offsets(
+        &self,
+        request: DescribeShareGroupOffsetsRequest,
+    ) -> DescribeShareGroupOffsetsResponse {
+        use describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup as Group;
+        let groups = each!(group in request.groups => {
+            make!(Group { group_id: group.group_id, error_code: self.code(), error_message: self.message() })
+        });
+        make!(DescribeShareGroupOffsetsResponse { groups })
+    }
+
     fn describe_topic_partitions(&self, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
         use describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic;
         let topics = each!(topic in request.topics => {
@@ -393,5 +411,13 @@ impl<'a> ErrorResponse<'a> {
             })),
         }));
         make!(ProduceResponse { responses })
+    }
+
+    fn share_group_describe(&self, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
+        use share_group_describe_response::DescribedGroup;
+        let groups = each!(group_id in request.group_ids => {
+            make!(DescribedGroup { group_id, error_code: self.code(), error_message: self.message() })
+        });
+        make!(ShareGroupDescribeResponse { groups })
     }
 }

@@ -88,6 +88,35 @@ pub fn offset_delete(request: &OffsetDeleteRequest, response: &OffsetDeleteRespo
     results.collect()
 }
 
+pub fn alter_share_group_offsets(
+    request: &AlterShareGroupOffsetsRequest,
+    response: &AlterShareGroupOffsetsResponse,
+) -> Vec<Change> {
+    let group = shortened(&request.group_id);
+    if response.error_code != ErrorCode::None.code() {
+        return vec![change(format!("reset offsets of share group {group}"), response.error_code)];
+    }
+    let results = response.responses.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|result| {
+            let partition = partition(&topic.topic_name, result.partition_index);
+            change(format!("reset the offset of share group {group} for {partition}"), result.error_code)
+        })
+    });
+    results.collect()
+}
+
+pub fn delete_share_group_offsets(
+    request: &DeleteShareGroupOffsetsRequest,
+    response: &DeleteShareGroupOffsetsResponse,
+) -> Vec<Change> {
+    let action = format!("delete offsets of share group {}", shortened(&request.group_id));
+    if response.error_code != ErrorCode::None.code() {
+        return vec![change(action, response.error_code)];
+    }
+    let topics = response.responses.iter();
+    topics.map(|topic| change(format!("{action} for {}", shortened(&topic.topic_name)), topic.error_code)).collect()
+}
+
 pub fn elect_leaders(request: &ElectLeadersRequest, response: &ElectLeadersResponse) -> Vec<Change> {
     let kind = if request.election_type == 0 { "preferred" } else { "unclean" };
     if response.error_code != ErrorCode::None.code() {

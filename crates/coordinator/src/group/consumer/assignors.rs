@@ -18,7 +18,7 @@ pub enum Assignor {
 }
 
 /// A member as an assignor sees it.
-pub(super) struct Subscriber<'a> {
+pub(in crate::group) struct Subscriber<'a> {
     pub instance_id: Option<&'a str>,
     /// Members that share this allocation are handled together.
     pub topics: Arc<BTreeSet<Topic>>,
@@ -28,6 +28,13 @@ pub(super) struct Subscriber<'a> {
 
 /// Id and partition count.
 type Topic = (TopicId, i32);
+
+/// Changes when a topic is added, removed or given more partitions.
+pub(in crate::group) fn hash_of(topics: &BTreeSet<Topic>) -> i64 {
+    const FNV_PRIME: i64 = 0x0100_0000_01b3;
+    let bytes = topics.iter().flat_map(|(id, count)| id.0.0.into_iter().chain(count.to_be_bytes()));
+    bytes.fold(0, |hash, byte| (hash ^ i64::from(byte)).wrapping_mul(FNV_PRIME))
+}
 
 impl Assignor {
     /// The value of a consumer's `group.remote.assignor`.
@@ -40,7 +47,7 @@ impl Assignor {
     }
 
     /// Returns the targets in the order of `members`.
-    pub(super) fn assign(self, members: &[Subscriber<'_>]) -> Vec<Partitions> {
+    pub(in crate::group) fn assign(self, members: &[Subscriber<'_>]) -> Vec<Partitions> {
         match self {
             Self::Uniform => uniform(members),
             Self::Range => range(members),

@@ -8,6 +8,7 @@ use imbl::ordmap::DiffItem;
 use vltava_types::TopicId;
 
 use super::Assignor;
+use crate::share::ShareConfig;
 
 /// The static broker settings of consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +65,7 @@ pub type TopicFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 /// Returns the newest snapshot.
 pub type ClusterSource = Arc<dyn Fn() -> Arc<ClusterSnapshot> + Send + Sync>;
 
-/// What consumer groups need of one metadata image.
+/// What consumer groups and share groups need of one metadata image.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterSnapshot {
@@ -74,9 +75,17 @@ pub struct ClusterSnapshot {
     pub default_timings: GroupTimings,
     /// Of the groups that have configs.
     pub group_timings: BTreeMap<String, GroupTimings>,
+    pub default_share_config: Arc<ShareConfig>,
+    /// Of the groups that have configs.
+    pub share_configs: BTreeMap<String, Arc<ShareConfig>>,
 }
 
 impl ClusterSnapshot {
+    #[must_use]
+    pub fn share_config(&self, group_id: &str) -> &Arc<ShareConfig> {
+        self.share_configs.get(group_id).unwrap_or(&self.default_share_config)
+    }
+
     pub(super) fn timings(&self, group_id: &str) -> GroupTimings {
         self.group_timings.get(group_id).copied().unwrap_or(self.default_timings)
     }
@@ -114,11 +123,11 @@ impl Topics {
     }
 
     /// A topic's id and partition count.
-    pub(super) fn get(&self, name: &str) -> Option<(TopicId, i32)> {
+    pub(in crate::group) fn get(&self, name: &str) -> Option<(TopicId, i32)> {
         self.by_name.get(name).copied()
     }
 
-    pub(super) fn name(&self, topic_id: TopicId) -> Option<&str> {
+    pub(in crate::group) fn name(&self, topic_id: TopicId) -> Option<&str> {
         self.names.get(&topic_id).map(String::as_str)
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vltava_types::{ErrorCode, TimestampMs};
 
-use super::assignors::Subscriber;
+use super::assignors::{Subscriber, hash_of};
 use super::member::Member;
 use super::members::Members;
 use super::state::{ConsumerGroup, INITIAL_EPOCH};
@@ -195,12 +195,10 @@ impl Draft<'_> {
     /// An FNV-style hash of the subscribed topics' ids and partition counts; 0 without topics. It is stored, so a change
     /// of this function raises the epoch of every group once.
     fn topics_hash(&self) -> i64 {
-        const FNV_PRIME: i64 = 0x0100_0000_01b3;
         let named = self.group.members.named_topics().keys();
         let matched = self.group.patterns.values().flat_map(|pattern| &pattern.topics);
         let topics: BTreeSet<_> = named.chain(matched).filter_map(|name| self.topics.get(name)).collect();
-        let bytes = topics.into_iter().flat_map(|(id, count)| id.0.0.into_iter().chain(count.to_be_bytes()));
-        bytes.fold(0, |hash, byte| (hash ^ i64::from(byte)).wrapping_mul(FNV_PRIME))
+        hash_of(&topics)
     }
 
     pub fn extend_session(&mut self, member_id: &str) {

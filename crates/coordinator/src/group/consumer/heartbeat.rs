@@ -57,7 +57,7 @@ impl GroupCoordinator {
         let group_id = request.group_id.as_str();
         let new_group = match (self.require_consumer_group(group_id), request.member_epoch) {
             (Ok(_), _) => None,
-            (Err(_), JOIN_EPOCH) => Some(self.create_or_upgrade(group_id)?),
+            (Err(_), JOIN_EPOCH) if !self.shares.contains(group_id) => Some(self.create_or_upgrade(group_id)?),
             (Err(error), 1..) if !self.exists(group_id) => {
                 return Err(GroupError::new(error.code, format!("Consumer group {group_id} not found.")));
             }

@@ -125,7 +125,13 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                         patience: &CatchUpTimeout::default(),
                     };
                     let (grants, budget) = (Grants::default(), Budget::new(&context.broker.request_memory));
-                    let caller = Caller { principal: &anonymous, grants: &grants, meter: &no_quotas, budget: &budget };
+                    let caller = Caller {
+                        principal: &anonymous,
+                        grants: &grants,
+                        meter: &no_quotas,
+                        budget: &budget,
+                        connection_id: Default::default(),
+                    };
                     let answer = begin(&caller, &context, &header, body).await;
                     let answer =
                         answer.map_err(Failure::new)?.ok_or_else(|| Failure::new("the request is too large"))?;

@@ -1,0 +1,159 @@
+//! The task of a hosted share partition. It loads the state, then stores its changes, expires its locks and writes its dead
+//! letters. An idle partition has no timer.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Weak};
+
+use tokio::sync::Notify;
+use vltava_coordinator::share::{SharePartition, Snapshot};
+use vltava_host::clock;
+use vltava_metadata::ConfigResource;
+use vltava_metadata::configs::ShareOffsetReset;
+use vltava_types::share::StateWrite;
+use vltava_types::{ErrorCode, Offset, TimestampMs};
+
+use super::delivery::isolation;
+use super::hosted::HostedPartition;
+use super::{dead_letters, state_writer};
+use crate::Broker;
+use crate::partition::Isolation;
+use crate::peer_calls::Backoff;
+
+/// A job runs until the share partition must end, and returns the cause.
+pub(super) type Job = Result<Infallible, ErrorCode>;
+
+/// The cause of an end after which a session may load the share partition again.
+pub(super) const UNLOADED: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+pub(super) async fn run(broker: Weak<Broker>, hosted: Arc<HostedPartition>) {
+    let serve = async {
+        hosted.on_loaded(Box::pin(load(&broker, &hosted)).await?);
+        tokio::select! {
+            biased;
+            end = expire(&broker, &hosted) => end,
+            end = store(&broker, &hosted) => end,
+            end = dead_letters::run(&broker, &hosted) => end,
+        }
+    };
+    let Err(cause) = tokio::select! {
+        biased;
+        () = hosted.ended() => return,
+        end = follow_log(&hosted) => end,
+        end = serve => end,
+    };
+    // A session that has attached since the decision to unload sees the end, and loads the state again.
+    if let Some(broker) = broker.upgrade() {
+        broker.shares.hosted.lock().remove(&hosted.key());
+    }
+    hosted.end(cause);
+}
+
+pub(super) fn upgrade(broker: &Weak<Broker>) -> Result<Arc<Broker>, ErrorCode> {
+    broker.upgrade().ok_or(UNLOADED)
+}
+
+async fn follow_log(hosted: &HostedPartition) -> Job {
+    let changed = Arc::new(Notify::new());
+    let _subscription = hosted.log.subscribe(&changed);
+    while hosted.log.leader_epoch() == Some(hosted.leader_epoch) && hosted.log.is_online() {
+        hosted.wake_sessions();
+        changed.notified().await;
+    }
+    Err(UNLOADED)
+}
+
+async fn load(broker: &Weak<Broker>, hosted: &HostedPartition) -> Result<SharePartition, ErrorCode> {
+    let (mut backoff, mut initial) = (Backoff::default(), None);
+    loop {
+        match try_load(&upgrade(broker)?, hosted, &mut initial).await {
+            Ok(machine) => return Ok(machine),
+            Err(error) if is_final(error) => return Err(error),
+            Err(_) if !hosted.has_sessions() => return Err(UNLOADED),
+            Err(_) => {}
+        }
+        backoff.wait().await;
+    }
+}
+
+/// `initial` is kept between attempts, so that a group at `latest` skips nothing while its coordinator is unavailable.
+async fn try_load(
+    broker: &Arc<Broker>,
+    hosted: &HostedPartition,
+    initial: &mut Option<Offset>,
+) -> Result<SharePartition, ErrorCode> {
+    let (log, epoch) = (&hosted.log, Some(hosted.leader_epoch));
+    let initial = match *initial {
+        Some(offset) => offset,
+        None => *initial.insert(initial_offset(broker, hosted).await?),
+    };
+    let stored = write(broker, hosted, 0, Snapshot::starting_at(initial, hosted.leader_epoch)).await?;
+    let snapshot = Snapshot::decode(&stored).map_err(|_| ErrorCode::CorruptMessage)?;
+    // This fails until the high watermark covers all that an earlier leader may have delivered (KIP-207).
+    let (high_watermark, _) = log.latest_offset(Isolation::ReadUncommitted, epoch)?;
+    let epoch_end = log.end_offset_for_epoch(snapshot.leader_epoch, epoch)?;
+    let valid_end = epoch_end.map_or(high_watermark, |end| end.end_offset.min(high_watermark));
+    Ok(SharePartition::restore(snapshot, valid_end, &broker.groups.share_config(&hosted.group_id), hosted.now()))
+}
+
+/// Where `share.auto.offset.reset` puts a group that has no state.
+async fn initial_offset(broker: &Broker, hosted: &HostedPartition) -> Result<Offset, ErrorCode> {
+    let image = broker.image();
+    let configs = image.configs.get(&ConfigResource::Group(hosted.group_id.to_string()));
+    let reset = configs.and_then(|configs| ShareOffsetReset::parse(configs.get("share.auto.offset.reset")?));
+    let (log, epoch) = (Arc::clone(&hosted.log), Some(hosted.leader_epoch));
+    let isolation = isolation(&broker.groups.share_config(&hosted.group_id));
+    let (latest, _) = log.latest_offset(isolation, epoch)?;
+    match reset {
+        None | Some(ShareOffsetReset::Latest) => Ok(latest),
+        Some(ShareOffsetReset::Earliest) => Ok(log.earliest_offset(epoch)?.0),
+        Some(ShareOffsetReset::ByDuration(ms)) => {
+            let since = TimestampMs(clock::now().value().saturating_sub(ms).max(0));
+            let found = log.disk().cold_reads.run(move || log.offset_for_timestamp(since, isolation, epoch)).await?;
+            Ok(found.map_or(latest, |found| found.offset))
+        }
+    }
+}
+
+/// One write is in flight at a time, and the next one has all changes since. A change is never undone: a failed write is
+/// repeated until it succeeds or is fenced.
+async fn store(broker: &Weak<Broker>, hosted: &HostedPartition) -> Job {
+    loop {
+        let next = hosted.wait_for(|machine| match hosted.has_unstored_changes(machine) {
+            true => Some(Ok((machine.version(), machine.snapshot(hosted.leader_epoch, hosted.now())))),
+            false => hosted.is_unused(machine).then_some(Err(UNLOADED)),
+        });
+        let (version, snapshot) = next.await?;
+        match write(&upgrade(broker)?, hosted, version, snapshot).await {
+            Ok(_) => hosted.on_stored(version),
+            Err(error) if is_final(error) => return Err(error),
+            Err(_) => hosted.on_write_failed(),
+        }
+    }
+}
+
+async fn write(
+    broker: &Arc<Broker>,
+    hosted: &HostedPartition,
+    sequence: u64,
+    snapshot: Snapshot,
+) -> Result<Vec<u8>, ErrorCode> {
+    let (partition, leader_epoch, owner) = (hosted.log.id(), hosted.leader_epoch, hosted.owner);
+    let write = StateWrite { partition, leader_epoch, owner, sequence, state: snapshot.encode() };
+    state_writer::write(broker, &hosted.group_id, write).await
+}
+
+const fn is_final(error: ErrorCode) -> bool {
+    use ErrorCode::*;
+    matches!(error, FencedStateEpoch | FencedLeaderEpoch | UnknownTopicOrPartition | CorruptMessage | InvalidRequest)
+}
+
+async fn expire(broker: &Weak<Broker>, hosted: &HostedPartition) -> Job {
+    loop {
+        let deadline_ms = hosted.wait_for(SharePartition::next_deadline_ms).await;
+        let earlier = hosted.wait_for(|machine| machine.next_deadline_ms().filter(|next_ms| *next_ms < deadline_ms));
+        if tokio::time::timeout_at(hosted.instant(deadline_ms), earlier).await.is_err() {
+            let config = upgrade(broker)?.groups.share_config(&hosted.group_id);
+            hosted.update(|machine, now_ms| machine.expire(&config, now_ms));
+        }
+    }
+}
