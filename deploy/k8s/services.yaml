@@ -28,3 +28,6 @@ spec:
     - name: kafka
       port: 9092
       targetPort: kafka
+    - name: schema-registry
+      port: 8081
+      targetPort: schema-registry

@@ -64,6 +64,8 @@ spec:
               containerPort: 9093
             - name: http
               containerPort: 9644
+            - name: schema-registry
+              containerPort: 8081
           env:
             - name: POD_NAME
               valueFrom:
@@ -99,6 +101,9 @@ spec:
               value: /var/lib/vltava/data
             - name: KAFKA_VLTAVA_HTTP_LISTENER
               value: 0.0.0.0:9644
+            # Remove this for an image of 0.1.2 or older.
+            - name: KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER
+              value: 0.0.0.0:8081
           # Live from the first second, recovery included: a broker that reads its logs again after a crash is not
           # restarted for it, however long that takes.
           startupProbe:

@@ -74,6 +74,12 @@ def test_selectors_and_ports_meet(resources, stateful_set, container):
         assert container[probe]["httpGet"]["port"] in ports
 
 
+def test_the_bootstrap_service_reaches_the_schema_registry(resources, container):
+    [target] = [port["targetPort"] for port in resources["Service/vltava"]["spec"]["ports"] if port["port"] == 8081]
+    [number] = [port["containerPort"] for port in container["ports"] if port["name"] == target]
+    assert {"name": "KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER", "value": f"0.0.0.0:{number}"} in container["env"]
+
+
 def test_every_voter_is_a_pod_and_brokers_beyond_them_are_learners(stateful_set, container):
     environment = {variable["name"]: variable for variable in container["env"]}
     voters = environment["KAFKA_CONTROLLER_QUORUM_VOTERS"]["value"].split(",")
