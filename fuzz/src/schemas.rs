@@ -27,7 +27,7 @@ fn run(format: Format, data: &[u8]) {
         _ => String::from_utf8_lossy(bytes).into_owned(),
     });
     let Ok(schema) = Schema::parse(format, &first, &[]) else { return };
-    let _ = schema.validate();
+    let _ = schema.validate(true);
     let stored = Schema::parse(format, schema.canonical(), &[]).expect("the canonical form parses");
     assert_eq!(stored.canonical(), schema.canonical());
     Schema::parse(format, &schema.normalized(), &[]).expect("the normalized form parses");

@@ -71,3 +71,9 @@ def record(name: str, *optional: str, **required: object) -> dict[str, Any]:
 
 def framed(schema_id: int, payload: bytes = b"") -> bytes:
     return b"\0" + schema_id.to_bytes(4, "big") + payload
+
+
+def referring(**targets: tuple[str, int]) -> dict[str, Any]:
+    """The references of a request: a subject and a version for each name."""
+    return {"references": [{"name": name, "subject": subject, "version": version}
+                           for name, (subject, version) in targets.items()]}

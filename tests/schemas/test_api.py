@@ -174,3 +174,10 @@ def test_normalization_stores_no_schema_that_its_sorted_references_break(registr
     top = file("message Top { A a = 1; New new = 2; }", b=2, a=1)
     assert registry.refusal("POST", "/subjects/diamond/versions?normalize=true", top).code == 42201
     assert registry.get(f"/schemas/ids/{registry.register('diamond', top)}?format=serialized")
+
+
+def test_an_invalid_avro_default_is_refused_only_with_normalize(registry):
+    fields = [{"name": "a", "type": "string", "default": None}]
+    body = {"schema": json.dumps({"type": "record", "name": "Lax", "fields": fields})}
+    assert "invalid default" in registry.refusal("POST", "/subjects/lax/versions?normalize=true", body).message
+    assert registry.get(f"/schemas/ids/{registry.register('lax', body)}/schema")["fields"] == fields

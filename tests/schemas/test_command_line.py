@@ -11,7 +11,7 @@ import pytest
 
 from harness.secure import SecureCluster
 from schemas import topics
-from schemas.rest import framed, record
+from schemas.rest import framed, record, referring
 from schemas.tools import attempt, failure, vltava, write
 
 WITH_REFERENCE = {
@@ -112,3 +112,19 @@ def test_the_kafka_login_also_serves_the_registry(make_cluster, tmp_path):
     assert consumed(secured, "secret", *login)[0]["value"] == 7
     wrong = ["--set", "basic.auth.user.info=admin:wrong"]
     assert "40101" in failure(secured, "consume", "secret", "--where", ".=7", *login, *wrong)
+
+
+def test_a_direct_reference_wins_over_an_indirect_one_with_its_name(cluster, registry):
+    def register(subject, text, **targets):
+        imports = "".join(f'import "{name}";' for name in targets)
+        body = {"schemaType": "PROTOBUF", "schema": f'syntax = "proto3"; {imports} {text}'}
+        return registry.register(subject, body | referring(**targets))
+
+    register("base", "message Old {}")
+    register("base", "message Old {} message New { int32 n = 1; }")
+    register("middle", "message Middle { Old old = 1; }", base=("base", 1))
+    targets = [("middle", ("middle", 1)), ("base", ("base", 2))]
+    for topic, order in (("last", targets), ("first", targets[::-1])):
+        schema_id = register(f"{topic}-value", "message Top { New new = 1; Middle middle = 2; }", **dict(order))
+        write(cluster, topic, [framed(schema_id, bytes([0, 10, 2, 8, 5]))])
+        assert [each["value"] for each in consumed(cluster, topic)] == [{"new": {"n": 5}}]

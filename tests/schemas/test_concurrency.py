@@ -157,4 +157,5 @@ def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(make_clu
         wait_for("the append to time out", lambda: answered_appends() > before, PATIENCE, 0.2)
         follower.resume()
         assert deletion.result() == [1]
-    assert [json.loads(each.key())["keytype"] for each in read(cluster, "_schemas")] == ["SCHEMA", "DELETE_SUBJECT"]
+    kinds = [json.loads(each.key())["keytype"] for each in read(cluster, "_schemas")]
+    assert kinds == ["NOOP", "SCHEMA", "DELETE_SUBJECT"]

@@ -9,10 +9,12 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import SerializationContext
 
 from connect.database import Database
+from console.pages import request
 from harness.connect import TIMEOUT, Worker
 from harness.processes import wait_for
 from schemas import topics
 from schemas.browser import shown_values
+from schemas.nesting import nested_in_strings
 from schemas.rest import framed, record
 from schemas.tools import vltava, write
 
@@ -114,3 +116,12 @@ def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broke
     assert "sesame" not in json.dumps(created) + worker.log_text()
     assert worker.call("PUT", f"/connectors/{topic}/config", sink | converter(broker.registry_url))[0] == 200
     wait_for("the valid records", lambda: file.exists() and file.read_text() == "first\nlast\n", TIMEOUT)
+
+
+def test_json_within_strings_overflows_no_stack_of_connect_or_the_console(worker, broker):
+    body = {"name": "nested", "config": nested_in_strings()}
+    for method, path in [("POST", "/connectors"), ("PATCH", "/connectors/c/config"), ("PUT", "/admin/loggers/root")]:
+        status, answer = worker.call(method, path, body)
+        assert status == 400 and "is reserved" in answer["message"]
+    for path in ("/api/login", "/api/records", "/api/produce", "/api/connector/change"):
+        assert request(broker, path, body)[0] == 422

@@ -69,8 +69,9 @@ def test_an_upgraded_cluster_writes_nothing_new_until_it_is_finalized(tmp_path):
         cluster.start()
         registry, validation = Registry(broker), {"vltava.value.schema.validation": "true"}
         assert "vltava features upgrade" in registry.refusal("POST", "/subjects/s/versions", record("R")).message
-        with pytest.raises(KafkaException, match="vltava features upgrade"):
-            configure(cluster, "events", validation)
+        for configs in (validation, {"confluent.key.schema.validation": "true"}):
+            with pytest.raises(KafkaException, match="vltava features upgrade"):
+                configure(cluster, "events", configs)
         command(broker, "features", "upgrade")
         configure(cluster, "events", validation)
         assert registry.register("s", record("R")) == 1
@@ -110,14 +111,37 @@ def test_a_local_cluster_moves_its_registry_off_a_taken_port(tmp_path):
         process.wait(60)
 
 
-def test_a_copied_id_stays_taken_if_unreadable_and_is_reported_if_ambiguous(make_cluster):
+def test_a_copied_id_stays_taken_if_unreadable_and_is_not_served_if_ambiguous(make_cluster):
     cluster = make_cluster().start()
     registry = Registry(cluster.brokers[0])
-    assert registry.register("own", record("Own")) == 1
-    copied = {"clash": {"id": 1}, "deep": {"id": 7, "metadata": {"a": json.loads("[" * 130 + "]" * 130)}},
+    create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
+    copied = {"own": record("Own") | {"id": 1}, "clash": {"id": 1},
+              "deep": {"id": 7, "metadata": {"a": json.loads("[" * 130 + "]" * 130)}},
               "reserved": {"id": 5, "metadata": {"a": {"$serde_json::private::RawValue": "0"}}}}
     produce(cluster, "_schemas", [{"key": json.dumps({"keytype": "SCHEMA", "subject": subject, "version": 1}),
                                    "value": json.dumps(record("R") | value)} for subject, value in copied.items()])
     assert registry.register("next", record("Next")) == 8
     assert registry.get("/subjects") == ["clash", "next", "own"]
     wait_for("the warning", lambda: "gives the id 1 to different schemas" in registry.broker.log_text())
+    for path in ("/schemas/ids/1", "/schemas/ids/1/schema"):
+        assert "different schemas" in registry.refusal("GET", path).message
+    assert registry.get("/schemas/ids/1/subjects") == ["clash", "own"]
+    registry.erase("clash")
+    assert registry.get("/schemas/ids/1/schema")["name"] == "Own"
+
+
+def test_a_copy_is_refused_once_a_schema_is_registered_here(make_cluster):
+    source, target = make_cluster().start(), make_cluster().start()
+    registry = Registry(target.brokers[0])
+    Registry(source.brokers[0]).register("copied", record("Copied"))
+    registry.call("PUT", "/config", {"compatibility": "FULL"})
+    for message in read(source, "_schemas"):
+        produce(target, "_schemas", [{"key": message.key(), "value": message.value()}])
+    assert registry.register("s", record("Here")) == Registry(source.brokers[0]).register("s", record("There")) == 2
+
+    target.brokers[0].stop()
+    target.start()
+    last = read(source, "_schemas")[-1]
+    with pytest.raises(AssertionError, match="POLICY_VIOLATION"):
+        produce(target, "_schemas", [{"key": last.key(), "value": last.value()}])
+    assert registry.get("/schemas/ids/2/schema")["name"] == "Here"

@@ -15,7 +15,8 @@ from harness import certificates, sasl, wire
 from harness.every_login import EveryLogin
 from harness.processes import wait_for
 from harness.secure import SecureCluster, listener_port, password
-from schemas.rest import SETTINGS, Registry, framed, record
+from schemas.nesting import nested_in_strings
+from schemas.rest import SETTINGS, Registry, framed, record, referring
 
 
 def tls(user=None):
@@ -113,6 +114,28 @@ def test_acls_decide_per_subject(secured):
     assert alice.call("DELETE", "/subjects/one-value") == [1]
 
 
+def test_an_indirect_reference_must_be_readable_too(secured):
+    admin, bob = (as_user(secured.brokers[0], user) for user in ("admin", "bob"))
+    admin.register("private", record("Inner", salary="int"))
+    admin.register("open-middle", record("Middle", inner="Inner") | referring(Inner=("private", 1)))
+    admin.call("PUT", "/config/open-middle", {"compatibility": "FULL"})
+    add_acls(secured, "bob", "ALLOW WRITE PREFIXED open-")
+    wait_for("the ACL", lambda: "open-middle" in bob.get("/subjects"))
+    outer = record("Outer", middle="Middle") | referring(Middle=("open-middle", -1))
+    # The incompatibility would name the missing field.
+    emptied = record("Middle", inner={"type": "record", "name": "Inner", "fields": []})
+    for path, body in [("/subjects/open-middle", outer), *(
+        (f"{route}/subjects/{subject}/versions?verbose=true", body)
+        for route in ("", "/compatibility") for subject, body in (("open-outer", outer), ("open-middle", emptied))
+    )]:
+        refused = bob.refusal("POST", path, body)
+        assert refused.code == 40301 and "'private'" in refused.message, path
+    add_acls(secured, "bob", "ALLOW DESCRIBE LITERAL private")
+    wait_for("the ACL", lambda: "private" in bob.get("/subjects"))
+    assert "salary" in bob.refusal("POST", "/subjects/open-middle/versions", emptied).message
+    assert bob.register("open-outer", outer)
+
+
 def test_only_a_node_gets_the_registrys_connection(secured):
     port = listener_port(secured.brokers[0], "CONTROLLER")
     with wire.Connection(port, 60) as connection, pytest.raises((OSError, wire.ConnectionClosed)):
@@ -159,11 +182,7 @@ def test_a_token_or_a_certificate_identifies_the_user(tmp_path):
 
 
 def test_json_within_a_tokens_strings_does_not_overflow_the_stack(tmp_path):
-    nested = "0"
-    for _ in range(60):
-        quoted = nested.replace("\\", "\\u005c").replace('"', "\\u0022")
-        nested = "[" * 125 + '{"$serde_json::private::RawValue":"' + quoted + '"}'
-    header = '{"alg":"RS256","a":' + nested[125:] + "}"
+    header = json.dumps({"alg": "RS256", "a": nested_in_strings()})
     cluster = EveryLogin(tmp_path)
     try:
         broker = cluster.start().brokers[0]

@@ -5,7 +5,8 @@ import struct
 import uuid
 
 import pytest
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka.admin import AdminClient, ConfigResource
 
 from console.pages import create_topic, watermarks
 from harness import wire
@@ -102,3 +103,17 @@ def test_a_guid_stands_for_every_id_that_its_schema_was_imported_with(make_clust
         create_topic(cluster, topic, configs=VALUES)
         guid = registry.call("POST", f"/subjects/{topic}-value/versions", record("R") | {"id": schema_id})["guid"]
         assert accepts(cluster, topic, {"value": "x", "headers": {"__value_schema_id": b"\1" + uuid.UUID(guid).bytes}})
+
+
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_confluents_names_configure_validation(cluster, registry, part):
+    topic, strategy = f"confluent-{part}s", "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy"
+    configs = {f"confluent.{part}.schema.validation": "true", f"confluent.{part}.subject.name.strategy": strategy}
+    create_topic(cluster, topic, configs=configs)
+    assert accepts(cluster, topic, {part: framed(registry.register(f"{topic}-ByRecord", record("ByRecord")))})
+    assert not accepts(cluster, topic, {part: framed(registry.register(f"{topic}-{part}", record("ByTopic")))})
+    admin, resource = AdminClient({"bootstrap.servers": cluster.bootstrap}), ConfigResource("topic", topic)
+    described = admin.describe_configs([resource])[resource].result(60)
+    assert {name: entry.value for name, entry in described.items() if name.startswith("confluent.")} == configs
+    with pytest.raises(KafkaException, match="set only one"):
+        configure(cluster, topic, {f"vltava.{part}.schema.validation": "false"})

@@ -28,6 +28,12 @@ pub(crate) struct Schemas {
     pub(crate) writers: Mutex<writers::WriterQueue>,
 }
 
+impl Schemas {
+    pub(crate) fn catalog(&self) -> Result<&dyn Catalog, String> {
+        self.catalog.get().map(|catalog| &**catalog).ok_or_else(|| "the schema registry is starting".to_owned())
+    }
+}
+
 /// Until this is called, topics that validate schema ids refuse records with a retriable error.
 pub fn install(broker: &Broker, catalog: Arc<dyn Catalog>) {
     assert!(broker.schemas.catalog.set(catalog).is_ok(), "a broker has one schema registry");

@@ -522,7 +522,10 @@ async fn topic_configs_resolve_from_the_same_sources_as_in_kafka() {
         .assert_eq(&describe(&cluster, version, &described("t", TOPIC, Some(keys))).await);
     }
     let everything = cluster.ask(4, &described("t", TOPIC, None)).await.results[0].configs.len();
-    assert_eq!(everything, vltava_metadata::configs::topic_configs().len());
+    assert_eq!(
+        everything,
+        vltava_metadata::configs::topic_configs().iter().filter(|config| !config.is_internal).count()
+    );
 
     let changes = vec![
         set("retention.ms", 0, Some("5000")),

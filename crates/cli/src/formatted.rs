@@ -72,7 +72,8 @@ impl Formatted {
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {
-        let document: Value = serde_json::from_slice(bytes).ok().filter(|document: &Value| document["version"] == 1)?;
+        let document: Value =
+            vltava_json::from_slice(bytes).ok().filter(|document: &Value| document["version"] == 1)?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
         Some(Self {
             cluster_id: text(&document["clusterId"])?,

@@ -28,6 +28,8 @@ type Result<T> = std::result::Result<T, PatternError>;
 pub enum Target {
     /// For `fancy_regex`, which cannot mix group names with numbered backreferences.
     Java,
+    /// Makes each set an atomic group. `fancy_regex` then counts its repetitions, instead of compiling a copy for each.
+    JavaCounted,
     /// For `regex`, with group names.
     JavaLinear,
     Re2,
@@ -39,9 +41,17 @@ pub struct Translation {
     pub text: String,
     /// The name of each capturing group, from group 1.
     pub groups: Vec<Option<String>>,
+    /// The largest product of the minimums of nested quantifiers.
+    pub repetitions: u32,
 }
 
 impl Translation {
+    /// Whether the text has look-around, an atomic group or a backreference. Literal characters are always escaped.
+    pub fn backtracks(&self) -> bool {
+        ["(?=", "(?!", "(?<=", "(?<!", "(?>"].iter().any(|opening| self.text.contains(opening))
+            || self.text.as_bytes().windows(2).any(|pair| matches!(pair, [b'\\', b'1'..=b'9']))
+    }
+
     /// The text that matches whole strings only.
     pub fn anchored(&self) -> String {
         format!(r"\A(?:{})\z", self.text)
@@ -51,12 +61,13 @@ impl Translation {
 pub fn translate(pattern: &str, target: Target) -> Result<Translation> {
     let pattern = expand_quotes(pattern);
     let flags = Flags::default();
-    let mut parser = Parser { rest: &pattern, target, flags, depth: 0, output: String::new(), groups: Vec::new() };
+    let mut parser =
+        Parser { rest: &pattern, target, flags, depth: 0, output: String::new(), groups: Vec::new(), repetitions: 1 };
     parser.alternatives()?;
     if !parser.rest.is_empty() {
         return fail("unmatched closing ')'");
     }
-    Ok(Translation { text: parser.output, groups: parser.groups })
+    Ok(Translation { text: parser.output, groups: parser.groups, repetitions: parser.repetitions })
 }
 
 struct Parser<'a> {
@@ -66,6 +77,7 @@ struct Parser<'a> {
     depth: usize,
     output: String,
     groups: Vec<Option<String>>,
+    repetitions: u32,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -92,12 +104,14 @@ impl Parser<'_> {
         let mut width = Width::Zero;
         while self.peek().is_some_and(|next| next != ')') {
             let start = self.output.len();
+            let preceding = std::mem::replace(&mut self.repetitions, 1);
             if self.eat("|") {
                 self.output.push('|');
             } else if let Some(atom) = self.atom()? {
                 self.quantifier(start, atom)?;
                 width = width.max(atom);
             }
+            self.repetitions = self.repetitions.max(preceding);
             if self.output.len() > MAX_TRANSLATED_BYTES {
                 return fail("the pattern is too large");
             }
@@ -199,6 +213,7 @@ impl Parser<'_> {
     /// Applies a quantifier, if one follows, to the output from `start`.
     fn quantifier(&mut self, start: usize, width: Width) -> Result<()> {
         let Some((min, max)) = self.bounds()? else { return Ok(()) };
+        self.repetitions = self.repetitions.saturating_mul(min.max(1));
         let is_lazy = self.eat("?");
         let is_possessive = !is_lazy && !self.is_re2() && self.eat("+");
         if width == Width::Some {
@@ -263,11 +278,12 @@ impl Parser<'_> {
             [] => self.output.write_str(r"[^\x{0}-\x{10ffff}]"),
             [only] if only.len() == 1 => write!(self.output, r"\x{{{:x}}}", u32::from(only.start())),
             ranges => {
-                self.output.push('[');
+                let (open, close) = if self.target == Target::JavaCounted { ("(?>[", "])") } else { ("[", "]") };
+                self.output.push_str(open);
                 let mut bounds = ranges.iter().map(|range| (u32::from(range.start()), u32::from(range.end())));
                 bounds
                     .try_for_each(|(start, end)| write!(self.output, r"\x{{{start:x}}}-\x{{{end:x}}}"))
-                    .and_then(|()| self.output.write_char(']'))
+                    .and_then(|()| self.output.write_str(close))
             }
         };
         printed.expect("writing to a string cannot fail");

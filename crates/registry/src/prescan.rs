@@ -1,11 +1,8 @@
-//! Refuses JSON that is unsafe to parse into a `serde_json::Value`, without building one.
+//! Limits the values of a request's JSON before any memory is allocated for them.
 
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-
-/// `Value` parses the string under such a key as JSON, with a new limit on depth each time, until the stack overflows.
-const RESERVED_PREFIX: &str = "$serde_json::private";
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 pub fn check(json: &[u8], max_values: usize) -> Result<(), serde_json::Error> {
     let mut count = 0;
@@ -36,10 +33,7 @@ impl<'de> Visitor<'de> for Counter<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some(key) = map.next_key::<String>()? {
-            if key.starts_with(RESERVED_PREFIX) {
-                return Err(Error::custom(format!("keys that begin with {RESERVED_PREFIX} are reserved")));
-            }
+        while map.next_key::<IgnoredAny>()?.is_some() {
             map.next_value_seed(Counter(&mut *self.0))?;
         }
         Ok(())

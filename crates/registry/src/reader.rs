@@ -229,7 +229,7 @@ fn replay(mut snapshot: Snapshot, chunk: &Chunk) -> Result<(Snapshot, i64), LogE
     })?;
     if !was_ambiguous && let Some(id) = snapshot.state.ambiguous_id() {
         tracing::warn!(
-            "_schemas gives the id {id} to different schemas, so records may be decoded wrongly: \
+            "_schemas gives the id {id} to different schemas, so it is not served: \
              stop any other writer of the topic, and compare the versions in /schemas/ids/{id}/versions"
         );
     }

@@ -6,10 +6,10 @@ use serde_json::{Map, Value, json};
 use vltava_schema::Level;
 
 use crate::definition::Definition;
-use crate::prescan;
 
 /// The subject of the NOOP record that keeps the highest id. Other registries ignore NOOP records.
 const HIGHEST_ID: &str = "__vltava_highest_id";
+const OWNED_TOPIC: &str = "__vltava_owned_topic";
 
 /// A subject, or with `None` the whole registry.
 pub type Scope = Option<String>;
@@ -39,6 +39,8 @@ pub enum Record {
     ClearSubject(Scope),
     /// Outlives the compaction of permanently deleted schemas, so that their ids are not given again.
     HighestId(i32),
+    /// The id of the topic that the registry has written a schema to. In a copy of that topic it has no effect.
+    OwnedTopic(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -104,6 +106,7 @@ impl Record {
             Self::DeleteSubject { last_version, .. } => last_version.map(|version| json!({ "version": version })),
             Self::ClearSubject(_) => Some(json!({})),
             Self::HighestId(id) => Some(json!({ "id": id })),
+            Self::OwnedTopic(topic_id) => Some(json!({ "topicId": topic_id })),
         };
         let (_, subject, version) = self.key_fields();
         let value = value.map(|mut value| {
@@ -121,23 +124,20 @@ impl Record {
     /// `None` for a kind of record that has no meaning here.
     pub fn decode(encoded: &Encoded) -> Result<Option<Self>, serde_json::Error> {
         use serde::de::Error as _;
-        let Key { keytype, subject, version, .. } = serde_json::from_slice(&encoded.key)?;
+        let Key { keytype, subject, version, .. } = vltava_json::from_slice(&encoded.key)?;
         if subject.as_deref().is_some_and(|subject| subject.starts_with(":.")) {
             // Each context numbers its schemas by itself, so its ids would collide.
             return Err(serde_json::Error::custom("only the default context is supported"));
         }
         let value = encoded.value.as_deref().filter(|value| !value.is_empty());
-        if let Some(value) = value {
-            prescan::check(value, usize::MAX)?;
-        }
         let missing = serde_json::Error::missing_field;
         Ok(match keytype.as_str() {
             "SCHEMA" => Some(Self::Version {
                 subject: subject.ok_or_else(|| missing("subject"))?,
                 version: version.ok_or_else(|| missing("version"))?,
-                value: value.map(serde_json::from_slice).transpose()?,
+                value: value.map(vltava_json::from_slice).transpose()?,
             }),
-            "CONFIG" => Some(Self::Config(subject, value.map(serde_json::from_slice).transpose()?)),
+            "CONFIG" => Some(Self::Config(subject, value.map(vltava_json::from_slice).transpose()?)),
             "MODE" => Some(Self::Mode(subject, field(value, "mode")?)),
             "DELETE_SUBJECT" => Some(Self::DeleteSubject {
                 subject: subject.ok_or_else(|| missing("subject"))?,
@@ -145,6 +145,7 @@ impl Record {
             }),
             "CLEAR_SUBJECT" => value.map(|_| Self::ClearSubject(subject)),
             "NOOP" if subject.as_deref() == Some(HIGHEST_ID) => field(value, "id")?.map(Self::HighestId),
+            "NOOP" if subject.as_deref() == Some(OWNED_TOPIC) => field(value, "topicId")?.map(Self::OwnedTopic),
             _ => None,
         })
     }
@@ -157,6 +158,7 @@ impl Record {
             Self::DeleteSubject { subject, .. } => ("DELETE_SUBJECT", Some(subject), None),
             Self::ClearSubject(scope) => ("CLEAR_SUBJECT", scope.as_deref(), None),
             Self::HighestId(_) => ("NOOP", Some(HIGHEST_ID), None),
+            Self::OwnedTopic(_) => ("NOOP", Some(OWNED_TOPIC), None),
         }
     }
 }
@@ -175,6 +177,6 @@ impl Encoded {
 
 fn field<T: for<'de> Deserialize<'de>>(value: Option<&[u8]>, name: &str) -> Result<Option<T>, serde_json::Error> {
     let Some(value) = value else { return Ok(None) };
-    let mut fields: Map<String, Value> = serde_json::from_slice(value)?;
+    let mut fields: Map<String, Value> = vltava_json::from_slice(value)?;
     serde_json::from_value(fields.remove(name).unwrap_or_default())
 }

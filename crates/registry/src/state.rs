@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use vltava_schema::wire::{Guid, SchemaId};
+use vltava_types::TopicId;
 
 use crate::definition::{Definition, Digest, Summary};
 use crate::error::{Code, Error, Result};
@@ -27,6 +28,7 @@ pub struct State {
     /// At least every id that was ever given.
     highest_id: i32,
     ambiguous_id: Option<i32>,
+    owned_topic: Option<String>,
     stored_bytes: usize,
     skipped_records: usize,
 }
@@ -176,6 +178,15 @@ impl State {
     /// The first id that the log gave to two definitions at once, which only another writer can cause.
     pub const fn ambiguous_id(&self) -> Option<i32> {
         self.ambiguous_id
+    }
+
+    /// Whether the id has several definitions now.
+    pub fn is_ambiguous(&self, stored: &Stored) -> bool {
+        self.ambiguous_id.is_some() && self.uses(stored.id).any(|other| other.schema.definition != stored.definition)
+    }
+
+    pub fn owns(&self, topic_id: TopicId) -> bool {
+        self.owned_topic == Some(topic_id.to_string())
     }
 
     pub fn usage(&self) -> Usage {

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use vltava_schema::wire::SchemaId;
 
 use crate::Registry;
+use crate::error::{Code, Result};
 use crate::reader::Snapshot;
 use crate::state::Stored;
 
@@ -37,9 +38,23 @@ impl Registry {
         if self.faults(&self.0.reader.recent().await, uses).await.is_empty() {
             return Ok(Vec::new());
         }
-        let current = tokio::time::timeout(TIMEOUT, self.0.reader.current()).await;
-        let current = current.map_err(|_| "the leader of _schemas does not answer")?.map_err(|error| error.message)?;
+        let current = self.current().await.map_err(|error| error.message)?;
         Ok(self.faults(&current, uses).await)
+    }
+
+    /// Whether a registry of this cluster has written a schema to `_schemas`. Fails while the log cannot be read.
+    pub async fn owns_topic(&self) -> Result<bool, String> {
+        match self.current().await {
+            Ok(snapshot) => Ok(snapshot.leader.is_some_and(|leader| snapshot.state.owns(leader.topic_id))),
+            // The topic is not usable as a registry.
+            Err(error) if error.code == Code::Store => Ok(false),
+            Err(error) => Err(error.message),
+        }
+    }
+
+    async fn current(&self) -> Result<Arc<Snapshot>> {
+        let current = tokio::time::timeout(TIMEOUT, self.0.reader.current()).await;
+        current.map_err(|_| Code::Unavailable.error("the leader of _schemas does not answer"))?
     }
 
     async fn faults(&self, snapshot: &Arc<Snapshot>, uses: &[(SchemaId, SubjectName)]) -> Vec<(usize, String)> {

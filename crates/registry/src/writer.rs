@@ -13,7 +13,7 @@ use crate::decide::Decision;
 use crate::error::{Code, Error, Result};
 use crate::log::{Append, Log};
 use crate::reader::{Reader, Snapshot};
-use crate::records::Encoded;
+use crate::records::{Encoded, Record};
 use crate::state::State;
 use crate::{Leader, LogError};
 
@@ -92,7 +92,12 @@ impl<T: Send + 'static> Proposal<T> {
         decide: Arc<impl Fn(&State) -> Result<Decision<T>> + Send + Sync + 'static>,
     ) -> Result<Self> {
         task::blocking(move || {
-            let Decision { records, response } = decide(&basis.state)?;
+            let Decision { mut records, response } = decide(&basis.state)?;
+            if let Some(leader) = basis.leader.filter(|leader| !basis.state.owns(leader.topic_id))
+                && records.iter().any(|record| matches!(record, Record::Version { .. }))
+            {
+                records.insert(0, Record::OwnedTopic(leader.topic_id.to_string()));
+            }
             Ok(Self { batch: basis.state.encode(&records), basis, response, is_in_doubt: false })
         })
         .await

@@ -1,13 +1,11 @@
 //! The client, and how it turns an id into a parsed schema.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use vltava_schema::limits::{MAX_REFERENCES, MAX_TOTAL_BYTES};
 use vltava_schema::wire::SchemaId;
-use vltava_schema::{Dependency, Reference, Schema};
+use vltava_schema::{Reference, Resolution, Schema};
 
 use crate::cache::Cache;
 use crate::transport::Transport;
@@ -20,12 +18,6 @@ pub struct Client(Arc<Shared>);
 struct Shared {
     transport: Transport,
     cache: Mutex<Cache>,
-}
-
-/// A step of the depth-first walk through references.
-enum Step {
-    Fetch(Reference),
-    Finish(Dependency),
 }
 
 impl Client {
@@ -71,25 +63,15 @@ impl Client {
     /// The schema, and the size of its text with that of its references.
     async fn resolve(&self, definition: &Definition) -> Result<(Schema, usize), Error> {
         let Definition { format, text, references } = definition.clone();
-        let mut steps: Vec<_> = references.into_iter().rev().map(Step::Fetch).collect();
-        let (mut seen, mut dependencies, mut bytes) = (HashSet::new(), Vec::new(), text.len());
-        while let Some(step) = steps.pop() {
-            match step {
-                Step::Finish(dependency) => dependencies.push(dependency),
-                // The parser reports the excess.
-                Step::Fetch(reference) if bytes > MAX_TOTAL_BYTES || !seen.insert(reference.clone()) => {}
-                Step::Fetch(Reference { name, subject, version }) => {
-                    let version = if version == -1 { Version::Latest } else { Version::Number(version) };
-                    let Definition { text, references, .. } = self.any_version(&subject, version).await?.definition;
-                    if seen.len().max(references.len()) > MAX_REFERENCES {
-                        return Err(Error::TooManyReferences);
-                    }
-                    bytes += text.len();
-                    steps.push(Step::Finish(Dependency { name, text }));
-                    steps.extend(references.into_iter().rev().map(Step::Fetch));
-                }
-            }
+        let (mut resolution, mut bytes) = (Resolution::new(&references), text.len());
+        while let Some(reference) = resolution.next_reference().map_err(|_| Error::TooManyReferences)? {
+            let Reference { name, subject, version } = reference;
+            let version = if version == -1 { Version::Latest } else { Version::Number(version) };
+            let Definition { text, references, .. } = self.any_version(&subject, version).await?.definition;
+            bytes += text.len();
+            resolution.add(name, text, &references);
         }
+        let dependencies = resolution.finish();
         let parsed = vltava_host::task::blocking(move || Schema::parse(format, &text, &dependencies)).await;
         Ok((parsed.map_err(Error::Schema)?, bytes))
     }

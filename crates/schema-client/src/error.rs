@@ -1,5 +1,6 @@
 //! Why a request, or the serialization of a record, failed.
 
+use vltava_schema::limits::{MAX_REFERENCES, MAX_TOTAL_BYTES};
 use vltava_schema::wire::SchemaId;
 use vltava_schema::{DataError, SchemaError};
 
@@ -18,7 +19,9 @@ pub enum Error {
     UnknownId(SchemaId),
     #[error("invalid schema: {0}")]
     Schema(SchemaError),
-    #[error("the schema has more than {} direct and indirect references", vltava_schema::limits::MAX_REFERENCES)]
+    #[error(
+        "the schema refers to more than {MAX_REFERENCES} schemas or {MAX_TOTAL_BYTES} bytes, directly or indirectly"
+    )]
     TooManyReferences,
     #[error("the data does not fit schema {id}: {cause}")]
     Data { id: SchemaId, cause: DataError },

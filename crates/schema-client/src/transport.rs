@@ -55,7 +55,7 @@ impl Transport {
                         self.preferred.store(index, Ordering::Relaxed);
                         let unexpected =
                             |error| unreachable(&urls[index], format!("not a schema registry's response: {error}"));
-                        return serde_json::from_slice(&outcome?).map_err(unexpected);
+                        return vltava_json::from_slice(&outcome?).map_err(unexpected);
                     }
                 }
             }
@@ -88,7 +88,7 @@ impl Transport {
         }
         let status = head.status.as_u16();
         let foreign = |_| Refusal { error_code: status.into(), message: format!("{url} answered {}", head.status) };
-        let Refusal { error_code, mut message } = serde_json::from_slice(&body).unwrap_or_else(foreign);
+        let Refusal { error_code, mut message } = vltava_json::from_slice(&body).unwrap_or_else(foreign);
         if status == 401 && self.config.credentials.is_none() {
             message += "; no credentials were sent: set basic.auth.user.info=USER:PASSWORD";
         }

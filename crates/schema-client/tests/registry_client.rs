@@ -78,7 +78,7 @@ async fn only_the_registrys_own_not_found_blames_the_record() {
 async fn an_endless_chain_of_references_ends() {
     let respond = |path: &str| {
         let references =
-            format!(r#""references":[{{"name":"n","subject":"{}","version":1}}],"id""#, "s".repeat(path.len()));
+            format!(r#""references":[{{"name":"{0}","subject":"{0}","version":1}}],"id""#, "s".repeat(path.len()));
         (200, long("").1.replace(r#""id""#, &references))
     };
     let outcome = client(&serve(respond).await.0).unwrap().schema(SchemaId::Id(1)).await;

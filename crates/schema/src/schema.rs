@@ -79,12 +79,12 @@ impl Schema {
         Ok(Self { model, canonical })
     }
 
-    /// Checks what other registries tolerate, and imported schemas may therefore have: Avro defaults of the wrong
-    /// type, and JSON Schema patterns that do not compile.
-    pub fn validate(&self) -> Result<(), SchemaError> {
+    /// Checks a new schema for what an imported one may have: JSON Schema patterns that do not compile, and if it is to
+    /// be normalized, Avro defaults of the wrong type.
+    pub fn validate(&self, normalize: bool) -> Result<(), SchemaError> {
         match &self.model {
-            Model::Avro(schema) => schema.check_defaults(),
-            Model::Protobuf(_) => Ok(()),
+            Model::Avro(schema) if normalize => schema.check_defaults(),
+            Model::Avro(_) | Model::Protobuf(_) => Ok(()),
             Model::Json(schema) => schema.check_patterns(),
         }
     }

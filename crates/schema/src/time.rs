@@ -5,6 +5,8 @@
 use jiff::civil::DateTime;
 use jiff::{SignedDuration, Timestamp};
 
+use crate::DataError;
+
 pub(crate) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// `None` outside the years -9999 to 9999.
@@ -31,4 +33,11 @@ pub(crate) fn civil(nanos: i128) -> Option<DateTime> {
 
 pub(crate) fn has_offset(clock: &str) -> bool {
     clock.contains(['+', '-', '['])
+}
+
+/// No format can hold second 60, and `jiff` would read it as 59.
+pub(crate) fn refuse_leap_second(text: &str) -> Result<(), DataError> {
+    let clock = text.split_once(['T', 't', ' ']).map_or(text, |(_, clock)| clock);
+    let digits = clock.bytes().filter(|byte| *byte != b':').take_while(u8::is_ascii_digit);
+    if digits.skip(4).eq(*b"60") { Err(DataError::new("a leap second cannot be encoded")) } else { Ok(()) }
 }

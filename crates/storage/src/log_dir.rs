@@ -328,7 +328,7 @@ pub(crate) fn read_meta_properties(directory: &Path) -> Result<Option<MetaProper
 
 /// A marker that cannot be read counts as none.
 pub(crate) fn parse_clean_shutdown_marker(contents: &[u8]) -> Option<BrokerEpoch> {
-    let marker: serde_json::Value = serde_json::from_slice(contents).ok()?;
+    let marker: serde_json::Value = vltava_json::from_slice(contents).ok()?;
     if marker.get("version")?.as_i64()? != 0 {
         return None;
     }

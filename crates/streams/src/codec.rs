@@ -45,7 +45,7 @@ impl<T: Json> Codec for T {
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         // Console producers pass on the byte order mark of the file that they read.
-        Ok(serde_json::from_slice(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))?)
+        Ok(vltava_json::from_slice(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))?)
     }
 }
 
@@ -172,4 +172,15 @@ pub(crate) fn decode_timed<T: Codec>(stored: &[u8]) -> Result<(i64, T)> {
 pub(crate) fn split_time(stored: &[u8]) -> Result<(i64, &[u8])> {
     let (time, rest) = stored.split_first_chunk().ok_or_else(|| Error::StoredState("an entry is too short".into()))?;
     Ok((i64::from_be_bytes(*time), rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Codec as _;
+
+    #[test]
+    fn a_string_in_a_record_is_never_parsed_as_json() {
+        let error = serde_json::Value::decode(br#"{"$serde_json::private::RawValue":"[]"}"#).unwrap_err();
+        assert!(error.to_string().ends_with("is reserved"), "{error}");
+    }
 }

@@ -55,7 +55,7 @@ impl<T: Registered> Codec for Framed<T> {
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let (id, payload) = wire::split(bytes, None).ok_or("it does not start with a schema id")?;
         let json = registry::current()?.schema(id)?.decode(&payload)?;
-        Ok(Self(serde_json::from_str(&json.to_string())?))
+        Ok(Self(vltava_json::from_str(&json.to_string())?))
     }
 }
 

@@ -87,3 +87,34 @@ fn pure_crates_name_no_runtime_and_no_host() {
         }
     }
 }
+
+#[test]
+fn json_is_parsed_through_the_json_crate() {
+    /// Apart from the first, these build no `serde_json::Value` with their direct calls.
+    const EXEMPT: [&str; 7] = [
+        "json/",
+        "connect/src/converter/json/",
+        "console/src/api/records/filter",
+        "mirror-admin/src/messages.rs",
+        "registry/src/prescan.rs",
+        "registry/src/records.rs",
+        "schema/src/json.rs",
+    ];
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a folder");
+    let mut pending = vec![crates.to_owned()];
+    while let Some(path) = pending.pop() {
+        let name = path.strip_prefix(crates).expect("a path below the folder").to_string_lossy();
+        if name.contains("tests") || EXEMPT.iter().any(|prefix| name.starts_with(prefix)) {
+            continue;
+        }
+        if path.is_dir() {
+            pending.extend(path.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()));
+        } else if name.ends_with(".rs") {
+            let text = std::fs::read_to_string(&path).expect("a source file");
+            let code = text.split("mod tests {").next().expect("split gives at least one part");
+            for parser in ["from_slice", "from_str", "from_reader", "Deserializer"] {
+                assert!(!code.contains(&format!("serde_json::{parser}")), "{name} must parse with vltava_json");
+            }
+        }
+    }
+}

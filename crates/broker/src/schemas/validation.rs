@@ -18,6 +18,9 @@ pub trait Catalog: Send + Sync {
         topic: &'a str,
         uses: &'a [SchemaUse],
     ) -> BoxFuture<'a, Result<Vec<(usize, String)>, String>>;
+
+    /// Whether this cluster's registry has written a schema to `_schemas`. Fails if it cannot tell.
+    fn owns_topic(&self) -> BoxFuture<'_, Result<bool, String>>;
 }
 
 /// A schema id in a record.
@@ -36,6 +39,17 @@ pub enum Strategy {
     TopicRecord,
 }
 
+impl Strategy {
+    /// The name of a class, with or without its package.
+    fn named(class: &str) -> Self {
+        match class.trim().rsplit('.').next() {
+            Some("RecordNameStrategy") => Self::Record,
+            Some("TopicRecordNameStrategy") => Self::TopicRecord,
+            _ => Self::Topic,
+        }
+    }
+}
+
 /// What one topic validates.
 pub(crate) struct Validation<'a> {
     topic: &'a TopicImage,
@@ -47,18 +61,18 @@ impl<'a> Validation<'a> {
     /// `None` if the topic validates nothing. These configs have no broker-wide defaults.
     pub(crate) fn of(image: &ClusterImage, topic: &'a TopicImage) -> Option<Self> {
         let configs = image.configs.get(&ConfigResource::Topic(topic.topic_id))?;
-        let read = |enable: &str, strategy: &str| {
-            let is_enabled = configs.get(enable)?.trim().eq_ignore_ascii_case("true");
-            is_enabled.then(|| match configs.get(strategy).map(|name| name.trim()) {
-                Some("RecordNameStrategy") => Strategy::Record,
-                Some("TopicRecordNameStrategy") => Strategy::TopicRecord,
-                _ => Strategy::Topic,
-            })
-        };
-        let strategies = [
-            read("vltava.key.schema.validation", "vltava.key.subject.name.strategy"),
-            read("vltava.value.schema.validation", "vltava.value.subject.name.strategy"),
-        ];
+        let (mut is_enabled, mut chosen) = ([false; 2], [Strategy::Topic; 2]);
+        for (name, value) in configs.iter() {
+            let is_true = || value.trim().eq_ignore_ascii_case("true");
+            match name.strip_prefix("vltava.").or_else(|| name.strip_prefix("confluent.")) {
+                Some("key.schema.validation") => is_enabled[0] = is_true(),
+                Some("value.schema.validation") => is_enabled[1] = is_true(),
+                Some("key.subject.name.strategy") => chosen[0] = Strategy::named(value),
+                Some("value.subject.name.strategy") => chosen[1] = Strategy::named(value),
+                _ => {}
+            }
+        }
+        let strategies = [0, 1].map(|part| is_enabled[part].then_some(chosen[part]));
         (strategies != [None, None]).then_some(Self { topic, strategies })
     }
 
@@ -90,7 +104,7 @@ impl<'a> Validation<'a> {
             }
         }
         if !uses.is_empty() {
-            let catalog = broker.schemas.catalog.get().ok_or("the schema registry is starting")?;
+            let catalog = broker.schemas.catalog()?;
             let lease_end = catalog.lease_end();
             let faults = catalog.unregistered(&self.topic.name, &uses).await?;
             if let Some(lease_end) = lease_end.filter(|end| faults.is_empty() && now < *end) {

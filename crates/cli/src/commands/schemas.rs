@@ -198,7 +198,8 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
     let definition = file.with_references(source, &client).await?;
     let problems = match client.versions(&subject, false).await {
         Err(error) if error.code() == Some(Error::SUBJECT_NOT_FOUND) => {
-            let parsed = client.parse(&definition).await.and_then(|schema| schema.validate().map_err(Error::Schema));
+            let parsed =
+                client.parse(&definition).await.and_then(|schema| schema.validate(normalize).map_err(Error::Schema));
             parsed.with_context(|| file.to_string())?;
             console.complain(format_args!(
                 "warning: the subject {subject} does not exist, so it accepts any valid schema"

@@ -16,7 +16,7 @@ pub fn read_file(file: &str) -> Result<String, Failure> {
 
 /// Parses a JSON object. A syntax error names its line and column.
 pub fn parse(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text)
+    vltava_json::from_str(text)
         .map(Value::Object)
         .map_err(|error| format!("The input string is not a valid JSON: {error}"))
 }

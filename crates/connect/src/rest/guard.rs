@@ -37,6 +37,7 @@ pub(super) async fn guard(State(api): App, request: Request, next: Next) -> Repl
         .map_err(|_| {
             ApiError(StatusCode::PAYLOAD_TOO_LARGE, format!("the body must have at most {MAX_BODY_BYTES} bytes"))
         })?;
+    vltava_json::check(&body).map_err(|error| ApiError(StatusCode::BAD_REQUEST, error.to_string()))?;
     // A change runs to its end, even if the client disconnects.
     let response = task::spawn(next.run(Request::from_parts(head, Body::from(body)))).await;
     let response = response.map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;

@@ -35,7 +35,7 @@ impl OffsetFile {
             Ok(bytes) if bytes.starts_with(&JAVA_SERIALIZATION_MAGIC) => {
                 bail!("a Java worker wrote it in its own format; name another file")
             }
-            Ok(bytes) => serde_json::from_slice(&bytes).context("it is not an offset file")?,
+            Ok(bytes) => vltava_json::from_slice(&bytes).context("it is not an offset file")?,
         };
         Ok(Self(Arc::new(Inner { path, by_connector: Mutex::new(by_connector), lock: Mutex::new(lock) })))
     }

@@ -210,10 +210,10 @@ async fn read_topic(clients: &Clients, topic: &str, connector: &str) -> anyhow::
             let invalid =
                 || format!("partition {} offset {} is not a source offset", record.partition, record.offset.0);
             let (name, partition): (String, Value) =
-                serde_json::from_slice(record.key.as_deref().unwrap_or_default()).with_context(invalid)?;
+                vltava_json::from_slice(record.key.as_deref().unwrap_or_default()).with_context(invalid)?;
             if name == connector {
                 let offset =
-                    serde_json::from_slice(record.value.as_deref().unwrap_or(b"null")).with_context(invalid)?;
+                    vltava_json::from_slice(record.value.as_deref().unwrap_or(b"null")).with_context(invalid)?;
                 changes.insert(partition, offset);
             }
         }

@@ -73,7 +73,11 @@ impl Configs<'_> {
                 documentation: config.documentation,
             }
         };
-        topic_configs().iter().filter(|config| !config.is_internal).map(describe).collect()
+        topic_configs()
+            .iter()
+            .filter(|config| !config.is_internal || overrides.contains_key(config.name))
+            .map(describe)
+            .collect()
     }
 
     /// All configs of this broker, including unknown names that are set.

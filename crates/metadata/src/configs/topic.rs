@@ -13,6 +13,14 @@ macro_rules! from {
     }};
 }
 
+const STRATEGIES: &[&str] = &["TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"];
+
+const STRATEGY_CLASSES: &[&str] = &[
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+];
+
 /// In alphabetical order.
 pub(super) const TABLE: &[ConfigDef] = &[
     list("cleanup.policy", "delete", Medium)
@@ -39,6 +47,24 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .synonyms(from![same_unit("compression.zstd.level")])
         .honoured()
         .doc("The level if compression.type is zstd."),
+    boolean("confluent.key.schema.validation", "false", Low)
+        .internal()
+        .honoured()
+        .doc("Confluent's name for vltava.key.schema.validation."),
+    string("confluent.key.subject.name.strategy", STRATEGY_CLASSES[0], Low)
+        .one_of(STRATEGY_CLASSES)
+        .internal()
+        .honoured()
+        .doc("Confluent's name for vltava.key.subject.name.strategy."),
+    boolean("confluent.value.schema.validation", "false", Low)
+        .internal()
+        .honoured()
+        .doc("Confluent's name for vltava.value.schema.validation."),
+    string("confluent.value.subject.name.strategy", STRATEGY_CLASSES[0], Low)
+        .one_of(STRATEGY_CLASSES)
+        .internal()
+        .honoured()
+        .doc("Confluent's name for vltava.value.subject.name.strategy."),
     long("delete.retention.ms", "86400000", Medium)
         .at_least(0)
         .synonyms(from![same_unit("log.cleaner.delete.retention.ms")])
@@ -186,7 +212,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("Whether the leader refuses a record whose key has no schema id that is registered under its subject."),
     string("vltava.key.subject.name.strategy", "TopicNameStrategy", Low)
-        .one_of(&["TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"])
+        .one_of(STRATEGIES)
         .honoured()
         .doc("How schema validation derives the subject of a key."),
     int("vltava.target.replication.factor", "-1", Low).at_least(-1).honoured().doc(
@@ -196,7 +222,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("Whether the leader refuses a record whose value has no schema id that is registered under its subject."),
     string("vltava.value.subject.name.strategy", "TopicNameStrategy", Low)
-        .one_of(&["TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"])
+        .one_of(STRATEGIES)
         .honoured()
         .doc("How schema validation derives the subject of a value."),
 ];

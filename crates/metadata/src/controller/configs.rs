@@ -41,6 +41,11 @@ impl Controller {
 pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
     let overrides = configs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     validate_topic_overrides(overrides).map_err(|invalid| error(ErrorCode::InvalidConfig, invalid.to_string()))?;
+    let mut aliased = configs.keys().filter_map(|name| name.strip_prefix("confluent."));
+    if let Some(name) = aliased.find(|name| configs.contains_key(&format!("vltava.{name}"))) {
+        let message = format!("confluent.{name} and vltava.{name} are the same config; set only one of them.");
+        return Err(error(ErrorCode::InvalidConfig, message));
+    }
     let no_limit = topic_config(MAX_DECOMPRESSED_RECORD).and_then(|config| config.default);
     if configs.get(MAX_DECOMPRESSED_RECORD).is_some_and(|limit| Some(limit.trim()) != no_limit) {
         let message = format!(
@@ -55,7 +60,8 @@ pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<
 /// An older broker would ignore the configs of schema validation, and an older controller would refuse every further change
 /// of the topic's configs.
 pub(super) fn check_topic_features(image: &ClusterImage, configs: &ConfigImage) -> Result<(), ControllerError> {
-    match configs.keys().find(|name| name.starts_with("vltava.key.") || name.starts_with("vltava.value.")) {
+    let prefixes = ["vltava.key.", "vltava.value.", "confluent.key.", "confluent.value."];
+    match configs.keys().find(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))) {
         Some(name) if SCHEMA_VERSION.level(image) < 1 => Err(error(
             ErrorCode::InvalidConfig,
             format!("{name} needs schema.version 1. Run `vltava features upgrade`."),

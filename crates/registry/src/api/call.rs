@@ -14,9 +14,10 @@ use vltava_security::{AUDIT, Principal};
 use super::input::{self, Query};
 use crate::Registry;
 use crate::decide::{Decision, Submission};
+use crate::definition::Definition;
 use crate::error::{Code, Result};
 use crate::reader::{LEASE, Reader};
-use crate::state::State;
+use crate::state::{State, Visible};
 
 #[derive(Clone)]
 pub struct Call {
@@ -65,14 +66,33 @@ impl Call {
         Ok(subject.to_owned())
     }
 
-    /// The schema in the body. Its references must be readable, because messages and descriptors reveal their content.
+    /// The schema in the body. [`Call::authorize_references`] must pass before it is parsed.
     pub fn submission(&self, name: &str) -> Result<Submission> {
         let subject = self.subject(name, Operation::Describe)?;
-        let submission = input::submission(subject, &self.body, self.query.flag("normalize")?)?;
-        for reference in &submission.definition.references {
-            self.authorize(Operation::Describe, Some(&reference.subject))?;
-        }
-        Ok(submission)
+        input::submission(subject, &self.body, self.query.flag("normalize")?)
+    }
+
+    /// Direct and indirect references must be readable, because messages and descriptors reveal their content.
+    pub fn authorize_references<'a>(
+        &self,
+        state: &'a State,
+        schemas: impl IntoIterator<Item = &'a Definition>,
+    ) -> Result<()> {
+        let subjects = state.referenced_subjects(schemas);
+        subjects.into_iter().try_for_each(|subject| self.authorize(Operation::Describe, Some(subject)))
+    }
+
+    /// An incompatibility can name a field of any schema that the subject's versions refer to.
+    pub fn authorize_conflicts(&self, state: &State, subject: &str) -> Result<()> {
+        self.authorize_references(
+            state,
+            state.versions(subject, Visible::Live).map(|version| &version.schema.definition),
+        )
+    }
+
+    /// For work that outlives the request's handler.
+    pub fn without_body(&self) -> Self {
+        Self { body: Bytes::new(), ..self.clone() }
     }
 
     /// Runs a query that parses schemas or visits many, on the current state.
@@ -89,7 +109,7 @@ impl Call {
         &self,
         decide: impl Fn(&State) -> Result<Decision<T>> + Send + Sync + 'static,
     ) -> Result<T> {
-        let call = Self { body: Bytes::new(), ..self.clone() };
+        let call = self.without_body();
         let task = task::spawn(async move {
             let outcome = call.registry.0.writer.commit(call.reader(), decide).await;
             match &outcome {

@@ -5,7 +5,6 @@ use serde_json::json;
 
 use super::{Call, Reply, input, reply};
 use crate::decide::Candidate;
-use crate::error::Error;
 use crate::state::{Visible, Which};
 
 /// Against the versions that a registration would be checked against.
@@ -19,15 +18,19 @@ pub async fn with_version(call: Call, Path((subject, version)): Path<(String, St
 
 async fn test(call: &Call, subject: &str, which: Option<Which>) -> Reply {
     let (submission, is_verbose) = (call.submission(subject)?, call.query.flag("verbose")?);
-    call.compute(move |_, state| {
+    call.compute(move |call, state| {
+        call.authorize_references(state, [&submission.definition])?;
         let candidate = Candidate::new(state, &submission)?;
-        candidate.schema.validate().map_err(Error::invalid_schema)?;
+        candidate.validate()?;
         let messages = match which.map(|which| state.version(&submission.subject, which, Visible::Live)) {
             None => candidate.conflicts()?,
             // A subject's first schema is compatible.
             Some(Err(error)) if error.is_not_found() && which == Some(Which::Latest) => Vec::new(),
             Some(version) => candidate.conflicts_with(version?)?,
         };
+        if !messages.is_empty() {
+            call.authorize_conflicts(state, &submission.subject)?;
+        }
         let mut body = json!({ "is_compatible": messages.is_empty() });
         if is_verbose {
             body["messages"] = messages.into();

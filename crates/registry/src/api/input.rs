@@ -103,7 +103,7 @@ pub fn version(text: &str) -> Result<Which> {
 
 /// `invalid` is the code for JSON of the wrong shape.
 pub fn json<T: DeserializeOwned>(body: &[u8], invalid: Code) -> Result<T> {
-    prescan::check(body, MAX_JSON_VALUES).and_then(|()| serde_json::from_slice::<T>(body)).map_err(|error| {
+    prescan::check(body, MAX_JSON_VALUES).and_then(|()| vltava_json::from_slice::<T>(body)).map_err(|error| {
         let (code, cause) = (if error.is_data() { invalid } else { Code::BadRequest }, error.to_string());
         code.error(format!("The request's body is not valid: {}", &cause[..cause.floor_char_boundary(500)]))
     })

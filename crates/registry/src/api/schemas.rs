@@ -62,7 +62,7 @@ pub async fn ids_of_guid(call: Call, Path(guid): Path<String>) -> Reply {
 }
 
 pub async fn text(call: Call, Path(id): Path<String>) -> Reply {
-    let (snapshot, stored) = find(&call, parse_id(&id)?).await?;
+    let (snapshot, stored) = find_unambiguous(&call, parse_id(&id)?).await?;
     Ok(verbatim(formatted(&call, &snapshot, &stored.definition).await?.into_owned().schema))
 }
 
@@ -81,7 +81,7 @@ pub async fn versions(call: Call, Path(id): Path<String>) -> Reply {
 }
 
 async fn describe(call: &Call, id: SchemaId) -> Reply {
-    let (snapshot, stored) = find(call, id).await?;
+    let (snapshot, stored) = find_unambiguous(call, id).await?;
     let max_id =
         if call.query.flag("fetchMaxId")? { Some(call.reader().current().await?.state.highest_id()) } else { None };
     let definition = formatted(call, &snapshot, &stored.definition).await?;
@@ -94,6 +94,18 @@ async fn uses(call: &Call, id: &str) -> Result<Vec<Version>> {
         Ok(state.uses(id).filter(|each| visible.has(each) && call.may_read(&each.subject)).cloned().collect())
     })
     .await
+}
+
+/// A guess could decode a record into wrong values.
+async fn find_unambiguous(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)> {
+    let (snapshot, stored) = find(call, id).await?;
+    if snapshot.state.is_ambiguous(&stored) {
+        return Err(Code::NotPermitted.error(format!(
+            "_schemas gives the id {0} to different schemas. Permanently delete the wrong ones of /schemas/ids/{0}/versions.",
+            stored.id
+        )));
+    }
+    Ok((snapshot, stored))
 }
 
 async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)> {

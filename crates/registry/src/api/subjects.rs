@@ -97,7 +97,16 @@ pub async fn register(call: Call, Path(subject): Path<String>) -> Reply {
             return describe(&call, &snapshot, &version).await;
         }
     }
-    let registered = call.change(move |state| decide::register(state, &submission)).await?;
+    let user = call.without_body();
+    let decide = move |state: &State| {
+        user.authorize_references(state, [&submission.definition])?;
+        let decision = decide::register(state, &submission);
+        if decision.as_ref().is_err_and(|error| error.code == Code::Incompatible) {
+            user.authorize_conflicts(state, &submission.subject)?;
+        }
+        decision
+    };
+    let registered = call.change(decide).await?;
     let definition = formatted(&call, &call.reader().last(), &registered.definition).await?.into_owned();
     reply(&VersionBody::new(&subject, Registered { definition, ..registered }, false))
 }
@@ -133,8 +142,12 @@ async fn search(
     if let Some(version) = decide::look_up_verbatim(&snapshot.state, submission).filter(|found| visible.has(found)) {
         return Ok(version.clone());
     }
-    let (snapshot, submission) = (Arc::clone(snapshot), Arc::clone(submission));
-    call.registry.0.workers.run(move || decide::look_up(&snapshot.state, &submission, visible)).await
+    let (user, snapshot, submission) = (call.without_body(), Arc::clone(snapshot), Arc::clone(submission));
+    let look_up = move || {
+        user.authorize_references(&snapshot.state, [&submission.definition])?;
+        decide::look_up(&snapshot.state, &submission, visible)
+    };
+    call.registry.0.workers.run(look_up).await
 }
 
 async fn describe(call: &Call, snapshot: &Arc<Snapshot>, version: &Version) -> Reply {

@@ -26,11 +26,11 @@ pub struct Submission {
 pub struct Candidate<'a> {
     /// In the form that is stored.
     pub definition: Definition,
-    pub schema: Schema,
+    schema: Schema,
     state: &'a State,
     subject: &'a str,
     summary: Summary,
-    compares_normalized: bool,
+    normalize: bool,
 }
 
 /// The newest version with the submitted schema.
@@ -52,8 +52,7 @@ impl<'a> Candidate<'a> {
     pub fn new(state: &'a State, submission: &'a Submission) -> Result<Self> {
         let mut definition = submission.definition.clone();
         for reference in definition.references.iter_mut().filter(|reference| reference.version == -1) {
-            let latest = state.version(&reference.subject, Which::Latest, Visible::Live);
-            reference.version = latest.map_err(|_| Error::unresolved(reference))?.number;
+            reference.version = state.target(reference)?.number;
         }
         let normalize = submission.normalize || state.config(Some(&submission.subject)).normalize == Some(true);
         if normalize {
@@ -63,16 +62,11 @@ impl<'a> Candidate<'a> {
         // The first reference with a name wins, so they must be in the order that is stored.
         let schema = state.parse(&definition)?;
         definition.schema = if normalize { schema.normalized() } else { schema.canonical().to_owned() };
-        // A file and the descriptor that was compiled from it spell type names differently.
-        let compares_normalized = normalize || definition.schema_type == Format::Protobuf;
-        Ok(Self {
-            summary: Summary::of(&schema),
-            definition,
-            schema,
-            state,
-            subject: &submission.subject,
-            compares_normalized,
-        })
+        Ok(Self { summary: Summary::of(&schema), definition, schema, state, subject: &submission.subject, normalize })
+    }
+
+    pub fn validate(&self) -> Result<()> {
+        self.schema.validate(self.normalize).map_err(Error::invalid_schema)
     }
 
     pub fn find(&self, visible: Visible) -> Option<&'a Version> {
@@ -81,9 +75,11 @@ impl<'a> Candidate<'a> {
 
     /// The stored text may be in another registry's canonical form.
     pub fn is(&self, stored: &Stored) -> bool {
+        // A file and the descriptor that was compiled from it spell type names differently.
+        let compares_normalized = self.normalize || self.definition.schema_type == Format::Protobuf;
         let is_equivalent = |other: &Summary| {
             other.canonical == self.summary.canonical
-                || (self.compares_normalized && other.normalized == self.summary.normalized)
+                || (compares_normalized && other.normalized == self.summary.normalized)
         };
         stored.definition.has_attachments_of(&self.definition)
             && (stored.definition.schema == self.definition.schema

@@ -57,7 +57,7 @@ fn evolve(state: &State, submission: &Submission, candidate: Candidate<'_>) -> R
     if submission.version.is_some_and(|wanted| wanted != version) {
         return Err(Error::invalid_schema(format_args!("the next version of subject '{subject}' is {version}")));
     }
-    candidate.schema.validate().map_err(Error::invalid_schema)?;
+    candidate.validate()?;
     for reference in &candidate.definition.references {
         let live = state.version(&reference.subject, Which::Number(reference.version), Visible::Live);
         live.map_err(|_| Error::unresolved(reference))?;

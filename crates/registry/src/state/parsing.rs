@@ -2,26 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use vltava_schema::limits::{MAX_REFERENCES, MAX_TOTAL_BYTES};
-use vltava_schema::{Dependency, Schema};
+use vltava_schema::{Dependency, Reference, Resolution, Schema};
 
-use super::{State, Stored, Visible, Which};
+use super::{State, Stored, Version, Visible, Which};
 use crate::definition::{Definition, Summary};
 use crate::error::{Error, Result};
 
-/// The dependencies found so far, each before its dependents.
-#[derive(Default)]
-struct Closure<'a> {
-    names: BTreeSet<&'a str>,
-    dependencies: Vec<Dependency>,
-    bytes: usize,
-}
-
 impl State {
     pub fn parse(&self, definition: &Definition) -> Result<Schema> {
-        let mut closure = Closure::default();
-        self.resolve(definition, &mut closure)?;
-        Schema::parse(definition.schema_type, &definition.schema, &closure.dependencies).map_err(Error::invalid_schema)
+        Schema::parse(definition.schema_type, &definition.schema, &self.dependencies(definition)?)
+            .map_err(Error::invalid_schema)
     }
 
     /// Parses the schema at the first call. `None` if that fails, as it may for a schema that another registry accepted.
@@ -32,28 +22,40 @@ impl State {
         })
     }
 
-    /// The first reference with a name wins, which also ends a cycle.
-    fn resolve<'a>(&'a self, definition: &'a Definition, closure: &mut Closure<'a>) -> Result<()> {
-        for reference in &definition.references {
-            if !closure.names.insert(&reference.name) {
-                continue;
+    /// With the version -1, the subject's latest.
+    pub fn target(&self, reference: &Reference) -> Result<&Version> {
+        let found = match reference.version {
+            -1 => self.version(&reference.subject, Which::Latest, Visible::Live),
+            number => self.version(&reference.subject, Which::Number(number), Visible::All),
+        };
+        found.map_err(|_| Error::unresolved(reference))
+    }
+
+    /// The subjects that these schemas refer to, directly or indirectly. Each comes after one that refers to it.
+    pub fn referenced_subjects<'a>(&'a self, schemas: impl IntoIterator<Item = &'a Definition>) -> Vec<&'a str> {
+        let (mut pending, mut seen, mut subjects) = (Vec::from_iter(schemas), BTreeSet::new(), Vec::new());
+        while let Some(definition) = pending.pop() {
+            for reference in &definition.references {
+                if seen.insert((&reference.subject, reference.version)) {
+                    subjects.push(reference.subject.as_str());
+                    pending.extend(self.target(reference).map(|target| &target.schema.definition));
+                }
             }
-            let found = self.version(&reference.subject, Which::Number(reference.version), Visible::All);
-            let target = &found.map_err(|_| Error::unresolved(reference))?.schema.definition;
-            closure.bytes += target.schema.len();
-            if closure.names.len() > MAX_REFERENCES || closure.bytes > MAX_TOTAL_BYTES {
-                return Err(Error::invalid_schema(format_args!(
-                    "it refers to more than {MAX_REFERENCES} schemas or {MAX_TOTAL_BYTES} bytes, directly or indirectly"
-                )));
-            }
+        }
+        subjects
+    }
+
+    fn dependencies(&self, definition: &Definition) -> Result<Vec<Dependency>> {
+        let mut resolution = Resolution::new(&definition.references);
+        while let Some(reference) = resolution.next_reference().map_err(Error::invalid_schema)? {
+            let target = &self.target(&reference)?.schema.definition;
             if target.schema_type != definition.schema_type {
                 let (name, format) = (&reference.name, target.schema_type);
                 return Err(Error::invalid_schema(format_args!("the reference '{name}' has another type, {format}")));
             }
-            self.resolve(target, closure)?;
-            closure.dependencies.push(Dependency { name: reference.name.clone(), text: target.schema.clone() });
+            resolution.add(reference.name, target.schema.clone(), &target.references);
         }
-        Ok(())
+        Ok(resolution.finish())
     }
 }
 

@@ -125,13 +125,13 @@ impl Reader<'_> {
         }
         let mut values = Vec::new();
         for (name, field) in fields {
-            let value =
-                match (members.get(name), &field.default) {
-                    (Some(member), _) => self.value(field.type_id, member, depth),
-                    (None, Some(default)) => Reader { schema: self.schema, budget: self.budget, is_default: true }
-                        .value(field.type_id, default, depth),
-                    (None, None) => Err(DataError::new("it is missing and has no default")),
-                };
+            let value = match (members.get(name), &field.default) {
+                (Some(member), _) => self.value(field.type_id, member, depth),
+                (None, Some(default)) => Reader { schema: self.schema, budget: self.budget, is_default: true }
+                    .value(field.type_id, default, depth)
+                    .map_err(invalid_default),
+                (None, None) => Err(DataError::new("it is missing and has no default")),
+            };
             values.push(value.map_err(|error| error.at(name))?);
         }
         Ok(Value::Record(values))
@@ -176,4 +176,8 @@ fn choices<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     const SHOWN: usize = 10;
     let more = if names.len() > SHOWN { ", ..." } else { "" };
     format!("one of {}{more}", names.take(SHOWN).collect::<Vec<_>>().join(", "))
+}
+
+fn invalid_default(error: DataError) -> DataError {
+    if error.is_limit() { error } else { DataError::new("it is missing, and its default does not fit its type") }
 }

@@ -4,7 +4,7 @@ use jiff::civil::{Date, DateTime, Time};
 
 use super::{Kind, Type, Value};
 use crate::limits::MAX_DECIMAL_DIGITS;
-use crate::time::{EPOCH, civil, format_instant, has_offset, parse_instant};
+use crate::time::{EPOCH, civil, format_instant, has_offset, parse_instant, refuse_leap_second};
 use crate::wire::Guid;
 use crate::{DataError, Decimal, Json, Members};
 
@@ -79,6 +79,7 @@ impl Logical {
 
     /// Reads an ISO 8601 date or time as a count of this type's unit.
     pub(super) fn parse_time(self, text: &str) -> Result<Value, DataError> {
+        refuse_leap_second(text)?;
         // The parsers of civil times would drop an offset, a date or a time of day that the type cannot hold.
         let clock = text.split_once(['T', 't', ' ']).map_or("", |(_, clock)| clock);
         let (time, example) = match self {

@@ -79,7 +79,7 @@ impl Parser {
         }
         let aliases =
             self.aliases(&mut members)?.iter().map(|alias| qualify(alias, namespace)).collect::<Result<_, _>>()?;
-        let doc = text(&mut members, "doc")?;
+        let doc = doc(&mut members);
         // The name is defined first, because a record's fields may use it. Two references may both define a type.
         let id =
             self.add(Type { name: Some(name.clone()), doc, aliases, is_error: keyword == "error", ..Type::default() });
@@ -121,7 +121,7 @@ impl Parser {
         }
         Ok(Field {
             type_id: self.any(required(&mut members, "type")?, namespace)?,
-            doc: text(&mut members, "doc")?,
+            doc: doc(&mut members),
             default: members.shift_remove("default"),
             order,
             aliases: self.aliases(&mut members)?.into_iter().collect(),
@@ -214,6 +214,11 @@ fn required(members: &mut Members, name: &str) -> Result<Json, SchemaError> {
 
 fn required_text(members: &mut Members, name: &str) -> Result<String, SchemaError> {
     text(members, name)?.ok_or_else(|| SchemaError(format!("{name:?} is missing")))
+}
+
+/// As in Java, one that is not a string is dropped.
+fn doc(members: &mut Members) -> Option<String> {
+    text(members, "doc").ok().flatten()
 }
 
 fn text(members: &mut Members, name: &str) -> Result<Option<String>, SchemaError> {

@@ -1,10 +1,9 @@
 //! A Protobuf payload: the indexes that lead to the message's type in its file, and then the message.
 
-use prost_reflect::prost::Message as _;
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _};
 
-use super::Schema;
+use super::{Schema, write};
 use crate::limits::Budget;
 use crate::{DataError, varint};
 
@@ -37,7 +36,7 @@ pub fn encode(message: &DynamicMessage) -> Vec<u8> {
     let mut out = Vec::new();
     varint::write_size(&mut out, indexes.len());
     indexes.iter().for_each(|index| varint::write(&mut out, (*index).into()));
-    message.encode(&mut out).expect("a vector grows as needed");
+    write::fields(message, &mut out);
     out
 }
 

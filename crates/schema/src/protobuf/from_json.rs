@@ -4,11 +4,10 @@ use std::collections::{HashMap, HashSet};
 
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD};
-use prost_reflect::prost::Message as _;
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 
 use super::well_known::{self, WellKnown};
-use super::{UNKNOWN_FIELDS, binary, oneof_of, type_name};
+use super::{UNKNOWN_FIELDS, binary, oneof_of, type_name, write};
 use crate::limits::Budget;
 use crate::{DataError, Decimal, Json};
 
@@ -34,6 +33,11 @@ impl Reader {
             }
             (Some(WellKnown::Duration), Json::String(text)) => {
                 return well_known::message(descriptor, well_known::parse_duration(text)?);
+            }
+            (Some(WellKnown::FieldMask), Json::String(text)) => {
+                let paths =
+                    well_known::field_mask_paths(text).map(|path| self.0.value(depth).map(|()| Value::String(path)));
+                return well_known::message(descriptor, [Value::List(paths.collect::<Result<_, _>>()?)]);
             }
             (Some(WellKnown::Timestamp), Json::String(text)) => {
                 return well_known::message(descriptor, well_known::parse_timestamp(text)?);
@@ -65,7 +69,7 @@ impl Reader {
             }
             _ => self.fields(&packed, members, depth + 1)?,
         };
-        well_known::message(any, [Value::String(url.to_owned()), Value::Bytes(inner.encode_to_vec().into())])
+        well_known::message(any, [Value::String(url.to_owned()), Value::Bytes(write::to_bytes(&inner).into())])
     }
 
     fn fields(

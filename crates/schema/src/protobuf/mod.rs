@@ -4,6 +4,7 @@ mod binary;
 mod built_in;
 mod compare;
 mod from_json;
+mod json_names;
 mod options;
 mod parse;
 mod prescan;
@@ -11,6 +12,7 @@ mod print;
 mod to_json;
 mod vet;
 pub mod well_known;
+mod write;
 
 use std::collections::HashMap;
 

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use prost_reflect::prost::encoding;
+use prost_reflect::prost::{Message as _, encoding};
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{Kind, ReflectMessage as _};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use super::vet::Vetting;
-use super::{Schema, binary, built_in, prescan};
+use super::{Schema, binary, built_in, json_names, prescan};
 use crate::error::invalid;
 use crate::limits::Budget;
 use crate::schema::Form;
@@ -101,7 +101,8 @@ fn read(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, SchemaErr
     // Field 1 is the file's name, and its last occurrence counts.
     encoding::string::encode(1, &name.to_owned(), &mut bytes);
     let file = File::decode_file_descriptor_proto(&bytes[..]).map_err(|_| malformed())?;
-    vetting.file(file.file_descriptor_proto()).map(|()| file)
+    vetting.file(file.file_descriptor_proto())?;
+    Ok(disambiguated(file.file_descriptor_proto(), || bytes).unwrap_or(file))
 }
 
 fn read_source(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, SchemaError> {
@@ -118,7 +119,11 @@ fn read_source(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, Sc
     if vetting.uses_meta && name != built_in::META && !declared.dependency.iter().any(|path| path == built_in::META) {
         declared.dependency.push(built_in::META.to_owned());
     }
-    Ok(declared.into())
+    Ok(disambiguated(&declared, || declared.encode_to_vec()).unwrap_or_else(|| declared.into()))
+}
+
+fn disambiguated(file: &FileDescriptorProto, encoded: impl FnOnce() -> Vec<u8>) -> Option<File> {
+    File::decode_file_descriptor_proto(&json_names::disambiguated(file, encoded)?[..]).ok()
 }
 
 fn collect_types(scope: &str, messages: &[DescriptorProto], types: &mut HashMap<String, String>) {

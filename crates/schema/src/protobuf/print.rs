@@ -11,6 +11,7 @@ use prost_reflect::{
     Syntax,
 };
 
+use super::json_names::{self, camel_case};
 use super::options::{assignments, quote};
 use super::{Schema, oneof_of, type_name};
 use crate::schema::Form;
@@ -99,6 +100,7 @@ impl Printer<'_> {
     }
 
     fn body(&self, message: &MessageDescriptor) -> String {
+        let conflicts = json_names::conflicts(message.descriptor_proto());
         let declared = message.descriptor_proto();
         let fields = declared.field.iter().filter_map(|field| message.get_field_by_name(field.name()));
         let fields = self.ordered(fields, FieldDescriptor::number);
@@ -109,7 +111,7 @@ impl Printer<'_> {
 
         let mut plain = String::new();
         for field in fields.iter().filter(|field| oneof_of(field).is_none()) {
-            plain += &(self.preceding(&mut pending, declares_message(&field).into()) + &self.field(field));
+            plain += &(self.preceding(&mut pending, declares_message(&field).into()) + &self.field(field, &conflicts));
         }
         let mut oneofs = String::new();
         for oneof in self.ordered(message.oneofs(), |oneof| oneof.fields().map(|field| field.number()).min()) {
@@ -117,7 +119,7 @@ impl Printer<'_> {
                 self.ordered(oneof.fields().filter(|field| oneof_of(field).is_some()), FieldDescriptor::number);
             if !members.is_empty() {
                 oneofs += &self.preceding(&mut pending, members.iter().filter(declares_message).count());
-                let lines = members.iter().map(|field| self.field(field)).collect();
+                let lines = members.iter().map(|field| self.field(field, &conflicts)).collect();
                 oneofs += &block(&format!("oneof {}", oneof.name()), &sections([statements(&oneof.options()), lines]));
             }
         }
@@ -133,7 +135,7 @@ impl Printer<'_> {
         ])
     }
 
-    fn field(&self, field: &FieldDescriptor) -> String {
+    fn field(&self, field: &FieldDescriptor, conflicts: &HashSet<String>) -> String {
         let (declared, kind) = (field.field_descriptor_proto(), field.kind());
         let type_of = |field: &FieldDescriptor| self.type_of(field.full_name(), &field.kind(), field.is_group());
         let start = match &kind {
@@ -143,6 +145,10 @@ impl Printer<'_> {
             _ if oneof_of(field).is_some() => type_of(field),
             _ => format!("{}{}", self.label(declared), type_of(field)),
         };
+        if field.json_name() == field.name() && conflicts.contains(&camel_case(field.name())) {
+            let written = FieldDescriptorProto { json_name: None, ..declared.clone() };
+            return self.finish_field(&start, &written, &kind, &field.options());
+        }
         self.finish_field(&start, declared, &kind, &field.options())
     }
 
@@ -226,15 +232,6 @@ impl Printer<'_> {
 fn is_plain_map(field: &FieldDescriptor) -> bool {
     let entry = || format!("{}.{}Entry", field.parent_message().full_name(), camel_case(&format!("_{}", field.name())));
     field.is_map() && type_name(&field.kind()) == entry()
-}
-
-fn camel_case(name: &str) -> String {
-    let mut words = name.split('_');
-    let mut out = words.next().unwrap_or_default().to_owned();
-    for mut letters in words.map(str::chars) {
-        out.extend(letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters));
-    }
-    out
 }
 
 fn service(service: &ServiceDescriptor) -> String {

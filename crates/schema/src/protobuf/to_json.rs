@@ -61,6 +61,7 @@ impl Writer {
                 return Ok(well_known::decimal(message).ok().map(|number| Json::String(number.to_string())));
             }
             WellKnown::Duration => return Ok(well_known::format_duration(message).map(Json::String)),
+            WellKnown::FieldMask => return Ok(well_known::format_field_mask(message).map(Json::String)),
             WellKnown::Timestamp => return Ok(well_known::format_timestamp(message).map(Json::String)),
             WellKnown::Value => message.fields().map(|(field, _)| field).find(|field| field.name() != "null_value"),
             WellKnown::Collection | WellKnown::Wrapper => descriptor.get_field(1),

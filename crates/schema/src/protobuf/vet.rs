@@ -119,7 +119,8 @@ impl Vetting {
     fn options(&mut self, options: &[UninterpretedOption]) -> Result<(), SchemaError> {
         for option in options {
             let Some(first) = option.name.first() else { invalid!("an option has no name") };
-            self.uses_meta |= first.name_part.starts_with("confluent.") && first.name_part.ends_with("_meta");
+            self.uses_meta |=
+                first.name_part.trim_start_matches('.').starts_with("confluent.") && first.name_part.ends_with("_meta");
             if option.name.len() + nesting(option.aggregate_value())? > MAX_OPTION_DEPTH {
                 invalid!("an option is nested more than {MAX_OPTION_DEPTH} levels deep");
             }

@@ -1,8 +1,9 @@
 //! The messages that stand for a single value, such as a time or a decimal.
 
-use prost_reflect::prost_types::{Duration, Timestamp};
+use prost_reflect::prost_types::{Duration, FieldMask, Timestamp};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
 
+use super::json_names::{camel_case, snake_case};
 use crate::{DataError, Decimal, time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +13,7 @@ pub enum WellKnown {
     /// `confluent.type.Decimal`.
     Decimal,
     Duration,
+    FieldMask,
     Timestamp,
     /// `google.protobuf.Value`: any JSON value.
     Value,
@@ -34,6 +36,7 @@ impl WellKnown {
         Some(match (message.parent_file().name().strip_prefix("google/protobuf/")?, message.name()) {
             ("any.proto", _) => Self::Any,
             ("duration.proto", _) => Self::Duration,
+            ("field_mask.proto", _) => Self::FieldMask,
             ("timestamp.proto", _) => Self::Timestamp,
             ("struct.proto", "Value") => Self::Value,
             ("struct.proto", "Struct" | "ListValue") => Self::Collection,
@@ -77,6 +80,7 @@ pub(super) fn format_timestamp(message: &DynamicMessage) -> Option<String> {
 }
 
 pub(super) fn parse_timestamp(text: &str) -> Result<[Value; 2], DataError> {
+    time::refuse_leap_second(text)?;
     let nanos =
         time::parse_instant(text).ok_or_else(|| DataError::new("expected a time such as 2024-05-31T14:30:00Z"))?;
     Ok([Value::I64(nanos.div_euclid(1_000_000_000) as i64), Value::I32(nanos.rem_euclid(1_000_000_000) as i32)])
@@ -95,6 +99,17 @@ pub(super) fn parse_duration(text: &str) -> Result<[Value; 2], DataError> {
         Some([Value::I64((nanos / 1_000_000_000).try_into().ok()?), Value::I32((nanos % 1_000_000_000) as i32)])
     };
     fields().ok_or_else(|| DataError::new("expected a duration such as 1.5s, in whole nanoseconds"))
+}
+
+/// `None` if a path could not be read back from the text.
+pub(super) fn format_field_mask(message: &DynamicMessage) -> Option<String> {
+    let FieldMask { paths } = message.transcode_to().ok()?;
+    let text = paths.iter().map(|path| camel_case(path)).collect::<Vec<_>>().join(",");
+    field_mask_paths(&text).eq(paths).then_some(text)
+}
+
+pub(super) fn field_mask_paths(text: &str) -> impl Iterator<Item = String> {
+    text.split(',').filter(|path| !path.is_empty()).map(snake_case)
 }
 
 /// The type that an `Any` names, if the schema or its imports declare it.

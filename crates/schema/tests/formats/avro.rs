@@ -147,3 +147,35 @@ fn an_empty_fixed_default_is_padded() {
     let schema = record("{'name':'a','type':{'type':'fixed','name':'F','size':2},'default':''}");
     assert_eq!(copies(&schema, &["{}", "{'a':''}"]), "{\"a\":\"\\u0000\\u0000\"}\nfield a: expected 2 bytes\n");
 }
+
+#[test]
+fn an_invalid_default_fails_only_when_it_is_needed() {
+    let text = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"string","default":null}]}"#;
+    let schema = Schema::parse(Avro, text, &[]).unwrap();
+    assert_eq!((schema.validate(false), schema.canonical()), (Ok(()), text));
+    expect![[r#"
+        {"a":"x"}
+        field a: it is missing, and its default does not fit its type
+    "#]]
+    .assert_eq(&copies(&schema, &["{'a':'x'}", "{}"]));
+}
+
+#[test]
+fn a_doc_that_is_not_a_string_is_dropped() {
+    let schema = parse(Avro, "{'type':'record','name':'R','doc':['a'],'fields':[{'name':'a','type':'int','doc':1}]}");
+    assert_eq!(schema.canonical(), record("{'name':'a','type':'int'}").canonical());
+}
+
+#[test]
+fn a_leap_second_is_refused() {
+    for (logical, time) in [
+        ("time-micros", "'23:59:60.5'"),
+        ("timestamp-millis", "'2016-12-31T23:59:60Z'"),
+        ("timestamp-millis", "'20170101T005960+0100'"),
+        ("local-timestamp-millis", "'2016-12-31 23:59:60'"),
+    ] {
+        let schema = parse(Avro, &format!("{{'type':'long','logicalType':'{logical}'}}"));
+        assert_eq!(copies(&schema, &[time]), "a leap second cannot be encoded\n");
+        assert!(copies(&schema, &[&time.replace("60", "59")]).contains("23:59:59"), "{time}");
+    }
+}

@@ -125,3 +125,18 @@ fn plain_patterns_leave_room_for_a_unicode_class() {
     let names = schema(&[r"{'anyOf':[{'pattern':'^[\\p{L} ]{1,100}$'},", plain.as_str(), "]}"].concat());
     assert_eq!(copies(&names, &["'Žofie'"]), "\"Žofie\"\n");
 }
+
+#[test]
+fn a_unicode_class_may_repeat_thousands_of_times() {
+    for pattern in [r"^[\\p{L} ]{1,5000}$", r"^(?!\\s)(\\p{L}\\p{M}*){1,5000}$"] {
+        let schema = schema(&format!("{{'pattern':'{pattern}'}}"));
+        let accepts = |text: String| schema.encode(&Json::String(text), None).is_ok();
+        assert_eq!(["ž".repeat(5000), "ž".repeat(5001), "ž1".into()].map(accepts), [true, false, false]);
+    }
+}
+
+#[test]
+fn a_backtracking_pattern_cannot_require_endless_repetitions() {
+    let refusal = refusals(Format::Json, &["{'pattern':'(((?>|a)){1000}b?){1000}'}"]);
+    assert!(refusal.ends_with("it requires more than 4096 repetitions\n"), "{refusal}");
+}

@@ -15,7 +15,7 @@ fn parse_with(format: Format, text: &str, references: &[(&str, &str)]) -> Result
     let dependencies: Vec<_> = references.iter().map(dependency).collect();
     let parse = |text: &str| Schema::parse(format, text, &dependencies).map_err(|error| error.to_string());
     let schema = parse(&text.replace('\'', "\""))?;
-    schema.validate().map_err(|error| error.to_string())?;
+    schema.validate(true).map_err(|error| error.to_string())?;
     assert_eq!(parse(schema.canonical()).unwrap().canonical(), schema.canonical());
     for same in [schema.normalized()].into_iter().chain(schema.serialized()) {
         assert_eq!(parse(&same).unwrap().normalized(), schema.normalized());

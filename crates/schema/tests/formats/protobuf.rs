@@ -4,7 +4,7 @@ use vltava_schema::Format::Protobuf;
 use super::*;
 
 fn message(fields: &str) -> Schema {
-    let imports = ["any", "duration", "struct", "timestamp", "wrappers"]
+    let imports = ["any", "duration", "field_mask", "struct", "timestamp", "wrappers"]
         .map(|name| format!("import 'google/protobuf/{name}.proto';"));
     parse(
         Protobuf,
@@ -203,4 +203,68 @@ fn a_comment_may_list_extensions() {
 fn null_selects_a_null_value_in_a_oneof() {
     let schema = message("oneof o { google.protobuf.NullValue n = 1; int32 i = 2; }");
     assert_eq!(copies(&schema, &["{'n':null}", "{'i':null}"]), "{\"n\":\"NULL_VALUE\"}\n{}\n");
+}
+
+#[test]
+fn negative_zero_keeps_its_sign() {
+    let schema = message(
+        "double d = 1; map<bool, float> f = 2; map<bool, N> m = 3; repeated N r = 4;
+        google.protobuf.DoubleValue w = 5; google.protobuf.Any a = 6; message N { float f = 1; }",
+    );
+    let value = r#"{"d":-0.0,"f":{"false":-0.0,"true":0.0},"m":{"true":{"f":-0.0}},"r":[{"f":-0.0}],"w":-0.0,"a":{"@type":"x/M.N","f":-0.0}}"#;
+    assert_eq!(copies(&schema, &[value]).trim(), value);
+}
+
+#[test]
+fn groups_and_extensions_are_encoded() {
+    let schema = parse(
+        Protobuf,
+        "message M { repeated group G = 1 { optional int32 a = 1; } extensions 5 to 6; }
+        extend M { optional M m = 5; optional int32 n = 6; }",
+    );
+    let value = Json::parse(r#"{"g":[{"a":0}],"[m]":{},"[n]":7}"#).unwrap();
+    assert_eq!(schema.encode(&value, None).unwrap(), [0, 11, 8, 0, 12, 42, 0, 48, 7]);
+}
+
+#[test]
+fn a_map_is_encoded_in_the_order_of_its_keys() {
+    let value = Json::object([("m", Json::object((1..20).rev().map(|key| (key.to_string(), Json::Bool(true)))))]);
+    let entries: Vec<u8> = (1..20).flat_map(|key| [10, 4, 8, key, 16, 1]).collect();
+    assert_eq!(message("map<int32, bool> m = 1;").encode(&value, None).unwrap()[1..], entries);
+}
+
+#[test]
+fn a_leap_second_is_refused() {
+    let outcome = copies(&message("google.protobuf.Timestamp t = 1;"), &["{'t':'2016-12-31T23:59:60Z'}"]);
+    assert_eq!(outcome, "field t: a leap second cannot be encoded\n");
+}
+
+#[test]
+fn a_field_mask_is_a_string_if_that_keeps_its_paths() {
+    expect![[r#"
+        {"m":"user.displayName,id"}
+        {"m":""}
+        {"m":"aB"}
+        {"m":{"paths":["aB"]}}
+    "#]]
+    .assert_eq(&copies(
+        &message("google.protobuf.FieldMask m = 1;"),
+        &["{'m':'user.displayName,id'}", "{'m':''}", "{'m':{'paths':['a_b']}}", "{'m':{'paths':['aB']}}"],
+    ));
+}
+
+#[test]
+fn only_proto2_fields_may_share_their_json_name() {
+    let fields = "optional int32 foo_bar = 1 [(confluent.field_meta).doc = 'kept']; optional int32 fooBar = 2;";
+    let text = format!("message M {{ {fields} message N {{ {fields} }} }}");
+    let schema = parse(Protobuf, &text);
+    assert!(schema.canonical().contains("kept") && !schema.canonical().contains("json_name"));
+    assert_eq!(copies(&schema, &["{'fooBar':2,'foo_bar':1}"]), "{\"foo_bar\":1,\"fooBar\":2}\n");
+    assert!(refusals(Protobuf, &[&format!("syntax = 'proto3'; {text}")]).contains("fooBar"));
+}
+
+#[test]
+fn a_fully_qualified_meta_option_needs_no_import() {
+    let with = |name: &str| message(&format!("int32 a = 1 [({name}).doc = 'x'];"));
+    assert_eq!(with(".confluent.field_meta").canonical(), with("confluent.field_meta").canonical());
 }

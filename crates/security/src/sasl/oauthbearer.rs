@@ -68,21 +68,7 @@ impl<'a> Request<'a> {
 /// Decodes the header (0) or the claims (1) of a token, without verifying anything.
 fn unverified_part(token: &str, index: usize) -> Option<Claims> {
     let part = token.split('.').nth(index)?.trim_end_matches('=');
-    let json = String::from_utf8(URL_SAFE_NO_PAD.decode(part).ok()?).ok()?;
-    if has_reserved_name(&json) { None } else { serde_json::from_str(&json).ok() }
-}
-
-/// `serde_json` parses the string under a key with this name as JSON, with a new limit on depth each time, until the
-/// stack overflows. Any of the name's characters may be escaped.
-fn has_reserved_name(json: &str) -> bool {
-    let mut pieces = json.split("\\u00");
-    let mut unescaped = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2).unwrap_or(("", piece));
-        unescaped.extend(u8::from_str_radix(digits, 16).map(char::from));
-        unescaped.push_str(rest);
-    }
-    unescaped.contains("$serde_json::private")
+    vltava_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
 /// A claim in seconds since the epoch, which may have a fraction.

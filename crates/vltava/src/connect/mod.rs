@@ -60,6 +60,6 @@ fn read_connector(file: &str) -> anyhow::Result<NewConnector> {
     if !file.ends_with(".json") && !text.as_ref().is_ok_and(|text| text.trim_start().starts_with('{')) {
         return Ok(NewConnector::new(vltava_cli::properties::parse_bytes(&bytes).with_context(unreadable)?));
     }
-    let json = serde_json::from_str(&text.map_err(anyhow::Error::msg).with_context(unreadable)?);
+    let json = vltava_json::from_str(&text.map_err(anyhow::Error::msg).with_context(unreadable)?);
     NewConnector::from_json(&json.with_context(|| format!("{file} is not valid JSON"))?).with_context(unreadable)
 }

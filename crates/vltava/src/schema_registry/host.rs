@@ -89,4 +89,8 @@ impl Catalog for RegistryCatalog {
         let uses: Vec<_> = uses.iter().map(translate).collect();
         Box::pin(async move { self.0.unregistered(&uses).await })
     }
+
+    fn owns_topic(&self) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(self.0.owns_topic())
+    }
 }

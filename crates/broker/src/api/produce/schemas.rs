@@ -1,4 +1,4 @@
-//! The appends that have a further condition: the schema registry's own, and those to a topic that validates schema ids.
+//! The appends that have a further condition: those to the schema registry's topic, and those to a topic that validates schema ids.
 
 use std::sync::Arc;
 
@@ -11,10 +11,13 @@ use super::Failure;
 use crate::api::RequestContext;
 use crate::partition::{AppendOptions, Appended, Partition, ProduceError};
 use crate::schemas::Validation;
+use crate::topic_creation::SCHEMAS_TOPIC;
 
 pub(super) enum Condition<'a> {
     /// The log ends at the batch's base offset, as proposed in KIP-27.
     LogEnd,
+    /// The registry has not written to its topic. After that, another writer's ids and versions would collide with its own.
+    Unowned,
     Registered(Validation<'a>),
 }
 
@@ -22,6 +25,9 @@ impl<'a> Condition<'a> {
     pub(super) fn of(context: &RequestContext<'_>, topic: &'a TopicImage) -> Option<Self> {
         if context.connection.is_schema_registry() {
             return Some(Self::LogEnd);
+        }
+        if &*topic.name == SCHEMAS_TOPIC && matches!(context.broker.config.schema_registry(), Ok(Some(_))) {
+            return Some(Self::Unowned);
         }
         Validation::of(&context.image, topic).map(Self::Registered)
     }
@@ -33,23 +39,46 @@ impl<'a> Condition<'a> {
         records: &Bytes,
         options: &AppendOptions,
     ) -> Result<Appended, Failure> {
-        let Self::Registered(validation) = self else { return append_at(context, partition, records, options).await };
-        let mut ids = validation.collector();
-        let batch = partition.validate_from_client(records, options, Some(&mut ids)).await?;
-        let record_errors = validation.rejections(context.broker, &ids).await.map_err(|cause| {
-            partition.on_interrupted();
-            // Producers retry this code, and know that nothing was appended.
-            Failure {
-                message: Some(format!("Cannot validate schema ids: {cause}")),
-                ..ErrorCode::NotEnoughReplicas.into()
-            }
-        })?;
-        if let Some(first) = record_errors.first() {
-            let message = Some(first.message.clone());
-            return Err(Failure { message, record_errors, ..ErrorCode::InvalidRecord.into() });
+        match self {
+            Self::LogEnd => append_at(context, partition, records, options).await,
+            Self::Unowned => append_unless_owned(context, partition, records, options).await,
+            Self::Registered(validation) => append_validated(&validation, context, partition, records, options).await,
         }
-        Ok(partition.append_checked(batch, options, None)?)
     }
+}
+
+async fn append_validated(
+    validation: &Validation<'_>,
+    context: &RequestContext<'_>,
+    partition: &Arc<Partition>,
+    records: &Bytes,
+    options: &AppendOptions,
+) -> Result<Appended, Failure> {
+    let mut ids = validation.collector();
+    let batch = partition.validate_from_client(records, options, Some(&mut ids)).await?;
+    let record_errors =
+        validation.rejections(context.broker, &ids).await.map_err(|cause| undecided(partition, &cause))?;
+    if let Some(first) = record_errors.first() {
+        let message = Some(first.message.clone());
+        return Err(Failure { message, record_errors, ..ErrorCode::InvalidRecord.into() });
+    }
+    Ok(partition.append_checked(batch, options, None)?)
+}
+
+async fn append_unless_owned(
+    context: &RequestContext<'_>,
+    partition: &Arc<Partition>,
+    records: &Bytes,
+    options: &AppendOptions,
+) -> Result<Appended, Failure> {
+    let batch = partition.validate_from_client(records, options, None).await?;
+    let is_owned = async { context.broker.schemas.catalog()?.owns_topic().await };
+    if is_owned.await.map_err(|cause| undecided(partition, &cause))? {
+        let message = "This cluster's schema registry has written to _schemas, so other writers could replace its schemas. \
+                       Import them over HTTP, or unset vltava.schema.registry.listener.";
+        return Err(Failure { message: Some(message.to_owned()), ..ErrorCode::PolicyViolation.into() });
+    }
+    Ok(partition.append_checked(batch, options, None)?)
 }
 
 async fn append_at(
@@ -70,4 +99,10 @@ async fn append_at(
     let appended = partition.append_checked(batch, options, Some(expected_end))?;
     writers.lock().remove(writer);
     Ok(appended)
+}
+
+/// Producers retry this code, and know that nothing was appended.
+fn undecided(partition: &Partition, cause: &str) -> Failure {
+    partition.on_interrupted();
+    Failure { message: Some(format!("Cannot validate schema ids: {cause}")), ..ErrorCode::NotEnoughReplicas.into() }
 }

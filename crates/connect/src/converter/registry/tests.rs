@@ -41,7 +41,7 @@ fn copy(format: Format, settings: &str, data: &Data) -> anyhow::Result<Data> {
 fn read(format: Format, settings: &str, schema: &str, json: &str) -> anyhow::Result<Data> {
     let schema =
         vltava_schema::Schema::parse(format, vltava_schema::Schema::parse(format, schema, &[])?.canonical(), &[])?;
-    schema.validate()?;
+    schema.validate(true)?;
     converter(format, settings).convert(SchemaId::Id(1), schema.model(), &schema.encode(&Json::parse(json)?, None)?)
 }
 

@@ -36,7 +36,7 @@ impl Worker {
         let failed = |cause| Error::unavailable(format!("cannot read Connect's status at {}: {cause}", self.url));
         let response = self.send(Method::GET, path, String::new(), READ_TIMEOUT).await.map_err(failed)?;
         let body = accepted(response)?;
-        serde_json::from_slice(&body).map_err(|_| failed("the answer is not that of a Connect worker".to_owned()))
+        vltava_json::from_slice(&body).map_err(|_| failed("the answer is not that of a Connect worker".to_owned()))
     }
 
     /// `body` is JSON or empty.
@@ -86,7 +86,7 @@ fn accepted((status, body): (StatusCode, Bytes)) -> Result<Bytes, Error> {
         StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND | StatusCode::CONFLICT => status,
         _ => StatusCode::BAD_GATEWAY,
     };
-    let reason = serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |Refusal { message }| message);
+    let reason = vltava_json::from_slice(&body).map_or_else(|_| status.to_string(), |Refusal { message }| message);
     Err(Error::new(own_status, format!("Connect answered: {reason}")))
 }
 

@@ -90,7 +90,7 @@ impl Signer {
     fn content(&self) -> Result<String, String> {
         let (mut header, mut claims) = (Claims::new(), self.claims.clone());
         if let Some(path) = &self.template_file {
-            let template: Claims = serde_json::from_str(&settings::read_text(path)?)
+            let template: Claims = vltava_json::from_str(&settings::read_text(path)?)
                 .map_err(|error| format!("not a JSON object: {error}"))?;
             for (name, part) in [("header", &mut header), ("payload", &mut claims)] {
                 match template.get(name) {

@@ -122,7 +122,7 @@ impl KeySet {
 
 /// Skips keys of other uses and types, as RFC 7517 asks. An empty set is valid: it revokes all keys.
 fn parse(document: &[u8]) -> Result<Vec<Key>, String> {
-    let document: Value = serde_json::from_slice(document).map_err(|error| format!("not JSON: {error}"))?;
+    let document: Value = vltava_json::from_slice(document).map_err(|error| format!("not JSON: {error}"))?;
     let listed = document["keys"].as_array().ok_or("not a JSON Web Key Set: it has no array \"keys\"")?;
     let keys: Vec<Key> = listed.iter().filter_map(signature_key).collect();
     if keys.is_empty() {

@@ -169,7 +169,7 @@ impl Issuer {
         let form = self.grant.form().await.map_err(|error| ClientError::TokenUnavailable(error.to_string()))?;
         let response = self.endpoint.post_form(self.grant.authorization.as_deref(), form).await;
         let (status, body) = response.map_err(ClientError::TokenUnavailable)?;
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let body: Value = vltava_json::from_slice(&body).unwrap_or_default();
         let token = |name: &str| body[name].as_str().map(str::trim).filter(|token| !token.is_empty());
         let Some(value) = token("access_token").or_else(|| token("id_token")).filter(|_| status.is_success()) else {
             // Only the error code is shown. A description may repeat the request.

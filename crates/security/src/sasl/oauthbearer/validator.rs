@@ -162,9 +162,10 @@ impl Validator {
 impl Issuer {
     /// Checks the signature, the issuer and the audience.
     async fn verify(&self, token: &str) -> Result<Claims, String> {
-        // The library must not see a header that is unsafe to parse.
+        // The library must not see a part that is unsafe to parse.
         let header = unverified_part(token, 0).and_then(|_| jsonwebtoken::decode_header(token).ok());
         let header = header.ok_or("the token is not a JWT with a supported signature")?;
+        unverified_part(token, 1).ok_or("the token is malformed")?;
         if header.crit.is_some() {
             return Err("the token requires an extension of JWS".to_owned());
         }

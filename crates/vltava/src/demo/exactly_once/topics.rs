@@ -63,5 +63,5 @@ pub fn encode(topic: &str, key: &str, value: &impl Serialize) -> serde_json::Res
 }
 
 pub fn decode<T: DeserializeOwned>(records: &[ConsumerRecord]) -> serde_json::Result<Vec<T>> {
-    records.iter().map(|record| serde_json::from_slice(record.value.as_deref().unwrap_or_default())).collect()
+    records.iter().map(|record| vltava_json::from_slice(record.value.as_deref().unwrap_or_default())).collect()
 }
