@@ -27,18 +27,20 @@ def class_path() -> str:
     return Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
 
 
-def java_command(main: str, *arguments: str, jvm_options: Sequence[str] = QUICK_START_JVM) -> list[str]:
+def java_command(main: str, *arguments: str, jvm_options: Sequence[str] = QUICK_START_JVM,
+                 jars: str | None = None) -> list[str]:
     """The command that runs a class or a source file with Kafka's jars. The JVM is killed when its parent ends."""
-    return ["setpriv", "--pdeathsig", "KILL", "java", *jvm_options, "-cp", class_path(), main, *arguments]
+    return ["setpriv", "--pdeathsig", "KILL", "java", *jvm_options, "-cp", jars or class_path(), main, *arguments]
 
 
 class KafkaNode(Broker):
     """One Kafka process, configured like the given Vltava node except for the `vltava.*` settings."""
 
-    def __init__(self, like: Broker, jvm_options: Sequence[str]) -> None:
+    def __init__(self, like: Broker, jvm_options: Sequence[str], jars: str | None = None) -> None:
         settings = {name: value for name, value in like.settings.items() if not name.startswith("vltava.")}
         super().__init__(like.node_id, like.directory, settings, like.port)
         self.jvm_options = jvm_options
+        self.jars = jars
 
     def start(self) -> None:
         """Formats the log directory if it is new, starts the process and returns. Call on the main thread only."""
@@ -46,13 +48,15 @@ class KafkaNode(Broker):
         self.directory.mkdir(parents=True, exist_ok=True)
         file = self.directory / "server.properties"
         file.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()))
-        if not Path(self.settings["log.dirs"].split(",")[0], "meta.properties").exists():
-            command = java_command("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file))
+        is_formatted = Path(self.settings["log.dirs"].split(",")[0], "meta.properties").exists()
+        if not is_formatted and "zookeeper.connect" not in self.settings:
+            command = java_command("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file),
+                                   jars=self.jars)
             formatted = subprocess.run(command, capture_output=True, text=True, check=False)
             assert formatted.returncode == 0, formatted.stdout + formatted.stderr
         with self.log_file.open("ab") as log:
             self.process = subprocess.Popen(
-                java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options),
+                java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options, jars=self.jars),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
             )
 
@@ -61,7 +65,7 @@ class KafkaCluster(Cluster):
     """Kafka nodes in combined mode. `overrides` are broker settings; `_` in a name stands for `.`."""
 
     def __init__(self, directory: Path, brokers: int = 1, jvm_options: Sequence[str] = QUICK_START_JVM,
-                 **overrides: str) -> None:
+                 jars: str | None = None, **overrides: str) -> None:
         settings = {
             # Vltava lowers these to the number of brokers by itself.
             "offsets.topic.replication.factor": str(min(brokers, 3)),
@@ -70,7 +74,7 @@ class KafkaCluster(Cluster):
             **overrides,
         }
         super().__init__(directory, brokers, False, None, None, None, **settings)
-        self.brokers = [KafkaNode(broker, jvm_options) for broker in self.brokers]
+        self.brokers = [KafkaNode(broker, jvm_options, jars) for broker in self.brokers]
 
     def start(self, timeout: float = 240.0) -> "KafkaCluster":
         """Starts the nodes that are not running and waits until all of them serve."""

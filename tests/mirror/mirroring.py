@@ -3,9 +3,11 @@
 import json
 import shlex
 import subprocess
+from contextlib import closing
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.processes import Cluster, binary, wait_for
 
@@ -27,6 +29,38 @@ def status(cluster: Cluster, topic: str) -> dict[str, Any]:
 
 def wait_status(cluster: Cluster, topic: str, **expected: object) -> None:
     wait_for(f"{topic} has {expected}", lambda: expected.items() <= status(cluster, topic).items(), TIMEOUT, 0.5)
+
+
+def wait_message(cluster: Cluster, text: str) -> None:
+    wait_for(text, lambda: text in run(cluster, "mirror status m", None).stderr, TIMEOUT, 0.5)
+
+
+def follow(source: Cluster, target: Cluster, options: str = "") -> None:
+    """Creates mirror `m`, and waits for its records and group offsets."""
+    run(target, f"mirror create m --source {source.bootstrap} {options}")
+    run(target, "mirror status m --wait")
+
+
+def create(cluster: Cluster, topic: str, partitions: int = 1, configs: dict[str, str] | None = None) -> None:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic(topic, partitions, config=configs or {})])[topic].result(TIMEOUT)
+    cluster.wait_in_sync(topic)
+
+
+def purge(cluster: Cluster, topic: str, offset: int) -> None:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    for deleted in admin.delete_records([TopicPartition(topic, 0, offset)]).values():
+        deleted.result(TIMEOUT)
+
+
+def commit(cluster: Cluster, group: str, topic: str, offset: int) -> None:
+    with closing(consumer(cluster, group)) as client:
+        client.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+
+
+def committed(cluster: Cluster, group: str, topic: str) -> int:
+    with closing(consumer(cluster, group)) as client:
+        return client.committed([TopicPartition(topic, 0)], TIMEOUT)[0].offset
 
 
 def producer(cluster: Cluster, transactional_id: str | None = None) -> Producer:
@@ -67,7 +101,7 @@ def drain(client: Consumer) -> dict[int, tuple]:
         records[record.offset()] = (record.timestamp(), record.key(), record.value(), record.headers())
 
 
-def read(cluster: Cluster, topic: str, isolation: str = "read_committed") -> dict[int, tuple]:
+def read(cluster: Cluster, topic: str, isolation: str = "read_committed", partition: int = 0) -> dict[int, tuple]:
     client = consumer(cluster, isolation=isolation)
-    client.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+    client.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
     return drain(client)

@@ -1,10 +1,10 @@
 """Mirrors between two Vltava clusters: refusals, stops, security and the loss of the source."""
 
+import json
 import threading
 
-from confluent_kafka import TopicPartition
-from confluent_kafka.admin import AdminClient
-from mirroring import TIMEOUT, producer, read, run, status, wait_status, write
+from confluent_kafka.admin import AdminClient, NewPartitions
+from mirroring import TIMEOUT, commit, committed, create, producer, purge, read, run, status, wait_message, wait_status, write
 
 from harness.processes import wait_for
 from harness.secure import SecureCluster, password
@@ -53,6 +53,7 @@ def test_a_forced_promotion_aborts_open_transactions_and_lists_what_may_be_missi
     source.destroy()
     said = run(target, "mirror promote m --yes --force").stderr
     assert "from offset 3 is aborted" in said and "records from offset 5 may be missing" in said
+    assert "rewind it" in said
     write(producer(target), "t", 1)
     assert list(read(target, "t")) == [0, 1, 2, 6]
 
@@ -72,14 +73,43 @@ def test_recreated_and_overtaken_partitions_stop_and_new_topics_follow(start):
         write(producer(source), topic, 10)
     wait_status(target, "overtaken", lag_records=10, percent_copied=23)
     assert 'vltava_mirror_lag_records{mirror="m",topic="overtaken"} 10' in target.brokers[0].get("/metrics", 30)[1]
-    for deleted in admin.delete_records([TopicPartition("overtaken", 0, 8)]).values():
-        deleted.result(TIMEOUT)
+    admin.create_partitions([NewPartitions("overtaken", 2)])["overtaken"].result(TIMEOUT)
+    for change in ["topic new is created", "topic overtaken gets 2 partitions"]:
+        wait_message(target, change)
+    purge(source, "overtaken", 8)
     run(target, "mirror resume m")
     for topic in ["recreated", "overtaken"]:
         wait_status(target, topic, state="stopped", end_offset=3)
     said = run(target, "mirror status m", 1).stderr
     assert "the topic was deleted" in said and "deleted offsets 3 to 7" in said
+    assert "deleting it here loses" in said and status(target, "overtaken")["percent_copied"] is None
+    assert "stopped: the source's retention" in run(target, "mirror verify m --topics overtaken", 1).stdout
+    assert "mirror m is stopped" in run(target, "doctor", 3).stdout
     wait_for("the new topic is copied", lambda: status(target, "new").get("end_offset") == 10, TIMEOUT, 0.5)
+    for topic in ["recreated", "overtaken"]:
+        commit(source, "late", topic, 9)
+    said = run(target, "mirror promote m --yes --force").stderr
+    assert "recreated-0: group offsets" in said and "overtaken-0: group offsets" not in said
+    assert committed(target, "late", "overtaken") == 3 and committed(target, "late", "recreated") < 0
+
+
+def test_a_purge_of_a_repartition_topic_is_followed_across_an_open_transaction(start):
+    source, target, topic = start(), start(), "totals-by-account-repartition"
+    create(source, topic, configs={"retention.ms": "-1"})
+    client = producer(source, "task")
+    client.begin_transaction()
+    write(client, topic, 3)
+    run(target, f"mirror create m --source {source.bootstrap}")
+    wait_status(target, topic, end_offset=3)
+    run(target, "mirror pause m")
+    wait_status(target, topic, state="paused")
+    client.commit_transaction(TIMEOUT)
+    wait_status(target, topic, source_end_offset=4)
+    write(producer(source), topic, 4)
+    purge(source, topic, 6)
+    run(target, "mirror resume m")
+    run(target, "mirror promote m --yes --quiet-period 0")
+    assert list(read(target, topic)) == [6, 7]
 
 
 def test_only_an_administrator_mirrors_and_the_password_is_not_shown(start, tmp_path):
@@ -95,3 +125,34 @@ def test_only_an_administrator_mirrors_and_the_password_is_not_shown(start, tmp_
     assert '"topic": "t"' in shown
     shown += run(target, f"mirror list --command-config {admin}").stdout + target.brokers[0].log_text()
     assert password("alice") not in shown
+
+
+def test_acls_and_quotas_spare_what_belongs_to_this_cluster(start, tmp_path):
+    source, target = (start(SecureCluster, protocol="SASL_PLAINTEXT", authorizer=True,
+                            allow_everyone_if_no_acl_found="true") for _ in range(2))
+    admin, alice = (source.access(user).write(tmp_path / user) for user in ["admin", "alice"])
+
+    def here(line, code=0):
+        return run(target, f"{line} --command-config {alice}", code)
+
+    for line in ["topics create copied excluded", "acls allow bob all --cluster", "acls allow bob read --topic '*'",
+                 "acls allow bob write --topic excluded", "quotas set --user bob producer_byte_rate=1000"]:
+        run(source, f"{line} --command-config {admin}")
+    here("topics create own")
+    created = here(f"mirror create m --source {source.bootstrap} --source-config {admin} --exclude excluded "
+                   "--acls --quotas")
+    assert "ACLs on the cluster are not copied" in created.stderr
+    (copied,) = json.loads(here("acls list").stdout)
+    assert "copied" in copied.values()
+    here("acls allow alice all --cluster")
+    wait_for("the ACL on the cluster", lambda: "User:bob" in here("acls list --cluster").stdout, TIMEOUT, 0.5)
+
+    edits = ["quotas set --user bob consumer_byte_rate=2000", "acls delete --principal bob --topic copied"]
+    for edit in edits:
+        assert "follows the source of mirror m" in here(edit, 1).stderr
+    here("mirror update m --acls=false --quotas=false")
+    for edit in edits:
+        here(edit)
+    here("mirror update m --quotas")
+    assert "the quotas of bob are not copied" in here("mirror promote m --yes --quiet-period 0").stderr
+    assert "2000" in here("quotas list").stdout

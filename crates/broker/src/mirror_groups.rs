@@ -6,9 +6,12 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use vltava_coordinator::group::Caller;
 use vltava_protocol::make;
+use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use vltava_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, StrBytes};
+use vltava_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, StrBytes,
+};
 use vltava_types::{ErrorCode, PartitionIndex};
 
 use crate::Broker;
@@ -46,5 +49,13 @@ impl vltava_mirror::Groups for MirrorGroups {
     fn commit(&self, request: OffsetCommitRequest) -> BoxFuture<'_, Result<OffsetCommitResponse, ErrorCode>> {
         let caller = Caller { version: OFFSET_COMMIT_VERSION, client_id: String::new(), client_host: String::new() };
         Box::pin(async { self.broker()?.groups.offset_commit(caller, request).await })
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<ListedGroup>, ErrorCode>> {
+        Box::pin(async { self.broker()?.groups.list_groups(vec![], vec![]).await })
+    }
+
+    fn delete(&self, request: OffsetDeleteRequest) -> BoxFuture<'_, Result<OffsetDeleteResponse, ErrorCode>> {
+        Box::pin(async { self.broker()?.groups.offset_delete(request).await })
     }
 }

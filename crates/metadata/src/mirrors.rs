@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use vltava_acl::AclBinding;
-use vltava_types::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::error::ControllerError;
 use crate::map::ImageMap;
@@ -30,8 +30,8 @@ pub struct MirrorsImage {
 #[non_exhaustive]
 pub struct MirrorImage {
     pub settings: MirrorSettings,
-    /// These names are never mirrored again, even if the promoted topic is deleted.
-    pub promoted: ImageMap<String, ()>,
+    /// Where the copy of each partition ended. These names are never mirrored again, even if the topic is deleted.
+    pub promoted: ImageMap<String, Vec<Offset>>,
     /// The ACLs and quotas that the mirror created. It changes and removes no others.
     pub owned: ImageMap<Owned, ()>,
 }
@@ -53,6 +53,8 @@ pub struct MirrorSettings {
     pub exclude: String,
     pub copies_acls: bool,
     pub copies_quotas: bool,
+    /// A partition that the source's retention has overtaken continues at the source's log start offset.
+    pub skips_deleted: bool,
     /// Bytes per second for each broker, or 0 for no limit.
     pub throttle: i64,
     pub is_paused: bool,
@@ -86,14 +88,22 @@ pub enum Phase {
     Aborting,
 }
 
-/// Why a mirrored partition cannot be promoted without force.
+/// What the next leader of a mirrored partition cannot tell from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionFlag {
+    /// Copying began at offset 0 and no record has arrived, so a later log start offset on the source is a loss.
+    Empty,
+    /// The source looks diverged. The partition will become stopped or unverified.
+    Suspect,
     /// The source's compaction may have removed tombstones or markers before they were copied. Copying continues, and
     /// the leader compares both logs once it has caught up.
     Unverified,
     /// The source's log does not continue this one.
-    Stopped { reason: String },
+    Stopped {
+        reason: String,
+        /// Every offset here still means the same on the source, so group offsets are still copied.
+        is_prefix: bool,
+    },
 }
 
 /// An ACL or a quota that a mirror created.
@@ -110,7 +120,7 @@ pub enum MirrorRecord {
     Settings { mirror: String, settings: Option<Box<MirrorSettings>> },
     Topic { topic_id: TopicId, topic: Option<MirroredTopic> },
     Flag { partition: TopicPartition, flag: Option<PartitionFlag> },
-    Promoted { mirror: String, topic: String },
+    Promoted { mirror: String, topic: String, end_offsets: Vec<Offset> },
     Owned { mirror: String, item: Owned, is_owned: bool },
 }
 
@@ -145,7 +155,9 @@ impl MirrorsImage {
             MirrorRecord::Topic { topic_id, topic: None } => self.remove_topic(topic_id),
             MirrorRecord::Flag { partition, flag: Some(flag) } => _ = self.flags.insert(partition, flag),
             MirrorRecord::Flag { partition, flag: None } => _ = self.flags.remove(&partition),
-            MirrorRecord::Promoted { mirror, topic } => _ = self.mirror_mut(&mirror).promoted.insert(topic, ()),
+            MirrorRecord::Promoted { mirror, topic, end_offsets } => {
+                _ = self.mirror_mut(&mirror).promoted.insert(topic, end_offsets)
+            }
             MirrorRecord::Owned { mirror, item, is_owned: true } => _ = self.mirror_mut(&mirror).owned.insert(item, ()),
             MirrorRecord::Owned { mirror, item, is_owned: false } => _ = self.mirror_mut(&mirror).owned.remove(&item),
         }
@@ -163,8 +175,12 @@ impl MirrorsImage {
         for (name, image) in &self.by_name {
             let mirror = || name.clone();
             records.push(MirrorRecord::Settings { mirror: mirror(), settings: Some(image.settings.clone().into()) });
-            let (promoted, owned) = (image.promoted.keys().cloned(), image.owned.keys().cloned());
-            records.extend(promoted.map(|topic| MirrorRecord::Promoted { mirror: mirror(), topic }));
+            let (promoted, owned) = (image.promoted.iter(), image.owned.keys().cloned());
+            records.extend(promoted.map(|(topic, ends)| MirrorRecord::Promoted {
+                mirror: mirror(),
+                topic: topic.clone(),
+                end_offsets: ends.clone(),
+            }));
             records.extend(owned.map(|item| MirrorRecord::Owned { mirror: mirror(), item, is_owned: true }));
         }
         for (&topic_id, topic) in self.topics.iter() {
@@ -186,6 +202,14 @@ impl MirroredTopic {
     #[must_use]
     pub fn is_copy_of(&self, source_topic_id: TopicId) -> bool {
         self.source_topic_id.is_zero() || source_topic_id.is_zero() || self.source_topic_id == source_topic_id
+    }
+}
+
+impl PartitionFlag {
+    /// Whether the source's offsets may mean other records than here.
+    #[must_use]
+    pub const fn has_diverged(&self) -> bool {
+        matches!(self, Self::Suspect | Self::Stopped { is_prefix: false, .. })
     }
 }
 

@@ -113,16 +113,26 @@ impl MirrorAdmin {
         Ok(results)
     }
 
+    pub(crate) async fn offset_checksums(&mut self, pattern: &str) -> Result<BTreeMap<String, u32>, Failure> {
+        self.call(Action::OffsetChecksums { pattern: pattern.to_owned() }).await
+    }
+
     /// Succeeds once the groups of every partition of `__consumer_offsets` have been copied.
-    pub(crate) async fn copy_offsets(&mut self, topics: &BTreeSet<String>) -> Result<CopiedOffsets, Failure> {
+    pub(crate) async fn copy_offsets(
+        &mut self,
+        topics: &BTreeSet<String>,
+        follows_deletions: bool,
+    ) -> Result<CopiedOffsets, Failure> {
         self.admin.restart_time_limit();
         let mut all = CopiedOffsets::default();
         loop {
-            let (copies, failure) =
-                self.call_all::<CopiedOffsets>(Action::CopyOffsets { topics: topics.clone() }).await?;
+            let (copies, failure) = self
+                .call_all::<CopiedOffsets>(Action::CopyOffsets { topics: topics.clone(), follows_deletions })
+                .await?;
             for copied in copies {
                 all.partitions.extend(copied.partitions);
                 all.groups.extend(copied.groups);
+                all.refusals.extend(copied.refusals);
                 all.warnings.extend(copied.warnings);
                 all.partition_count = copied.partition_count;
             }

@@ -49,6 +49,12 @@ pub enum Action {
     /// Copies the offsets of the groups that this broker coordinates now, and returns [`CopiedOffsets`].
     CopyOffsets {
         topics: BTreeSet<String>,
+        /// Not in a forced promotion, whose source may have lost its offsets.
+        follows_deletions: bool,
+    },
+    /// Returns a checksum of each group's offsets on the source, in the topics that match.
+    OffsetChecksums {
+        pattern: String,
     },
     /// Starts to compare the partitions that this broker leads with the source, unless this run has already done so.
     Verify {
@@ -60,7 +66,8 @@ pub enum Action {
         phase: Phase,
     },
     Promote {
-        topics: BTreeSet<String>,
+        /// Each with the end offsets of its copy.
+        topics: BTreeMap<String, Vec<i64>>,
         phase: Phase,
         finishes_mirror: bool,
     },
@@ -75,6 +82,7 @@ pub struct Settings {
     pub exclude: Option<String>,
     pub copies_acls: Option<bool>,
     pub copies_quotas: Option<bool>,
+    pub skips_deleted: Option<bool>,
     /// Bytes per second for each broker, or 0 for no limit.
     pub throttle: Option<i64>,
     pub is_paused: Option<bool>,
@@ -129,7 +137,10 @@ pub struct CopiedOffsets {
     /// The partitions of `__consumer_offsets` whose groups were copied, and how many there are in all.
     pub partitions: BTreeSet<i32>,
     pub partition_count: usize,
+    /// The groups that now have the source's offsets.
     pub groups: BTreeSet<String>,
+    /// About the groups whose members here keep them from getting those offsets.
+    pub refusals: BTreeSet<String>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -148,6 +159,14 @@ impl Failure {
 
     pub fn retriable(message: impl Into<String>) -> Self {
         Self { message: message.into(), is_retriable: true }
+    }
+
+    /// The answer of Kafka, and of a release without mirrors.
+    #[must_use]
+    pub fn unsupported() -> Self {
+        Self::new(
+            "this cluster does not support mirrors; --bootstrap-server must name the Vltava cluster that receives the copy",
+        )
     }
 
     #[must_use]
@@ -175,12 +194,7 @@ pub fn is_present(fields: &TaggedFields) -> bool {
 
 /// The inverse of [`encode`].
 pub fn decode<T: DeserializeOwned>(fields: &TaggedFields) -> Result<T, Failure> {
-    let absent = || {
-        Failure::new(
-            "this cluster does not support mirrors; --bootstrap-server must name the Vltava cluster that receives the copy",
-        )
-    };
-    let field = fields.iter().find(|field| field.tag() == TAG).ok_or_else(absent)?;
+    let field = fields.iter().find(|field| field.tag() == TAG).ok_or_else(Failure::unsupported)?;
     // The parser's own message can quote a credential.
     serde_json::from_slice(field.data()).map_err(|_| Failure::new("the message is malformed, or from a newer release"))
 }

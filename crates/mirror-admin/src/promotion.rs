@@ -6,7 +6,7 @@
 
 mod checks;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -73,8 +73,16 @@ pub async fn prepare(
     if status.is_paused {
         return Err(Failure::new(format!("the mirror is paused; run `vltava mirror resume {}`", admin.name)));
     }
-    plan.wait_until_copied(admin, on_wait).await?;
-    plan.warnings = admin.copy_offsets(&plan.topics).await?.warnings;
+    let survey = plan.survey(admin).await?;
+    let before = admin.offset_checksums(plan.pattern()).await?;
+    plan.wait_until_copied(admin, survey, on_wait).await?;
+    plan.warnings = checks::all_groups_copied(admin.copy_offsets(&plan.topics, false).await?)?.warnings;
+    for (group, checksum) in admin.offset_checksums(plan.pattern()).await? {
+        if before.get(&group) != Some(&checksum) {
+            plan.warnings
+                .insert(format!("group {group} has just committed on the source; later commits are not copied"));
+        }
+    }
     plan.warnings.extend(plan.survey.iter().flat_map(|survey| survey.warnings.clone()));
     Ok(Some(plan))
 }
@@ -93,7 +101,10 @@ impl Plan {
             }
             _ => (Phase::Aborting, self.abort_transactions(admin).await?),
         };
-        let (topics, finishes_mirror) = (self.topics.clone(), self.options.topics.is_none());
+        let (mut topics, finishes_mirror) = (BTreeMap::<_, Vec<_>>::new(), self.options.topics.is_none());
+        for partition in &promoted.partitions {
+            topics.entry(partition.topic.clone()).or_default().push(partition.high_watermark);
+        }
         admin.change(Action::Promote { topics, phase, finishes_mirror }).await?;
         Ok(promoted)
     }
@@ -105,7 +116,7 @@ impl Plan {
     /// Sets the topics to promote, and returns their partitions.
     fn select(&mut self, status: MirrorStatus) -> Result<Vec<PartitionStatus>, Failure> {
         let pattern = TopicPattern::new(self.pattern())?;
-        if let Some(unmatched) = pattern.unmatched(status.topics.keys().chain(&status.promoted)) {
+        if let Some(unmatched) = pattern.unmatched(status.topics.keys().chain(status.promoted.keys())) {
             return Err(Failure::new(format!("no topic of mirror {} matches {unmatched}", status.name)));
         }
         self.topics = status.topics.into_keys().filter(|topic| pattern.matches(topic)).collect();
@@ -123,9 +134,9 @@ impl Plan {
     async fn wait_until_copied(
         &mut self,
         admin: &mut MirrorAdmin,
+        mut before: Survey,
         on_wait: &mut dyn FnMut(&str),
     ) -> Result<(), Failure> {
-        let mut before = self.survey(admin).await?;
         let mut stall = Stall::new(self.options.max_stall);
         on_wait("checking that the source receives no writes");
         loop {
@@ -156,23 +167,27 @@ impl Plan {
         before: &Survey,
     ) -> Result<Promoted, Failure> {
         let partitions = self.enter(admin, phase).await?;
-        let copied = admin.copy_offsets(&self.topics).await?;
+        let copied = checks::all_groups_copied(admin.copy_offsets(&self.topics, true).await?)?;
         checks::still_complete(&partitions, before, &self.survey(admin).await?)?;
         Ok(Promoted { partitions, groups: copied.groups, warnings: copied.warnings })
     }
 
     async fn abort_transactions(&self, admin: &mut MirrorAdmin) -> Result<Promoted, Failure> {
-        let mut promoted = Promoted { partitions: self.partitions(admin).await?, ..Promoted::default() };
         // After an interrupted attempt the topics cannot be frozen again.
-        if promoted.partitions.iter().all(|partition| partition.phase != Phase::Aborting) {
-            promoted.partitions = self.enter(admin, Phase::Frozen { attempt: random::u64().cast_signed() }).await?;
-        }
+        let has_begun = self.partitions(admin).await?.iter().any(|partition| partition.phase == Phase::Aborting);
+        let phase = if has_begun { Phase::Aborting } else { Phase::Frozen { attempt: random::u64().cast_signed() } };
+        let mut promoted = Promoted { partitions: self.enter(admin, phase).await?, ..Promoted::default() };
         promoted.warnings = checks::losses(&promoted.partitions, self.survey.as_ref());
+        if has_begun {
+            promoted
+                .warnings
+                .insert("an earlier attempt may have aborted transactions; the brokers' logs list them".into());
+        }
         if self.survey.is_some() {
-            match admin.copy_offsets(&self.topics).await {
+            match admin.copy_offsets(&self.topics, false).await {
                 Ok(copied) => {
                     promoted.groups = copied.groups;
-                    promoted.warnings.extend(copied.warnings);
+                    promoted.warnings.extend(copied.warnings.into_iter().chain(copied.refusals));
                 }
                 Err(failure) => _ = promoted.warnings.insert(format!("groups may repeat records: {failure}")),
             }

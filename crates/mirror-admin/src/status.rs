@@ -21,12 +21,16 @@ pub struct MirrorStatus {
     pub exclude: String,
     pub copies_acls: bool,
     pub copies_quotas: bool,
+    pub skips_deleted: bool,
     pub throttle: i64,
     pub is_paused: bool,
     pub is_finished: bool,
     /// The read-only topics, with their partition counts.
     pub topics: BTreeMap<String, i32>,
-    pub promoted: BTreeSet<String>,
+    /// The writable topics, with the offsets at which their copies ended.
+    pub promoted: BTreeMap<String, Vec<i64>>,
+    /// The time since the group offsets here were read. `None` until every broker has copied them.
+    pub offsets_age_ms: Option<u64>,
     /// Ordered by topic and index, once merged.
     pub partitions: Vec<PartitionStatus>,
     /// What fails apart from single partitions, such as the copying of group offsets.
@@ -50,6 +54,8 @@ pub struct PartitionStatus {
     pub is_settled: bool,
     /// It may have missed tombstones, and has not been compared with the source since.
     pub is_unverified: bool,
+    /// Its offsets may mean other records on the source.
+    pub has_diverged: bool,
     /// The source's producer id and the first offset of each.
     pub open_transactions: Vec<(i64, i64)>,
     /// The source's log start offset and high watermark, as this leader last saw them.
@@ -85,6 +91,8 @@ pub struct Verification {
     pub run: i64,
     pub start_offset: i64,
     pub end_offset: i64,
+    /// The copied offsets from `end_offset` on, which wait for an open transaction.
+    pub unstable_offsets: i64,
     /// The records that both sides have, and their checksum.
     pub records: u64,
     pub checksum: u32,
@@ -113,6 +121,7 @@ pub fn merge(mut descriptions: Vec<Description>) -> Vec<MirrorStatus> {
             mirror.partitions.extend(other.partitions);
             mirror.problems.extend(other.problems);
             mirror.warnings.extend(other.warnings);
+            mirror.offsets_age_ms = mirror.offsets_age_ms.zip(other.offsets_age_ms).map(|(one, two)| one.max(two));
         }
     }
     for mirror in &mut mirrors {
@@ -178,7 +187,19 @@ impl PartitionStatus {
     /// Counts offsets, so it includes transaction markers and the gaps of compacted topics.
     #[must_use]
     pub fn lag_records(&self) -> Option<i64> {
-        self.source.map(|(start, end)| end.saturating_sub(self.high_watermark.max(start)).max(0))
+        let (start, end) = self.source.filter(|_| !self.has_diverged)?;
+        let next = if self.state == State::Stopped { self.high_watermark } else { self.high_watermark.max(start) };
+        Some(end.saturating_sub(next).max(0))
+    }
+
+    /// What can be done if it is stopped.
+    #[must_use]
+    pub fn advice(&self) -> String {
+        let deletion = match self.has_diverged {
+            true => "deleting it here loses the records that the source no longer has, and copies any others again",
+            false => "or delete it here to copy it again",
+        };
+        format!("keep topic {0} as it is with `promote --force --topics {0}`; {deletion}", self.topic)
     }
 }
 
@@ -212,7 +233,10 @@ impl Summary {
             state: partitions.iter().map(|partition| partition.state).max().unwrap_or(State::CaughtUp),
             lag_records,
             lag_ms: partitions.iter().try_fold(0, |longest, partition| Some(partition.lag_ms?.max(longest))),
-            percent: lag_records.zip(total).map(percent),
+            percent: lag_records
+                .zip(total)
+                .filter(|_| partitions.iter().all(|it| it.state != State::Stopped))
+                .map(percent),
         }
     }
 }

@@ -14,7 +14,7 @@ use vltava_protocol::messages::{
 use vltava_protocol::versions::ApiKey;
 
 use crate::node::Node;
-use crate::security::missing_authorizer;
+use crate::security::wanted_acls;
 use crate::source::{Source, check};
 use crate::topics::{self, Selection, some};
 
@@ -48,7 +48,7 @@ pub async fn assess(node: &Node, name: &str, source: &mut Source) -> Result<Asse
     let outcomes = [
         ("groups", assessor.groups().await),
         ("transactional ids", assessor.transactions().await),
-        ("ACLs", assessor.acls().await),
+        ("ACLs", assessor.acls(name).await),
         ("quotas", assessor.quotas().await),
         ("passwords", assessor.passwords().await),
         ("delegation tokens", assessor.delegation_tokens().await),
@@ -109,6 +109,9 @@ impl Assessor<'_> {
                 }
             }
         }
+        if let Some(warning) = self.source.hidden_groups().await? {
+            self.add(false, "groups", "", warning);
+        }
         consumers.sort();
         let detail = format!("the offsets of the {} group(s) that the mirror's user may describe", consumers.len());
         self.add(true, "groups", &some(&consumers), detail);
@@ -136,10 +139,9 @@ impl Assessor<'_> {
         Ok(())
     }
 
-    async fn acls(&mut self) -> Result<(), Failure> {
+    async fn acls(&mut self, name: &str) -> Result<(), Failure> {
         let mut warnings = vec![];
-        let Some(acls) = self.source.acls(&mut warnings).await? else { return Ok(()) };
-        warnings.extend(missing_authorizer(self.node));
+        let Some(acls) = wanted_acls(self.node, name, self.source, &mut warnings).await? else { return Ok(()) };
         self.optional("ACLs", "--acls", self.source.settings.copies_acls, acls.len(), warnings);
         Ok(())
     }
@@ -153,7 +155,7 @@ impl Assessor<'_> {
 
     fn optional(&mut self, kind: &str, flag: &str, is_copied: bool, count: usize, warnings: Vec<String>) {
         if count > 0 {
-            self.add(is_copied, kind, "", format!("{count} on the source, copied with {flag}"));
+            self.add(is_copied, kind, "", format!("{count}, copied with {flag}"));
         }
         warnings.into_iter().for_each(|warning| self.add(false, kind, "", warning));
     }

@@ -4,7 +4,9 @@ use bytes::{Bytes, BytesMut};
 use vltava_protocol::batch::{
     BatchBuilder, BatchError, BatchHeader, LOG_OVERHEAD, batches, empty_batch, legacy, stamp,
 };
-use vltava_types::{LeaderEpoch, Offset, ProducerId, mutation};
+use vltava_replica::partition::marker_batch;
+use vltava_replication::ActiveProducer;
+use vltava_types::{EndTxnMarker, LeaderEpoch, Offset, ProducerId, ProducerIdAndEpoch, mutation};
 
 /// Added to every producer id. No cluster allocates this many ids, so a producer here never shares one with a copied
 /// batch. Each mirror in a chain adds it again, which keeps the ids of all its clusters apart.
@@ -68,6 +70,26 @@ pub fn placeholder(base_offset: Offset, last_offset_delta: i32) -> Batch {
     let plain = BatchHeader::parse(&BatchBuilder::new().build()).expect("a built batch is valid");
     let header = BatchHeader { base_offset, last_offset_delta, partition_leader_epoch: LeaderEpoch::NONE, ..plain };
     Batch { bytes: empty_batch(&header), header }
+}
+
+pub fn abort_marker(open: &ActiveProducer) -> EndTxnMarker {
+    EndTxnMarker {
+        producer: ProducerIdAndEpoch { id: open.producer_id, epoch: open.producer_epoch },
+        is_commit: false,
+        bumps_epoch: false,
+        coordinator_epoch: open.coordinator_epoch.max(0),
+        serial: None,
+    }
+}
+
+/// The source's form of a batch at this offset that aborts a copied transaction.
+pub fn abort(open: &ActiveProducer, offset: Offset) -> Batch {
+    let mut marker = abort_marker(open);
+    marker.producer.id = ProducerId(source_producer_id(open.producer_id));
+    let mut bytes = BytesMut::from(marker_batch(&marker, open.last_timestamp));
+    stamp::set_base_offset(&mut bytes, offset);
+    stamp::set_partition_leader_epoch(&mut bytes, LeaderEpoch::NONE);
+    Batch::read(bytes.freeze()).expect("a built batch is valid")
 }
 
 impl Batch {

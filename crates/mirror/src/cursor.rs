@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_protocol::batch::BatchHeader;
+use vltava_replication::ActiveProducer;
 use vltava_types::{LeaderEpoch, Offset, TimestampMs, mutation};
 
 use crate::batches::{self, Batch};
@@ -26,8 +27,12 @@ pub struct Cursor {
     /// Everything that the source had committed at this time has been copied.
     pub caught_up_at: Option<Instant>,
     pub last_timestamp: Option<TimestampMs>,
+    /// The source was seen before its first record, so the copy must start at offset 0.
+    pub began_empty: bool,
     /// The end and the source's leader epoch of the last copied batch.
     last_epoch: Option<(Offset, LeaderEpoch)>,
+    /// The records below this offset are not needed. See [`Cursor::skip`].
+    skip_to: Offset,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,7 +51,8 @@ pub struct Local {
     pub log_end_offset: Offset,
     /// Needed in [`Step::Compare`] only.
     pub last_batch: Option<BatchHeader>,
-    pub first_open_transaction: Option<Offset>,
+    /// Oldest first.
+    pub open_transactions: Vec<ActiveProducer>,
     /// `delete.retention.ms` if the topic is compacted.
     pub delete_retention: Option<Duration>,
 }
@@ -75,11 +81,12 @@ pub struct Accepted {
 /// Why the source's log does not continue the one here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
-    #[error("the source was truncated to offset {to}, and the copy ends at {copied}")]
+    #[error("the source was truncated to offset {to} or below, and the copy ends at {copied}")]
     Truncated { to: Offset, copied: Offset },
     #[error("the source has another record at offset {0}: it was truncated or recreated")]
     Rewritten(Offset),
-    #[error("the source's retention deleted offsets {} to {} before they were copied", .0.start, .0.end.plus(-1))]
+    #[error("the source's retention deleted offsets {} to {} before they were copied; raise --throttle or that \
+             retention, and resume after `vltava mirror update --skip-deleted`", .0.start, .0.end.plus(-1))]
     Overtaken(Range<Offset>),
     #[error("the source's compaction removed the end of the transaction at offset {0} before it was copied")]
     MissedMarker(Offset),
@@ -91,6 +98,16 @@ pub enum Divergence {
     Recreated,
 }
 
+impl Divergence {
+    /// Whether the copy is only incomplete: no offset in it has another meaning on the source.
+    pub const fn leaves_a_prefix(&self) -> bool {
+        match self {
+            Self::Overtaken(_) | Self::MissedMarker(_) | Self::Corrupt(..) => true,
+            Self::Truncated { .. } | Self::Rewritten(_) | Self::Deleted | Self::Recreated => false,
+        }
+    }
+}
+
 impl Cursor {
     /// Anything may have happened to the source since the last fetch.
     pub const fn interrupt(&mut self) {
@@ -99,11 +116,11 @@ impl Cursor {
 
     /// Compares the source's offsets with those of the log here.
     pub fn locate(&mut self, local: Range<Offset>, source: Range<Offset>) -> Result<(), Divergence> {
-        self.source = Some(source.clone());
+        (self.source, self.skip_to) = (Some(source.clone()), Offset(0));
         if source.end < local.end && !mutation::is_off("mirror-divergence") {
             return Err(Divergence::Truncated { to: source.end, copied: local.end });
         }
-        if (Offset(0) < local.end || self.caught_up_at.is_some()) && local.end < source.start {
+        if (Offset(0) < local.end || self.began_empty) && local.end < source.start {
             return Err(Divergence::Overtaken(local.end..source.start));
         }
         let has_overlap = local.start.max(source.start) < local.end && !mutation::is_off("mirror-divergence");
@@ -111,11 +128,16 @@ impl Cursor {
         Ok(())
     }
 
+    /// Continues after [`Divergence::Overtaken`], as a mirror that is created now would begin.
+    pub const fn skip(&mut self, purged: &Range<Offset>) {
+        (self.step, self.skip_to, self.last_epoch) = (Step::Copy, purged.end, None);
+    }
+
     pub fn fetch_offset(&self, log_end_offset: Offset) -> Offset {
         match &self.source {
             _ if self.step == Step::Compare => log_end_offset.plus(-1),
             Some(source) if log_end_offset == Offset(0) => source.start,
-            _ => log_end_offset,
+            _ => log_end_offset.max(self.skip_to),
         }
     }
 
@@ -131,7 +153,12 @@ impl Cursor {
             return Err(Divergence::Truncated { to, copied: end });
         }
         let mut all = batches::split(fetched.records).map_err(|cause| Divergence::Corrupt(end, cause))?;
-        if all.is_empty() && end == Offset(0) && source.is_empty() && end < source.start {
+        let is_skipping = end < self.skip_to;
+        let next = all.first().map(|first| first.header.base_offset).or(source.is_empty().then_some(source.start));
+        if let Some(next) = next.filter(|_| is_skipping) {
+            all.splice(..0, skipped_markers(local, next, &all));
+        }
+        if all.is_empty() && (end == Offset(0) || is_skipping) && source.is_empty() && end < source.start {
             // The source has deleted all its records. The next one must get its offset here too.
             all.push(batches::placeholder(source.start.plus(-1), 0));
         }
@@ -140,16 +167,18 @@ impl Cursor {
             return Err(Divergence::Rewritten(end.plus(-1)));
         }
         let mut cursor = Self { source: Some(source.clone()), ..self.clone() };
-        let mut needs_verification = self.may_miss_deletions(local, new, fetched.received_at);
+        cursor.began_empty |= source.end == Offset(0);
+        let mut needs_verification = !is_skipping && self.may_miss_deletions(local, new, fetched.received_at);
         if let Some(Batch { header, .. }) = all.last() {
             if self.step == Step::Compare && !is_last_batch(local, old.last())? {
-                needs_verification |= self.last_fetched_epoch(end) == LeaderEpoch::NONE;
+                // The epoch proves nothing, because a source that is restored from a backup repeats it.
+                needs_verification = true;
             }
             cursor.step = Step::Copy;
             cursor.last_epoch = Some((header.next_offset(), header.partition_leader_epoch));
             cursor.last_timestamp = Some(header.max_timestamp).filter(|time| time.0 >= 0).or(self.last_timestamp);
         }
-        if let Some(first) = local.first_open_transaction
+        if let Some(first) = local.open_transactions.first().and_then(|open| open.current_txn_first_offset)
             && source.end == end
             && first.max(source.start) < fetched.last_stable_offset
         {
@@ -175,12 +204,37 @@ impl Cursor {
     }
 }
 
+/// Ends the open transactions in the skipped offsets below `next`, where their markers may have been. The outcome does not
+/// matter, because their records are deleted too. A producer with `later` batches will get a later marker.
+fn skipped_markers(local: &Local, next: Offset, later: &[Batch]) -> Vec<Batch> {
+    let ended = local.open_transactions.iter().filter(|open| {
+        later.iter().all(|batch| batch.header.producer_id.0 != batches::source_producer_id(open.producer_id))
+    });
+    let offsets = (local.log_end_offset.0..next.0).rev().map(Offset);
+    let mut markers: Vec<_> = ended.zip(offsets).map(|(open, offset)| batches::abort(open, offset)).collect();
+    markers.reverse();
+    markers
+}
+
 /// Whether the source still has the last batch here. False if compaction on either side leaves that open.
 fn is_last_batch(local: &Local, source: Option<&Batch>) -> Result<bool, Divergence> {
     let Some((ours, theirs)) = local.last_batch.zip(source) else { return Ok(false) };
     let theirs = BatchHeader::parse(&batches::translate(std::slice::from_ref(theirs), ours.partition_leader_epoch));
-    match theirs == Ok(ours) {
-        false if local.delete_retention.is_none() => Err(Divergence::Rewritten(ours.last_offset())),
+    // Compaction keeps these fields of a batch that still has records.
+    let producer =
+        |it: BatchHeader| (it.record_count > 0).then_some((it.producer_id, it.producer_epoch, it.base_sequence));
+    let theirs = theirs.expect("a translated batch is valid");
+    let has_other_producer = producer(ours).zip(producer(theirs)).is_some_and(|(ours, theirs)| ours != theirs);
+    // Neither side has removed a record, so only a delete horizon or another compressor may have changed the batch.
+    let is_whole = |it: BatchHeader| it.record_count == it.last_offset_delta.saturating_add(1);
+    let has_other_time = is_whole(ours)
+        && is_whole(theirs)
+        && (ours.base_offset, ours.record_count) == (theirs.base_offset, theirs.record_count)
+        && ours.max_timestamp != theirs.max_timestamp;
+    match theirs == ours {
+        false if local.delete_retention.is_none() || has_other_producer || has_other_time => {
+            Err(Divergence::Rewritten(ours.last_offset()))
+        }
         is_same => Ok(is_same && ours.record_count > 0),
     }
 }

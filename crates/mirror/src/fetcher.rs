@@ -13,11 +13,12 @@ use vltava_protocol::messages::fetch_response::PartitionData;
 use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition};
 use vltava_types::Offset;
 
-use crate::cursor::{Cursor, Fetched, Local, Step};
+use crate::cursor::{Cursor, Divergence, Fetched, Local, Step};
 use crate::link::Link;
 use crate::partition::{BACKOFF, LedPartition};
 use crate::source::Source;
 use crate::source::partitions::{FetchLimits, Route};
+use crate::topics::is_repartition;
 
 /// The fetchers of a mirror divide this among their responses, each within the bounds below.
 const TOTAL_FETCH_BYTES: usize = 8 << 20;
@@ -92,8 +93,18 @@ async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Re
     let routes: Vec<&Route> = all.iter().map(|wanted| &wanted.route).collect();
     for (wanted, offsets) in all.iter().zip(source.offsets(&routes).await?) {
         let (partition, local) = (&wanted.partition, wanted.position.offsets);
-        let locate =
-            |offsets| partition.state.lock().cursor.locate(local.log_start_offset..local.log_end_offset, offsets);
+        let locate = |offsets| {
+            let cursor = &mut partition.state.lock().cursor;
+            match cursor.locate(local.log_start_offset..local.log_end_offset, offsets) {
+                Err(Divergence::Overtaken(purged))
+                    if source.settings.skips_deleted || is_repartition(&link.node, partition.replica.id().topic_id) =>
+                {
+                    cursor.skip(&purged);
+                    Ok(())
+                }
+                located => located,
+            }
+        };
         match offsets.map(locate) {
             Err(failure) => {
                 partition.fail(failure);
@@ -174,10 +185,18 @@ impl Wanted {
                 return Ok(None);
             }
             state.verifications_needed += u64::from(accepted.needs_verification);
-            if accepted.needs_verification && state.flag != Some(PartitionFlag::Unverified) {
+            if accepted.needs_verification
+                && !matches!(state.flag, Some(PartitionFlag::Unverified | PartitionFlag::Suspect))
+            {
                 state.retry_at = Some(received_at + BACKOFF);
                 return Ok(None);
             }
+        }
+        // First, so that nobody reads across skipped offsets.
+        let (is_continued, start) = (accepted.cursor.step == Step::Copy, source_start.min(offsets.high_watermark));
+        if is_continued && offsets.log_start_offset < start {
+            let deleted = partition.replica.delete_records_before(Some(start));
+            deleted.map_err(|code| Failure::retriable(format!("cannot delete old records here: {code}")))?;
         }
         let mut appended = None;
         if !accepted.append.is_empty() {
@@ -188,23 +207,19 @@ impl Wanted {
                 return Ok(None);
             }
         }
-        let (is_continued, start) = (accepted.cursor.step == Step::Copy, source_start.min(offsets.high_watermark));
-        if is_continued && offsets.log_start_offset < start {
-            let deleted = partition.replica.delete_records_before(Some(start));
-            deleted.map_err(|code| Failure::retriable(format!("cannot delete old records here: {code}")))?;
-        }
         let mut state = partition.state.lock();
         state.served_at = appended.map(|_| received_at).or(state.served_at);
         // Again, because a comparison that began before the append does not cover it.
-        state.verifications_needed += u64::from(accepted.needs_verification);
+        let needs_verification = accepted.needs_verification || state.is_suspect;
+        state.verifications_needed += u64::from(needs_verification);
         // A new leader does not know where its predecessor's reason for the flag was.
-        if accepted.needs_verification || self.cursor.caught_up_at.is_none() {
+        if needs_verification || self.cursor.caught_up_at.is_none() {
             state.unverified_end = appended.map_or(offsets.log_end_offset, |appended| appended.last_offset.plus(1));
         }
         if state.cursor == self.cursor {
             state.cursor = accepted.cursor;
             if is_continued {
-                (state.error, state.diverged_since) = (None, None);
+                (state.error, state.diverged_since, state.is_suspect) = (None, None, false);
             }
         }
         Ok(appended)
@@ -220,7 +235,7 @@ impl Wanted {
             leader_epoch,
             log_end_offset,
             last_batch: last.and_then(|batch| BatchHeader::parse(&batch).ok()),
-            first_open_transaction: position.open_transactions.first().and_then(|open| open.current_txn_first_offset),
+            open_transactions: position.open_transactions.clone(),
             delete_retention: position.delete_retention_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
         })
     }

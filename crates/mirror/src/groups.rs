@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
 use vltava_mirror_admin::Failure;
 use vltava_mirror_admin::messages::CopiedOffsets;
-use vltava_peer::positions::{self, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
-use vltava_peer::{Plane, client};
+use vltava_peer::positions::Position;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use vltava_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, StrBytes, WireId as _};
-use vltava_types::{BrokerId, ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
+use vltava_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, StrBytes, WireId as _,
+};
+use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::link::{Link, Notes};
 use crate::node::Node;
@@ -26,9 +27,15 @@ use crate::source::groups::Committed;
 use crate::source::partitions::routes;
 use crate::source::{Source, Topics, check};
 pub use commit::COPIED_OFFSET_EPOCH;
+use commit::Outcome;
 
 const GROUPS_PER_REQUEST: usize = 50;
-const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time between reading offsets and committing them, in which a leader flags a partition whose source has diverged.
+const DIVERGENCE_DELAY: Duration = Duration::from_secs(2);
+
+/// Unchanged offsets are committed again this often within `offsets.retention.minutes`, so that they do not expire.
+const RENEWALS_PER_RETENTION: u32 = 20;
 
 /// The broker's group coordinators.
 pub trait Groups: Send + Sync + 'static {
@@ -41,6 +48,29 @@ pub trait Groups: Send + Sync + 'static {
     fn fetch(&self, group: StrBytes) -> BoxFuture<'_, Result<OffsetFetchResponseGroup, ErrorCode>>;
 
     fn commit(&self, request: OffsetCommitRequest) -> BoxFuture<'_, Result<OffsetCommitResponse, ErrorCode>>;
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<ListedGroup>, ErrorCode>>;
+
+    fn delete(&self, request: OffsetDeleteRequest) -> BoxFuture<'_, Result<OffsetDeleteResponse, ErrorCode>>;
+}
+
+/// Why offsets are copied.
+#[derive(Clone, Copy)]
+pub enum Occasion<'a> {
+    Change,
+    /// Unchanged offsets are committed too.
+    Renewal,
+    /// The last pass for these topics. It also renews, and fails instead of leaving anything to the next one.
+    Promotion {
+        topics: &'a BTreeSet<String>,
+        follows_deletions: bool,
+    },
+}
+
+/// Some of the source's groups with their offsets, and a failure if others are missing.
+struct Reading {
+    groups: Vec<(ListedGroup, Vec<Committed>)>,
+    outcome: Result<(), Failure>,
 }
 
 /// One pass over the source's groups.
@@ -49,51 +79,110 @@ struct Pass<'a> {
     image: &'a ClusterImage,
     /// The topics whose offsets are copied.
     topics: BTreeMap<&'a str, TopicId>,
-    /// The last pass before a promotion. It fails instead of leaving anything to the next one.
     is_final: bool,
+    renews: bool,
     copied: CopiedOffsets,
 }
 
 pub async fn run(link: Arc<Link>, mut source: Source) {
+    let (interval, mut renew_at) = (link.node.config.groups.offsets_retention / RENEWALS_PER_RETENTION, Instant::now());
     loop {
         let started = Instant::now();
-        let copied = copy(&link, &mut source, None).await;
-        link.finish_run("group offsets", started, copied.map(|_| Notes::default())).await;
+        let occasion = if started < renew_at { Occasion::Change } else { Occasion::Renewal };
+        if renew_at <= started {
+            renew_at = started + interval;
+        }
+        let notes = copy(&link, &mut source, occasion).await.map(|copied| {
+            *link.offsets_read_at.lock() = Some(started);
+            Notes { problems: vec![], warnings: copied.refusals.into_iter().chain(copied.warnings).collect() }
+        });
+        // The delay within a pass counts as rest.
+        let rest = link.publish("group offsets", started + DIVERGENCE_DELAY, notes);
+        sleep_until(started + rest).await;
     }
 }
 
-/// Copies the offsets in the mirror's topics, or a last time those in the topics that are `promoted`.
-pub async fn copy(
-    link: &Link,
-    source: &mut Source,
-    promoted: Option<&BTreeSet<String>>,
-) -> Result<CopiedOffsets, Failure> {
+pub async fn copy(link: &Link, source: &mut Source, occasion: Occasion<'_>) -> Result<CopiedOffsets, Failure> {
     let (node, _turn) = (&*link.node, link.offsets_turn.lock().await);
     if node.image().topic_id(CONSUMER_OFFSETS_TOPIC).is_none() {
         node.groups.create_offsets_topic().await;
     }
     let image = node.image();
-    let mut pass = Pass::new(link, &image, promoted)?;
+    let mut pass = Pass::new(link, &image, occasion)?;
     let names = pass.topics.keys().copied().chain([CONSUMER_OFFSETS_TOPIC]).collect();
     let metadata = source.metadata(Some(names)).await?;
     pass.topics.retain(|name, id| {
         let source_id = metadata.get(*name).map_or(TopicId::ZERO, |topic| TopicId::from_wire(topic.topic_id));
         image.mirrors.topics.get(id).is_some_and(|topic| topic.is_copy_of(source_id))
     });
-    let mut outcome = Ok(());
-    for broker in source.broker_ids() {
-        outcome = outcome.and(pass.copy_from(source, broker).await);
+    let Reading { groups, outcome } = read(source, pass.is_final, |group| pass.coordinates(group)).await;
+    let gap = check_complete(source, &metadata, pass.is_final).await;
+    if !pass.is_final && !groups.is_empty() {
+        sleep(DIVERGENCE_DELAY).await;
     }
-    outcome?;
-    if pass.is_final {
-        // No broker lists the groups of a coordinator that is absent or moving.
-        source.ask_another();
-        let after = coordinators(&source.metadata(Some(vec![CONSUMER_OFFSETS_TOPIC])).await?);
-        if after != coordinators(&metadata) || after.iter().any(|(leader, _)| !source.brokers.contains_key(leader)) {
-            return Err(Failure::retriable("some groups have no stable coordinator on the source"));
+    pass.commit_all(&groups).await.and(outcome)?;
+    match gap? {
+        Some(warning) => _ = pass.copied.warnings.insert(warning),
+        None if matches!(occasion, Occasion::Promotion { follows_deletions: true, .. }) => {
+            pass.topics.retain(|name, _| metadata.get(*name).is_some_and(|topic| topic.error_code == 0));
+            pass.follow_deletions(&groups).await?;
         }
+        None => {}
     }
     Ok(pass.copied)
+}
+
+/// A checksum for each group that has offsets in these topics on the source.
+pub async fn checksums(source: &mut Source, topics: &BTreeSet<&str>) -> Result<BTreeMap<String, u32>, Failure> {
+    source.metadata(Some(vec![])).await?;
+    let Reading { groups, outcome } = read(source, false, |_| true).await;
+    let checksums = groups.iter().filter_map(|(group, offsets)| {
+        let offsets = offsets.iter().filter(|committed| topics.contains(committed.topic.as_str()));
+        let each = offsets.map(|it| crc32c::crc32c(format!("{} {} {}", it.topic, it.partition, it.offset).as_bytes()));
+        Some((group.group_id.to_string(), each.reduce(u32::wrapping_add)?))
+    });
+    outcome.map(|()| checksums.collect())
+}
+
+/// A broker or a group that fails does not keep the others from being read.
+async fn read(source: &mut Source, require_stable: bool, is_wanted: impl Fn(&str) -> bool + Sync) -> Reading {
+    let mut reading = Reading { groups: vec![], outcome: Ok(()) };
+    for broker in source.broker_ids() {
+        let from_broker = async {
+            let mut groups = source.groups(broker).await?;
+            groups.retain(|group| group.protocol_type.as_str() != "share" && is_wanted(&group.group_id));
+            for groups in groups.chunks(GROUPS_PER_REQUEST) {
+                for (group, offsets) in groups.iter().zip(source.committed(broker, groups, require_stable).await?) {
+                    match offsets {
+                        Ok(offsets) => reading.groups.push((group.clone(), offsets)),
+                        Err(failure) => reading.outcome = Err(failure.context(format!("group {}", group.group_id))),
+                    }
+                }
+            }
+            Ok(())
+        };
+        let outcome = from_broker.await;
+        reading.outcome = reading.outcome.and(outcome);
+    }
+    reading
+}
+
+/// No broker lists the groups of a coordinator that is absent or moving. Returns a warning if permissions hide that, or
+/// hide groups.
+async fn check_complete(source: &mut Source, before: &Topics, is_final: bool) -> Result<Option<String>, Failure> {
+    let mut is_stable = coordinators(before).iter().all(|(leader, _)| source.brokers.contains_key(leader));
+    if is_final {
+        source.ask_another();
+        is_stable &= coordinators(&source.metadata(Some(vec![CONSUMER_OFFSETS_TOPIC])).await?) == coordinators(before);
+    }
+    if !is_stable {
+        return Err(Failure::retriable("some groups have no stable coordinator on the source"));
+    }
+    let refused =
+        before.get(CONSUMER_OFFSETS_TOPIC).filter(|it| it.error_code == ErrorCode::TopicAuthorizationFailed.code());
+    let warning =
+        "without Describe on __consumer_offsets, the mirror cannot tell if a coordinator on the source is down";
+    Ok(source.hidden_groups().await?.or(refused.map(|_| warning.to_owned())))
 }
 
 fn coordinators(topics: &Topics) -> Vec<(i32, i32)> {
@@ -102,7 +191,8 @@ fn coordinators(topics: &Topics) -> Vec<(i32, i32)> {
 }
 
 impl<'a> Pass<'a> {
-    fn new(link: &'a Link, image: &'a ClusterImage, promoted: Option<&BTreeSet<String>>) -> Result<Self, Failure> {
+    fn new(link: &'a Link, image: &'a ClusterImage, occasion: Occasion<'_>) -> Result<Self, Failure> {
+        let promoted = if let Occasion::Promotion { topics, .. } = occasion { Some(topics) } else { None };
         let node = &*link.node;
         let offsets_topic =
             image.topic_by_name(CONSUMER_OFFSETS_TOPIC).filter(|_| node.groups.partition_of("").is_some());
@@ -122,49 +212,78 @@ impl<'a> Pass<'a> {
         if promoted.is_some_and(|promoted| promoted.len() != topics.len()) {
             return Err(Failure::retriable("the mirror's topics have changed"));
         }
-        Ok(Self { node, image, topics, is_final: promoted.is_some(), copied })
+        Ok(Self {
+            node,
+            image,
+            topics,
+            is_final: promoted.is_some(),
+            renews: !matches!(occasion, Occasion::Change),
+            copied,
+        })
+    }
+
+    fn coordinates(&self, group: &str) -> bool {
+        self.node
+            .groups
+            .partition_of(group)
+            .is_some_and(|partition| self.copied.partitions.contains(&partition.value()))
     }
 
     /// A group that fails does not keep the others from being copied.
-    async fn copy_from(&mut self, source: &mut Source, broker: i32) -> Result<(), Failure> {
-        let mut groups = source.groups(broker).await?;
-        groups.retain(|group| {
-            let partition = self.node.groups.partition_of(&group.group_id);
-            group.protocol_type.as_str() != "share"
-                && partition.is_some_and(|partition| self.copied.partitions.contains(&partition.value()))
-        });
-        let mut outcome = Ok(());
+    async fn commit_all(&mut self, groups: &[(ListedGroup, Vec<Committed>)]) -> Result<(), Failure> {
+        let offsets = groups.iter().flat_map(|(_, offsets)| offsets);
+        let partitions = offsets.filter_map(|offset| self.partition(&offset.topic, offset.partition)).collect();
+        let (ends, mut outcome) = (self.high_watermarks(partitions).await, Ok(()));
         for groups in groups.chunks(GROUPS_PER_REQUEST) {
-            let committed = source.committed(broker, groups, self.is_final).await?;
-            let partitions = committed.iter().flatten().flatten().filter_map(|offset| self.partition(offset)).collect();
-            let ends = self.high_watermarks(partitions).await;
-            let copies: Vec<_> =
-                groups.iter().zip(committed).map(|(group, offsets)| self.copy_group(group, offsets, &ends)).collect();
-            for (group, copied) in groups.iter().zip(join_all(copies).await) {
+            let copies: Vec<_> = groups.iter().map(|(group, offsets)| self.copy_group(group, offsets, &ends)).collect();
+            for ((group, _), copied) in groups.iter().zip(join_all(copies).await) {
+                let name = &group.group_id;
                 match copied {
-                    Ok(None) => {}
-                    Ok(Some(warnings)) => {
-                        self.copied.groups.insert(group.group_id.to_string());
-                        let named = warnings.into_iter().map(|warning| format!("group {} {warning}", group.group_id));
-                        self.copied.warnings.extend(named);
-                    }
-                    Err(failure) => outcome = Err(failure.context(format!("group {}", group.group_id))),
+                    Ok(None) => continue,
+                    Ok(Some(Outcome::Copied)) => _ = self.copied.groups.insert(name.to_string()),
+                    Ok(Some(Outcome::Ahead(warning))) => _ = self.copied.warnings.insert(warning),
+                    Ok(Some(Outcome::Refused(refusal))) => _ = self.copied.refusals.insert(refusal),
+                    Err(failure) => outcome = Err(failure.context(format!("group {name}"))),
+                }
+                if self.is_final && !matches!(group.group_state.as_str(), "" | "Empty" | "Dead") {
+                    self.copied.warnings.insert(format!(
+                        "group {name} still has members on the source; here it will repeat what they consume from now on"
+                    ));
                 }
             }
         }
         outcome
     }
 
-    /// Returns warnings about the group, or `None` if it has no offset in these topics.
+    /// Deletes the copied offsets that a complete reading of the source lacks.
+    async fn follow_deletions(&mut self, source: &[(ListedGroup, Vec<Committed>)]) -> Result<(), Failure> {
+        let mut kept = BTreeSet::new();
+        for (group, offsets) in source {
+            let valid = offsets.iter().filter(|it| it.offset >= 0);
+            kept.extend(valid.map(|it| (group.group_id.clone(), self.partition(&it.topic, it.partition))));
+        }
+        for ListedGroup { group_id, protocol_type, .. } in self.node.groups.list().await.map_err(commit::failure)? {
+            if self.coordinates(&group_id) && protocol_type.as_str() != "share" {
+                let is_gone = |topic: &str, index| {
+                    self.partition(topic, index).is_some_and(|id| !kept.contains(&(group_id.clone(), Some(id))))
+                };
+                let warning = commit::delete(self.node, &group_id, is_gone).await?;
+                self.copied.warnings.extend(warning);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if the group has no offset in these topics.
     async fn copy_group(
         &self,
         group: &ListedGroup,
-        offsets: Result<Vec<Committed>, Failure>,
+        offsets: &[Committed],
         ends: &BTreeMap<TopicPartition, Offset>,
-    ) -> Result<Option<Vec<&'static str>>, Failure> {
+    ) -> Result<Option<Outcome>, Failure> {
         let mut capped = vec![];
-        for committed in offsets? {
-            let Some(id) = self.partition(&committed) else { continue };
+        for committed in offsets.iter().cloned() {
+            let Some(id) = self.partition(&committed.topic, committed.partition) else { continue };
             if committed.error_code == ErrorCode::UnstableOffsetCommit.code() {
                 return Err(Failure::retriable("its offsets are in an open transaction on the source"));
             }
@@ -181,46 +300,22 @@ impl<'a> Pass<'a> {
         if capped.is_empty() {
             return Ok(None);
         }
-        let mut warnings = Vec::from_iter(commit::commit(self.node, &group.group_id, capped, self.is_final).await?);
-        if !matches!(group.group_state.as_str(), "" | "Empty" | "Dead") {
-            warnings.push("still has members on the source; here it will repeat what they consume from now on");
-        }
-        Ok(Some(warnings))
+        commit::commit(self.node, &group.group_id, capped, self.renews).await.map(Some)
     }
 
-    /// The partition here, unless it is stopped: the source's offsets may then mean other records.
-    fn partition(&self, committed: &Committed) -> Option<TopicPartition> {
-        let topic_id = *self.topics.get(committed.topic.as_str())?;
-        let id = TopicPartition { topic_id, partition: PartitionIndex(committed.partition) };
-        let is_stopped = matches!(self.image.mirrors.flags.get(&id), Some(PartitionFlag::Stopped { .. }));
-        (!is_stopped && self.image.partition(topic_id, id.partition).is_some()).then_some(id)
+    /// The partition here, unless the source's offsets may mean other records.
+    fn partition(&self, topic: &str, index: i32) -> Option<TopicPartition> {
+        let topic_id = *self.topics.get(topic)?;
+        let id = TopicPartition { topic_id, partition: PartitionIndex(index) };
+        let has_diverged = self.node.image().mirrors.flags.get(&id).is_some_and(PartitionFlag::has_diverged);
+        (!has_diverged && self.image.partition(topic_id, id.partition).is_some()).then_some(id)
     }
 
     /// Omits the partitions whose leader does not answer.
     async fn high_watermarks(&self, partitions: BTreeSet<TopicPartition>) -> BTreeMap<TopicPartition, Offset> {
-        let mut by_leader: BTreeMap<BrokerId, Vec<Position>> = BTreeMap::new();
-        for partition in partitions {
-            if let Some(leader) = self.image.partition(partition.topic_id, partition.partition).and_then(|it| it.leader)
-            {
-                let position = Position { partition, offset: Offset(i64::MAX), with_timestamp: false };
-                by_leader.entry(leader).or_default().push(position);
-            }
-        }
-        let mut ends = BTreeMap::new();
-        for (leader, all) in by_leader {
-            for asked in all.chunks(MAX_POSITIONS) {
-                let request =
-                    PositionsRequest { cluster_id: self.image.cluster_id.clone(), leader, positions: asked.to_vec() };
-                let found = match self.image.broker(leader).filter(|_| leader != self.node.config.node_id) {
-                    Some(other) => {
-                        positions::find(client::connect(&other.peer, Plane::Data), request, LEADER_TIMEOUT).await
-                    }
-                    None => self.node.replicas.find(request).await,
-                };
-                let found = asked.iter().zip(found.unwrap_or_default());
-                ends.extend(found.filter_map(|(asked, info)| Some((asked.partition, info.ok()?.high_watermark))));
-            }
-        }
-        ends
+        let at_end = |partition| Position { partition, offset: Offset(i64::MAX), with_timestamp: false };
+        let positions: Vec<_> = partitions.into_iter().map(at_end).collect();
+        let found = self.node.replicas.ask_leaders(self.image, &positions).await;
+        found.into_iter().map(|(index, info)| (positions[index].partition, info.high_watermark)).collect()
     }
 }

@@ -6,32 +6,34 @@ use std::time::Duration;
 use vltava_host::task;
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
-use vltava_types::{EndTxnMarker, ProducerIdAndEpoch};
 
+use crate::batches::abort_marker;
 use crate::link::Link;
 use crate::partition::LedPartition;
 
 const INTERVAL: Duration = Duration::from_millis(250);
+const MAX_FLAGS_PER_ROUND: usize = 2000;
 
 /// What fails is tried again in the next round.
 pub async fn run(link: Arc<Link>) {
     loop {
-        let image = link.node.image();
         let mut flags = vec![];
         for partition in link.partitions() {
             let id = partition.replica.id();
+            let Some(position) = partition.position() else { continue };
             let changed = {
                 let state = partition.state.lock();
-                Some(state.wanted_flag()).filter(|wanted| *wanted != state.flag)
+                Some(state.wanted_flag(position.offsets.high_watermark)).filter(|wanted| *wanted != state.flag)
             };
-            if let Some(Some(PartitionFlag::Stopped { reason })) = &changed {
+            if let Some(Some(PartitionFlag::Stopped { reason, .. })) = &changed {
                 tracing::error!(mirror = link.name, partition = %partition.replica.name(), "stopped mirroring: {reason}");
             }
             flags.extend(changed.map(|flag| (id, partition.leader_epoch, flag)));
-            if image.mirrors.topics.get(&id.topic_id).is_some_and(|topic| topic.phase == Phase::Aborting) {
+            if position.phase == Phase::Aborting {
                 task::blocking(move || abort_transactions(&partition)).await;
             }
         }
+        flags.truncate(MAX_FLAGS_PER_ROUND);
         if !flags.is_empty()
             && let Err(failure) = link.node.change(&link.name, MirrorChange::Flag(flags)).await
         {
@@ -44,13 +46,7 @@ pub async fn run(link: Arc<Link>) {
 fn abort_transactions(partition: &LedPartition) {
     let Some(position) = partition.position().filter(|position| position.phase == Phase::Aborting) else { return };
     for open in position.open_transactions {
-        let marker = EndTxnMarker {
-            producer: ProducerIdAndEpoch { id: open.producer_id, epoch: open.producer_epoch },
-            is_commit: false,
-            bumps_epoch: false,
-            coordinator_epoch: open.coordinator_epoch.max(0),
-            serial: None,
-        };
+        let marker = abort_marker(&open);
         let (name, first_offset) = (partition.replica.name(), open.current_txn_first_offset.map(|offset| offset.0));
         match partition.replica.append_marker(&marker, partition.leader_epoch) {
             Ok(_) => tracing::warn!(partition = %name, first_offset, "a forced promotion aborted a transaction"),

@@ -95,9 +95,9 @@ fn start_tasks(link: &Arc<Link>, settings: &MirrorSettings) -> Vec<Task> {
         Task::spawn(routing::run(Arc::clone(link), source.fork())),
         Task::spawn(leadership::run(Arc::clone(link))),
         Task::spawn(verification::run(Arc::clone(link), source.fork())),
+        Task::spawn(topics::run(Arc::clone(link), source.fork())),
     ];
     if !settings.is_paused {
-        tasks.push(Task::spawn(topics::run(Arc::clone(link), source.fork())));
         tasks.push(Task::spawn(security::run(Arc::clone(link), source.fork())));
         tasks.push(Task::spawn(groups::run(Arc::clone(link), source)));
     }

@@ -30,6 +30,8 @@ pub struct Link {
     pub reroute: Notify,
     /// Held while group offsets are copied, so that an older reading cannot overwrite a newer one.
     pub offsets_turn: tokio::sync::Mutex<()>,
+    /// The start of the last complete pass over the group offsets.
+    pub offsets_read_at: Mutex<Option<Instant>>,
     partitions: Mutex<BTreeMap<TopicPartition, Arc<LedPartition>>>,
     notes: Mutex<BTreeMap<&'static str, Notes>>,
     /// When the bytes read so far are within the throttle.
@@ -53,6 +55,7 @@ impl Link {
             name: name.to_owned(),
             reroute: Notify::new(),
             offsets_turn: tokio::sync::Mutex::default(),
+            offsets_read_at: Mutex::default(),
             partitions: Mutex::default(),
             notes: Mutex::default(),
             throttled_until: Mutex::new(Instant::now()),
@@ -97,6 +100,11 @@ impl Link {
 
     /// Publishes the outcome of a periodic job, and waits until its next run is due.
     pub async fn finish_run(&self, job: &'static str, started: Instant, outcome: Result<Notes, Failure>) {
+        sleep(self.publish(job, started, outcome)).await;
+    }
+
+    /// As [`Link::finish_run`], but returns the time to wait.
+    pub fn publish(&self, job: &'static str, started: Instant, outcome: Result<Notes, Failure>) -> Duration {
         let rest = if outcome.is_ok() { (started.elapsed() * REST_FACTOR).clamp(MIN_REST, MAX_REST) } else { MIN_REST };
         let failed = |failure| Notes { problems: vec![format!("cannot copy {job}: {failure}")], warnings: vec![] };
         let mut notes = outcome.unwrap_or_else(failed);
@@ -110,7 +118,7 @@ impl Link {
         for problem in notes.problems.iter().filter(|problem| !previous.problems.contains(problem)) {
             tracing::warn!(mirror = self.name, "{problem}");
         }
-        sleep(rest).await;
+        rest
     }
 
     /// Waits until `bytes` more, requested at `started`, are within `rate` bytes per second. 0 means no limit.

@@ -38,10 +38,12 @@ pub struct Progress {
     pub cursor: Cursor,
     /// As in the image.
     pub flag: Option<PartitionFlag>,
-    /// The reason to stop, until the image has it.
-    pub stop: Option<String>,
+    /// The flag of a stop, until the image has it.
+    stop: Option<PartitionFlag>,
     pub error: Option<String>,
     pub diverged_since: Option<Instant>,
+    /// The source has looked diverged, and has not continued the log since.
+    pub is_suspect: bool,
     pub retry_at: Option<Instant>,
     /// Fetches list the partition that has waited longest first.
     pub served_at: Option<Instant>,
@@ -80,7 +82,11 @@ impl LedPartition {
         if let Some(PartitionFlag::Stopped { .. }) = state.flag {
             (state.cursor, state.stop, state.error, state.diverged_since) = Default::default();
         }
-        state.verifications_needed += u64::from(flag == Some(&PartitionFlag::Unverified));
+        state.verifications_needed +=
+            u64::from(matches!(flag, Some(PartitionFlag::Unverified | PartitionFlag::Suspect)));
+        state.is_suspect |= flag == Some(&PartitionFlag::Suspect);
+        // Any other flag may have replaced that of an empty copy.
+        state.cursor.began_empty |= flag.is_some();
         state.flag = flag.cloned();
     }
 
@@ -96,13 +102,19 @@ impl LedPartition {
     pub fn diverge(&self, divergence: &Divergence) {
         self.fail(divergence);
         let mut state = self.state.lock();
+        state.is_suspect |= !divergence.leaves_a_prefix();
         if state.diverged_since.get_or_insert_with(Instant::now).elapsed() >= DIVERGENCE_GRACE {
-            state.stop.get_or_insert_with(|| divergence.to_string());
+            state.stop(divergence.to_string(), divergence.leaves_a_prefix());
         }
     }
 
-    /// `None` if this broker no longer serves the partition.
-    pub fn status(&self, is_paused: bool) -> Option<PartitionStatus> {
+    /// Offline if this broker no longer serves the partition.
+    pub fn status(&self, is_paused: bool) -> PartitionStatus {
+        let (topic, partition, leader_epoch) = (self.topic_name().to_owned(), self.index(), self.leader_epoch.value());
+        PartitionStatus { topic, partition, leader_epoch, ..self.progress(is_paused).unwrap_or_default() }
+    }
+
+    fn progress(&self, is_paused: bool) -> Option<PartitionStatus> {
         let MirrorPosition { phase, offsets, open_transactions, is_settled, .. } = self.position()?;
         let progress = self.state.lock();
         let cursor = &progress.cursor;
@@ -125,9 +137,6 @@ impl LedPartition {
             Some((source_producer_id(producer.producer_id), producer.current_txn_first_offset?.value()))
         });
         Some(PartitionStatus {
-            topic: self.topic_name().to_owned(),
-            partition: self.index(),
-            leader_epoch: self.leader_epoch.value(),
             state,
             reason: reason.map(str::to_owned),
             phase: match phase {
@@ -139,6 +148,7 @@ impl LedPartition {
             high_watermark: offsets.high_watermark.value(),
             is_settled,
             is_unverified: progress.is_unverified(),
+            has_diverged: progress.stop_flag().map_or(progress.is_suspect, PartitionFlag::has_diverged),
             open_transactions: open.collect(),
             source: cursor
                 .source
@@ -149,26 +159,38 @@ impl LedPartition {
             has_caught_up: cursor.caught_up_at.is_some(),
             verified_offsets: progress.verified_offsets,
             verification: progress.verification.clone(),
+            ..PartitionStatus::default()
         })
     }
 }
 
 impl Progress {
+    /// The first reason stays.
+    pub fn stop(&mut self, reason: String, is_prefix: bool) {
+        self.stop.get_or_insert(PartitionFlag::Stopped { reason, is_prefix });
+    }
+
     pub fn stop_reason(&self) -> Option<&str> {
-        match &self.flag {
-            Some(PartitionFlag::Stopped { reason }) => Some(reason),
-            _ => self.stop.as_deref(),
-        }
+        let PartitionFlag::Stopped { reason, .. } = self.stop_flag()? else { return None };
+        Some(reason)
     }
 
     pub const fn is_unverified(&self) -> bool {
-        self.verifications_passed < self.verifications_needed
+        self.is_suspect || self.verifications_passed < self.verifications_needed
     }
 
     /// The flag that the image should have.
-    pub fn wanted_flag(&self) -> Option<PartitionFlag> {
-        let stopped = self.stop_reason().map(|reason| PartitionFlag::Stopped { reason: reason.to_owned() });
-        stopped.or(self.is_unverified().then_some(PartitionFlag::Unverified))
+    pub fn wanted_flag(&self, high_watermark: Offset) -> Option<PartitionFlag> {
+        match self.stop_flag() {
+            Some(stop) => Some(stop.clone()),
+            None if self.is_suspect => Some(PartitionFlag::Suspect),
+            None if self.is_unverified() => Some(PartitionFlag::Unverified),
+            None => (self.cursor.began_empty && high_watermark == Offset(0)).then_some(PartitionFlag::Empty),
+        }
+    }
+
+    fn stop_flag(&self) -> Option<&PartitionFlag> {
+        self.flag.as_ref().filter(|flag| matches!(flag, PartitionFlag::Stopped { .. })).or(self.stop.as_ref())
     }
 
     fn verification_error(&self) -> Option<&str> {

@@ -12,6 +12,7 @@ use vltava_mirror_admin::messages::{self, Action, Request, Settings};
 use vltava_mirror_admin::status::{Description, MirrorStatus};
 use vltava_mirror_admin::{Failure, TopicPattern};
 use vltava_protocol::versions::ApiKey;
+use vltava_types::Offset;
 
 use crate::link::Link;
 use crate::node::refused;
@@ -59,13 +60,25 @@ impl Mirrors {
                 let (link, mut source) = self.link(&image, name)?;
                 let warnings = security::follow(&link, &mut source).await?;
                 let mut survey = topics::survey(&link, &mut source, &TopicPattern::new(&pattern)?).await?;
-                survey.warnings.extend(warnings);
+                survey.warnings.extend(warnings.into_iter().chain(source.hidden_groups().await?));
                 return Ok(json!(survey));
             }
-            Action::CopyOffsets { topics } => {
+            Action::CopyOffsets { topics, follows_deletions } => {
                 let (link, mut source) = self.link(&image, name)?;
-                let copied = groups::copy(&link, &mut source, Some(&topics)).await;
+                let copied = groups::copy(
+                    &link,
+                    &mut source,
+                    groups::Occasion::Promotion { topics: &topics, follows_deletions },
+                )
+                .await;
                 return Ok(json!(copied.map_err(|failure| failure.context("cannot copy group offsets"))?));
+            }
+            Action::OffsetChecksums { pattern } => {
+                let mut source = self.link(&image, name)?.1;
+                let (pattern, topics) = (TopicPattern::new(&pattern)?, image.mirrors.topics_of(name));
+                let topics = topics.filter_map(|(id, _)| image.topic_name(id)).filter(|topic| pattern.matches(topic));
+                let topics = topics.collect();
+                return Ok(json!(groups::checksums(&mut source, &topics).await?));
             }
             Action::Verify { run, partitions } => {
                 for partition in self.link(&image, name)?.0.partitions() {
@@ -92,7 +105,8 @@ impl Mirrors {
                 MirrorChange::SetPhase { topics: Vec::from_iter(topics), phase: stored_phase(phase) }
             }
             Action::Promote { topics, phase, finishes_mirror } => {
-                MirrorChange::Promote { topics: Vec::from_iter(topics), phase: stored_phase(phase), finishes_mirror }
+                let topics = topics.into_iter().map(|(topic, ends)| (topic, ends.into_iter().map(Offset).collect()));
+                MirrorChange::Promote { topics: topics.collect(), phase: stored_phase(phase), finishes_mirror }
             }
         };
         Ok(json!(self.node.change(name, change).await?.decided.0))
@@ -144,6 +158,7 @@ impl Mirrors {
 
     fn status(&self, image: &ClusterImage, name: &str, mirror: &MirrorImage) -> MirrorStatus {
         let (settings, link) = (&mirror.settings, self.links.lock().get(name).cloned());
+        let offsets_read_at = link.as_ref().and_then(|link| *link.offsets_read_at.lock());
         let (partitions, notes) = link.map(|link| (link.partitions(), link.notes())).unwrap_or_default();
         let topics = image.mirrors.topics_of(name).filter_map(|(id, _)| image.topic(id));
         MirrorStatus {
@@ -153,12 +168,18 @@ impl Mirrors {
             exclude: settings.exclude.clone(),
             copies_acls: settings.copies_acls,
             copies_quotas: settings.copies_quotas,
+            skips_deleted: settings.skips_deleted,
             throttle: settings.throttle,
             is_paused: settings.is_paused,
             is_finished: settings.is_finished,
             topics: topics.map(|topic| (topic.name.clone(), topic.partitions.len() as i32)).collect(),
-            promoted: mirror.promoted.keys().cloned().collect(),
-            partitions: partitions.iter().filter_map(|partition| partition.status(settings.is_paused)).collect(),
+            promoted: mirror
+                .promoted
+                .iter()
+                .map(|(topic, ends)| (topic.clone(), ends.iter().map(|end| end.0).collect()))
+                .collect(),
+            offsets_age_ms: offsets_read_at.map(|at| at.elapsed().as_millis() as u64),
+            partitions: partitions.iter().map(|partition| partition.status(settings.is_paused)).collect(),
             problems: notes.iter().flat_map(|notes| notes.problems.clone()).collect(),
             warnings: notes.into_iter().flat_map(|notes| notes.warnings).collect(),
         }
@@ -174,6 +195,7 @@ fn apply(base: MirrorSettings, given: Settings) -> Result<MirrorSettings, Failur
         exclude: given.exclude.unwrap_or(base.exclude),
         copies_acls: given.copies_acls.unwrap_or(base.copies_acls),
         copies_quotas: given.copies_quotas.unwrap_or(base.copies_quotas),
+        skips_deleted: given.skips_deleted.unwrap_or(base.skips_deleted),
         throttle: given.throttle.unwrap_or(base.throttle),
         is_paused: given.is_paused.unwrap_or(base.is_paused),
         ..base

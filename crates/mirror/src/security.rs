@@ -1,5 +1,7 @@
 //! Follows the source's ACLs and quotas.
 
+mod scope;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,11 +11,13 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::mirrors::{MirrorImage, Owned};
 use vltava_metadata::quotas::{QuotaEntity, QuotaValues};
-use vltava_mirror_admin::Failure;
+use vltava_mirror_admin::{Failure, TopicPattern};
 
 use crate::link::{Link, Notes};
 use crate::node::Node;
 use crate::source::Source;
+use crate::topics::BROKER_TOPICS;
+use scope::Scope;
 
 const CHANGES_PER_REQUEST: usize = 1000;
 
@@ -33,9 +37,8 @@ pub async fn follow(link: &Link, source: &mut Source) -> Result<Vec<String>, Fai
     let Some(mirror) = image.mirrors.by_name.get(&link.name).filter(|_| is_wanted) else { return Ok(warnings) };
     source.metadata(Some(vec![])).await?;
     if settings.copies_acls {
-        let acls = source.acls(&mut warnings).await?;
+        let acls = wanted_acls(&link.node, &link.name, source, &mut warnings).await?;
         warnings.extend(acls.is_none().then(|| "no ACL is copied: the source has no authorizer".to_owned()));
-        warnings.extend(acls.as_ref().and(missing_authorizer(&link.node)));
         let changes = acls.map(|acls| acl_changes(&image, mirror, &acls)).unwrap_or_default();
         for acls in changes.chunks(CHANGES_PER_REQUEST) {
             link.node.change(&link.name, MirrorChange::FollowSecurity { acls: acls.to_vec(), quotas: vec![] }).await?;
@@ -52,10 +55,32 @@ pub async fn follow(link: &Link, source: &mut Source) -> Result<Vec<String>, Fai
     Ok(warnings)
 }
 
-/// A warning if this broker would not enforce ACLs.
-pub fn missing_authorizer(node: &Node) -> Option<String> {
-    let is_missing = node.config.properties.get("authorizer.class.name").is_none_or(|name| name.trim().is_empty());
-    is_missing.then(|| "ACLs are not enforced here until authorizer.class.name is set".to_owned())
+/// The ACLs that a mirror, which need not exist yet, gives this cluster. `None` if the source has no authorizer.
+pub async fn wanted_acls(
+    node: &Node,
+    name: &str,
+    source: &mut Source,
+    warnings: &mut Vec<String>,
+) -> Result<Option<BTreeSet<AclBinding>>, Failure> {
+    let Some(mut acls) = source.acls(warnings).await? else { return Ok(None) };
+    let (theirs, image, settings) = (source.metadata(None).await?, node.image(), &source.settings);
+    let mirror = image.mirrors.by_name.get(name).cloned().unwrap_or_default();
+    let setting = |name: &str| node.config.properties.get(name).map_or("", |value| value.trim());
+    if setting("authorizer.class.name").is_empty() {
+        warnings.push("ACLs are not enforced here until authorizer.class.name is set".to_owned());
+    }
+    let is_open_without_acls = setting("allow.everyone.if.no.acl.found").eq_ignore_ascii_case("true");
+    warnings.extend(scope::prevent_lockout(&mut acls, &image.acls, &mirror, is_open_without_acls));
+    let (included, excluded) = (TopicPattern::new(&settings.topics)?, TopicPattern::new(&settings.exclude)?);
+    let is_mirrored = |topic: &str| match image.topic_id(topic).filter(|_| !BROKER_TOPICS.contains(&topic)) {
+        Some(id) => {
+            mirror.promoted.contains_key(topic) || image.mirrors.topics.get(&id).is_some_and(|it| it.mirror == name)
+        }
+        None => included.matches(topic) && !excluded.matches(topic),
+    };
+    let topics = theirs.keys().chain(image.topics.values().map(|topic| &topic.name)).map(String::as_str);
+    let topics = topics.filter(|topic| !BROKER_TOPICS.contains(topic)).collect();
+    Scope { topics, is_mirrored: &is_mirrored }.apply(&acls, warnings).map(Some)
 }
 
 /// The changes that restrict access come first, so that no state in between allows more than both ends.

@@ -81,6 +81,10 @@ impl Source {
         Err(failures.into_values().next().unwrap_or_else(|| Failure::new("the source has no address")))
     }
 
+    pub fn disconnect(&mut self) {
+        self.peers.clear();
+    }
+
     /// Sends the next metadata request to another broker, because this one's answers may be stale.
     pub fn ask_another(&mut self) {
         self.preferred = self.addresses().into_iter().nth(1).unwrap_or_default();

@@ -14,7 +14,7 @@ use vltava_mirror_admin::messages::{SourceOffsets, Survey};
 use vltava_mirror_admin::{Failure, TopicPattern};
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
-use vltava_types::TopicId;
+use vltava_types::{Offset, TopicId};
 
 use crate::link::{Link, Notes};
 use crate::node::Node;
@@ -22,8 +22,13 @@ use crate::source::partitions::{Route, routes};
 use crate::source::{Source, Topics, check};
 
 /// The state of the source's own brokers. Not every version flags these as internal.
-const BROKER_TOPICS: [&str; 5] =
+pub const BROKER_TOPICS: [&str; 5] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata", "__remote_log_metadata"];
+
+/// The names that Kafka Streams gives its repartition topics, with those of foreign-key joins.
+const REPARTITION_ENDINGS: [&str; 3] =
+    ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+const UNNAMED_JOIN: &str = "-KTABLE-FK-JOIN-SUBSCRIPTION-";
 
 const TOPICS_PER_REQUEST: usize = 200;
 
@@ -35,6 +40,8 @@ pub struct Selection {
     pub skipped: BTreeMap<String, String>,
     /// The topics that lose a config, by the config and the reason.
     pub dropped_configs: BTreeMap<(String, String), Vec<String>>,
+    /// The warnings apart from those about configs.
+    remarks: Vec<String>,
     metadata: Topics,
 }
 
@@ -126,17 +133,61 @@ pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Sele
     Ok(Selection { metadata, ..selection })
 }
 
+/// Whether records leave this topic only when a stream application purges those that it has processed.
+pub fn is_repartition(node: &Node, topic_id: TopicId) -> bool {
+    let image = node.image();
+    let name = image.topic_name(topic_id).unwrap_or_default();
+    let value = |config| node.configs(&image).topic_value(topic_id, config).and_then(|found| found.value);
+    (REPARTITION_ENDINGS.iter().any(|ending| name.ends_with(ending)) || name.contains(UNNAMED_JOIN))
+        && [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")]
+            .into_iter()
+            .all(|(config, expected)| value(config).as_deref() == Some(expected))
+}
+
 async fn follow(link: &Link, source: &mut Source) -> Result<Selection, Failure> {
     let mut selection = select(&link.node, &link.name, source).await?;
-    let (image, is_running) = (link.node.image(), !source.settings.is_paused);
-    let changed: Vec<_> =
-        selection.topics.iter().filter(|topic| is_running && differs(&image, topic)).cloned().collect();
+    let image = link.node.image();
+    let changed: Vec<_> = selection.topics.iter().filter(|topic| differs(&image, topic)).cloned().collect();
+    let promoted = image.mirrors.by_name.get(&link.name).map(|mirror| mirror.promoted.clone()).unwrap_or_default();
+    if let Some(unmatched) =
+        TopicPattern::new(&source.settings.topics)?.unmatched(selection.metadata.keys().chain(promoted.keys()))
+    {
+        selection.remarks.push(format!("{unmatched} matches no topic that the mirror's user may describe"));
+    }
+    let ends = promoted.iter().filter_map(|(name, ends)| Some((selection.metadata.get(name)?, ends))).collect();
+    selection.remarks.extend(late_writes(source, ends).await);
+    if source.settings.is_paused {
+        selection.remarks.extend(changed.iter().map(|topic| deferral(&image, topic)));
+        return Ok(selection);
+    }
     for chunk in changed.chunks(TOPICS_PER_REQUEST) {
         selection
             .skipped
             .extend(link.node.change(&link.name, MirrorChange::FollowTopics(chunk.to_vec())).await?.skipped);
     }
     Ok(selection)
+}
+
+/// Warns of promoted partitions that the source has continued. One that it cannot serve is no longer the mirror's problem.
+async fn late_writes(source: &mut Source, promoted: Vec<(&MetadataResponseTopic, &Vec<Offset>)>) -> Vec<String> {
+    let mut by_leader: BTreeMap<i32, Vec<(Route, Offset)>> = BTreeMap::new();
+    for (topic, ends) in promoted {
+        for (index, route) in routes(topic).into_values().enumerate() {
+            by_leader.entry(route.leader).or_default().push((route, ends.get(index).copied().unwrap_or_default()));
+        }
+    }
+    let mut warnings = vec![];
+    for run in by_leader.into_values() {
+        let asked: Vec<_> = run.iter().map(|(route, _)| route).collect();
+        let found = source.offsets(&asked).await.unwrap_or_default();
+        for ((Route { topic, partition, .. }, end), offsets) in run.iter().zip(found) {
+            if let Some(now) = offsets.ok().map(|offsets| offsets.end).filter(|now| end < now) {
+                warnings
+                    .push(format!("{topic}-{partition} was promoted at offset {end}, but ends at {now} on the source"));
+            }
+        }
+    }
+    warnings
 }
 
 fn layout(name: &str, topic: &MetadataResponseTopic) -> SourceTopic {
@@ -161,6 +212,15 @@ fn differs(image: &ClusterImage, source: &SourceTopic) -> bool {
         && (!has_configs || topic.partitions.len() < source.partition_count as usize)
 }
 
+fn deferral(image: &ClusterImage, source: &SourceTopic) -> String {
+    let change = match image.topic_by_name(&source.name).map(|topic| topic.partitions.len()) {
+        None => "is created".to_owned(),
+        Some(count) if count < source.partition_count as usize => format!("gets {} partitions", source.partition_count),
+        Some(_) => "gets the source's configs".to_owned(),
+    };
+    format!("topic {} {change} when the mirror resumes", source.name)
+}
+
 impl Selection {
     fn skip(&mut self, topic: &str, reason: impl Into<String>) {
         self.skipped.insert(topic.to_owned(), reason.into());
@@ -170,6 +230,7 @@ impl Selection {
         let dropped = self.dropped_configs.iter();
         dropped
             .map(|((config, reason), topics)| format!("{config} of {} is not copied: {reason}", some(topics)))
+            .chain(self.remarks.iter().cloned())
             .collect()
     }
 }

@@ -53,13 +53,15 @@ pub async fn run(link: Arc<Link>, mut source: Source) {
             let result = reader.verify().await.unwrap_or_else(failed);
             let mut state = partition.state.lock();
             if let Some(difference) = &result.difference {
-                state.stop.get_or_insert_with(|| difference.clone());
+                state.stop(difference.clone(), false);
             } else if is_covered && result.error.is_none() {
                 state.verifications_passed = needed;
             }
             state.requested_run.take_if(|requested| Some(*requested) == run);
             state.verification = Some(Verification { run: run.unwrap_or_default(), ..result });
         }
+        // The source would close idle connections before the next comparison.
+        source.disconnect();
         sleep(BACKOFF / 2).await;
     }
 }
@@ -84,7 +86,15 @@ impl Reader<'_> {
     async fn verify(&mut self) -> Result<Verification, Failure> {
         let mut previous = None;
         for _ in 0..MAX_ATTEMPTS {
-            let result = self.compare_all_keys().await?;
+            let start = self.partition.replica.log_start_offset();
+            let result = match self.compare_all_keys().await {
+                // Retention has passed the comparison.
+                Err(failure) if start < self.partition.replica.log_start_offset() => {
+                    previous = Some(failure.message);
+                    continue;
+                }
+                result => result?,
+            };
             if result.difference.is_none() || result.difference == previous {
                 return Ok(result);
             }
@@ -114,7 +124,12 @@ impl Reader<'_> {
         let route = self.route().await?;
         let source = self.source.offsets(&[&route]).await?.remove(0)?;
         let start = source.start.max(position.offsets.log_start_offset).min(end);
-        let range = Verification { start_offset: start.value(), end_offset: end.value(), ..Verification::default() };
+        let range = Verification {
+            start_offset: start.value(),
+            end_offset: end.value(),
+            unstable_offsets: (position.offsets.high_watermark.0 - end.0).max(0),
+            ..Verification::default()
+        };
         if source.end < end {
             return Err(Failure::retriable(Divergence::Truncated { to: source.end, copied: end }.to_string()));
         }

@@ -60,7 +60,7 @@ pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
 use status::{Event, Status};
-pub use transactions::OpenTransactions;
+pub use transactions::{OpenTransactions, marker_batch};
 
 /// The partition's leader, as far as this replica knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

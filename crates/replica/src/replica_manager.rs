@@ -10,7 +10,7 @@
 //! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
 //! | log directories | `log_dir_failure`, `log_dir_status`, `moves` |
-//! | other nodes | `peer_requests`, `log_ends`, `isolation` |
+//! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation` |
 //!
 //! One task applies the images, in order. No other task creates a partition, deletes it or changes its role.
 
@@ -23,6 +23,7 @@ mod hosted_partitions;
 mod image_diff;
 mod isolation;
 mod jobs;
+mod leader_positions;
 mod loading;
 mod local_broker;
 mod log_dir_failure;

@@ -46,3 +46,20 @@ tests:
           - exp_labels: {instance: a, log: main}
             exp_annotations:
               summary: "a drops lines of its main log"
+
+  - name: a stopped mirror is reported
+    interval: 1m
+    input_series:
+      - series: vltava_mirror_partitions{mirror="old", state="stopped"}
+        values: 1x10
+      - series: vltava_mirror_partitions{mirror="other", state="caught up"}
+        values: 1x10
+      - series: vltava_mirror_problems{mirror="other"}
+        values: 0x10
+    alert_rule_test:
+      - alertname: MirrorNotCopying
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {mirror: old}
+            exp_annotations:
+              summary: "mirror old does not copy everything; see vltava mirror status"

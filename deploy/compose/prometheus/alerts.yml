@@ -92,3 +92,9 @@ groups:
         for: 1m
         annotations:
           summary: "a transaction has blocked read_committed consumers of {{ $labels.topic }}-{{ $labels.partition }} for {{ $value | humanizeDuration }}"
+
+      - alert: MirrorNotCopying
+        expr: sum by (mirror) (vltava_mirror_partitions{state=~"failing|offline|promoting|stopped"} or vltava_mirror_problems) > 0
+        for: 5m
+        annotations:
+          summary: "mirror {{ $labels.mirror }} does not copy everything; see vltava mirror status"

@@ -19,7 +19,7 @@ use crate::api::refused::{denied, mismatched, refuse, unanswered};
 use crate::topic_creation::is_valid_name;
 
 /// The permissions that both APIs check.
-pub const ALTER_PERMISSIONS: &[(Operation, acl::ResourceType)] = &[
+pub const ALTER_PERMISSIONS: &[(Operation, acl::ResourceType); 3] = &[
     (Operation::AlterConfigs, acl::ResourceType::Topic),
     (Operation::AlterConfigs, acl::ResourceType::Group),
     (Operation::AlterConfigs, acl::ResourceType::Cluster),

@@ -1,7 +1,6 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
 //! (KIP-339).
 
-use vltava_acl::{Operation, ResourceType};
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_protocol::make;
 use vltava_protocol::messages::incremental_alter_configs_request::AlterableConfig;
@@ -11,21 +10,19 @@ use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
-use crate::api::config_resources::{Alteration, alter, check_distinct};
+use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
 use crate::api::mirrors;
 use crate::api::refused::{error_fields, refuse};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
 
-pub const ACCESS: Access<IncrementalAlterConfigsRequest> = Access::per_resource(&[
-    (Operation::AlterConfigs, ResourceType::Topic),
-    (Operation::AlterConfigs, ResourceType::Group),
-    (Operation::AlterConfigs, ResourceType::Cluster),
-    // For mirrors.
-    (Operation::Alter, ResourceType::Cluster),
-    (Operation::DescribeConfigs, ResourceType::Cluster),
-])
+pub const ACCESS: Access<IncrementalAlterConfigsRequest> = Access::per_resource(
+    &const {
+        let ([topic, group, cluster], [manage, status]) = (*ALTER_PERMISSIONS, mirrors::PERMISSIONS);
+        [topic, group, cluster, manage, status]
+    },
+)
 .audited(changes::incremental_alter_configs);
 
 pub async fn handle(

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_acl::{Operation, Resource};
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_mirror_admin::Failure;
 use vltava_mirror_admin::messages::{Action, Request, decode, encode};
 use vltava_protocol::messages::TaggedFields;
@@ -13,6 +13,9 @@ use vltava_types::ErrorCode;
 
 use crate::api::access::AccessContext;
 use crate::api::audit::{self, Change};
+
+pub const PERMISSIONS: [(Operation, ResourceType); 2] =
+    [(Operation::Alter, ResourceType::Cluster), (Operation::DescribeConfigs, ResourceType::Cluster)];
 
 /// The limit for a request of anyone but an administrator. Decoded JSON is many times larger.
 const MAX_STATUS_REQUEST_BYTES: usize = 1024;
@@ -61,13 +64,14 @@ fn describe_change(Request { mirror, action }: &Request) -> Option<String> {
         Action::Resume => "resume".to_owned(),
         Action::Delete => "delete".to_owned(),
         Action::SetPhase { topics, phase } => format!("set {phase:?} for {}", list(topics)),
-        Action::Promote { topics, .. } => format!("promote {}", list(topics)),
+        Action::Promote { topics, .. } => format!("promote {}", list(&topics.keys().cloned().collect())),
         Action::Describe
         | Action::MetadataOffset
         | Action::Connect { .. }
         | Action::Assess(_)
         | Action::Survey { .. }
         | Action::CopyOffsets { .. }
+        | Action::OffsetChecksums { .. }
         | Action::Verify { .. } => return None,
     };
     Some(format!("mirror {mirror:.64}: {change}"))

@@ -12,17 +12,13 @@ use parking_lot::Mutex;
 use tokio::time::Duration;
 use vltava_coordinator::group::{CommittedOffset, CommittedOffsets};
 use vltava_metadata::ClusterImage;
-use vltava_peer::positions::{self, LagInfo, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
-use vltava_peer::{Plane, client};
-use vltava_types::{BrokerId, Offset, TimestampMs, TopicPartition};
+use vltava_peer::positions::{LagInfo, Position};
+use vltava_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::Broker;
 
 /// How often the partition leaders are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The timeout of one request to a leader.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The most offsets to track. Further offsets only count towards [`Lags::unknown`].
 const MAX_OFFSETS: usize = 5_000;
@@ -88,30 +84,8 @@ async fn poll(broker: &Broker) -> Lags {
     let committed = broker.groups.committed_offsets(MAX_OFFSETS).await;
     let image = broker.image();
     let plan = Plan::new(committed, &image, &broker.group_lags.latest());
-    let mut responses = BTreeMap::new();
-    for (leader, asked) in plan.by_leader() {
-        for asked in asked.chunks(MAX_POSITIONS) {
-            let question = PositionsRequest {
-                cluster_id: image.cluster_id.clone(),
-                leader,
-                positions: asked.iter().map(|index| plan.entries[*index].position).collect(),
-            };
-            let found = if leader == broker.node_id {
-                broker.replicas.find(question).await
-            } else {
-                let Some(registration) = image.broker(leader) else { continue };
-                positions::find(client::connect(&registration.peer, Plane::Data), question, REQUEST_TIMEOUT).await
-            };
-            match found {
-                Ok(found) => responses.extend(asked.iter().copied().zip(found).filter_map(|(index, found)| {
-                    // The next poll retries a failed partition, for example one whose leader is changing.
-                    found.ok().map(|info| (index, info))
-                })),
-                Err(error) => tracing::debug!(%leader, %error, "cannot get partition offsets for consumer lag"),
-            }
-        }
-    }
-    plan.into_lags(&responses)
+    let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
+    plan.into_lags(&broker.replicas.ask_leaders(&image, &positions).await)
 }
 
 /// The committed offsets of one poll, with the results of the previous poll.
@@ -124,7 +98,6 @@ struct Plan {
 #[derive(Debug, PartialEq, Eq)]
 struct Entry {
     committed: CommittedOffset,
-    leader: Option<BrokerId>,
     position: Position,
     /// The leader's previous response, if the committed offset has not moved since.
     known: Option<LagInfo>,
@@ -140,28 +113,16 @@ impl Plan {
             if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
                 return None;
             }
-            let index = usize::try_from(committed.partition.value()).ok()?;
-            let leader = topic.partitions.get(index)?.leader;
+            topic.partition(committed.partition)?;
             let known = known.get(&committed).copied();
             let position = Position {
                 partition: TopicPartition { topic_id: topic.topic_id, partition: committed.partition },
                 offset: committed.offset.max(Offset(0)),
                 with_timestamp: known.is_none_or(|known| known.timestamp.is_none()),
             };
-            Some(Entry { committed, leader, position, known })
+            Some(Entry { committed, position, known })
         });
         Self { entries: entries.collect(), unknown: committed.untold }
-    }
-
-    /// The indexes of the entries, grouped by leader.
-    fn by_leader(&self) -> BTreeMap<BrokerId, Vec<usize>> {
-        let mut by_leader: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-        for (index, entry) in self.entries.iter().enumerate() {
-            if let Some(leader) = entry.leader {
-                by_leader.entry(leader).or_default().push(index);
-            }
-        }
-        by_leader
     }
 
     /// An entry without a response keeps its previous result, so its lag in seconds keeps growing while there is no
@@ -243,7 +204,6 @@ mod tests {
         let offsets = CommittedOffsets { offsets: vec![committed(TOPIC, 0, offset)], untold: 0 };
         let previous = Lags { partitions: previous.into_iter().collect(), unknown: 0 };
         let plan = Plan::new(offsets, &image(), &previous);
-        assert_eq!(plan.by_leader(), BTreeMap::from([(BrokerId(1), vec![0])]));
         let with_timestamp = plan.entries[0].position.with_timestamp;
         (with_timestamp, plan.into_lags(&answer.map(|answer| (0, answer)).into_iter().collect()))
     }
@@ -296,7 +256,6 @@ mod tests {
             gone
         }];
         let plan = Plan::new(CommittedOffsets { offsets, untold: 40 }, &image(), &Lags::default());
-        assert_eq!(plan.by_leader(), BTreeMap::from([(BrokerId(1), vec![0])]));
         let lags = plan.into_lags(&BTreeMap::from([(0, info(9, None))]));
         assert_eq!((lags.partitions.len(), lags.unknown), (1, 41));
     }

@@ -18,7 +18,7 @@ pub enum Command {
     Create(settings::Create),
     /// List the mirrors.
     List(Common),
-    /// Show how far behind each topic is. Fails if anything is not being copied.
+    /// Show how far behind each topic is. Fails if there is no topic, or if anything but a pause hinders the copying.
     #[command(visible_alias = "describe")]
     Status(status::Arguments),
     /// Compare the committed records on both sides by checksum.

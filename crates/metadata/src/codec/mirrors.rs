@@ -10,20 +10,20 @@ wire_enum! {
         0 => Settings { mirror, settings },
         1 => Topic { topic_id, topic },
         2 => Flag { partition, flag },
-        3 => Promoted { mirror, topic },
+        3 => Promoted { mirror, topic, end_offsets },
         4 => Owned { mirror, item, is_owned },
     }
 }
 wire_struct! {
     MirrorSettings {
         id, source, source_brokers, source_cluster_id, source_config, topics, exclude, copies_acls, copies_quotas,
-        throttle, is_paused, is_finished,
+        skips_deleted, throttle, is_paused, is_finished,
     }
 }
 wire_struct! { SourceConfig { values } }
 wire_struct! { MirroredTopic { mirror, source_topic_id, phase } }
 wire_enum! { Phase { 0 => Mirroring {}, 1 => Frozen { attempt }, 2 => Aborting {} } }
-wire_enum! { PartitionFlag { 0 => Unverified {}, 1 => Stopped { reason } } }
+wire_enum! { PartitionFlag { 0 => Unverified {}, 1 => Stopped { reason, is_prefix }, 2 => Suspect {}, 3 => Empty {} } }
 wire_enum! { Owned { 0 => Acl { 0: acl }, 1 => Quota { 0: entity } } }
 
 wire_enum! {

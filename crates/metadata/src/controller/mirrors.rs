@@ -7,7 +7,7 @@ mod following;
 mod tests;
 
 use vltava_acl::AclBinding;
-use vltava_types::{ErrorCode, LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
+use vltava_types::{ErrorCode, LeaderEpoch, MetadataOffset, Offset, TopicId, TopicPartition};
 
 use super::draft::{Draft, error};
 use super::{Controller, ControllerError, Decision};
@@ -17,7 +17,7 @@ use crate::mirrors::{MirrorRecord, MirrorSettings, MirroredTopic, PartitionFlag,
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::record::MetadataRecord;
 
-pub(super) use following::check_configs_alterable;
+pub(super) use following::{check_configs_alterable, check_not_followed, release};
 
 const MAX_MIRRORS: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
@@ -43,7 +43,7 @@ pub enum MirrorChange {
         acls: Vec<(AclBinding, bool)>,
         quotas: Vec<(QuotaEntity, QuotaValues)>,
     },
-    /// From the partitions' leader in these epochs. `None` clears [`PartitionFlag::Unverified`].
+    /// From the partitions' leader in these epochs. `None` clears any flag but a stop.
     Flag(Vec<(TopicPartition, LeaderEpoch, Option<PartitionFlag>)>),
     SetPhase {
         topics: Vec<String>,
@@ -51,7 +51,8 @@ pub enum MirrorChange {
     },
     /// Makes the topics writable, if all are still in this phase.
     Promote {
-        topics: Vec<String>,
+        /// Each with the end offsets of its copy.
+        topics: Vec<(String, Vec<Offset>)>,
         phase: Phase,
         finishes_mirror: bool,
     },
@@ -181,9 +182,11 @@ fn resume(draft: &mut Draft<'_>, name: &str) -> Result<(), ControllerError> {
     let mirrors = draft.image.mirrors.clone();
     for (topic_id, topic) in mirrors.topics_of(name).filter(|(_, topic)| topic.phase != Phase::Aborting) {
         set_phase(draft, topic_id, topic, Phase::Mirroring);
-        for (&partition, _) in mirrors.flags_of(topic_id).filter(|(_, flag)| **flag != PartitionFlag::Unverified) {
+        for (&partition, _) in
+            mirrors.flags_of(topic_id).filter(|(_, flag)| matches!(flag, PartitionFlag::Stopped { .. }))
+        {
             // The cause may be gone. Only a comparison of the logs shows that it has left no trace.
-            push(draft, MirrorRecord::Flag { partition, flag: Some(PartitionFlag::Unverified) });
+            push(draft, MirrorRecord::Flag { partition, flag: Some(PartitionFlag::Suspect) });
         }
     }
     store(draft, name, settings)
@@ -235,12 +238,12 @@ fn set_phase(draft: &mut Draft<'_>, topic_id: TopicId, topic: &MirroredTopic, ph
 fn promote(
     draft: &mut Draft<'_>,
     name: &str,
-    topics: &[String],
+    topics: &[(String, Vec<Offset>)],
     phase: Phase,
     finishes_mirror: bool,
 ) -> Result<(), ControllerError> {
     let settings = settings_of(&draft.image, name)?.clone();
-    for topic_name in topics {
+    for (topic_name, end_offsets) in topics {
         if draft.image.mirrors.by_name[name].promoted.contains_key(topic_name) {
             continue;
         }
@@ -249,7 +252,14 @@ fn promote(
             return Err(refusal(format!("another command has resumed or is promoting {topic_name}; try again")));
         }
         push(draft, MirrorRecord::Topic { topic_id, topic: None });
-        push(draft, MirrorRecord::Promoted { mirror: name.to_owned(), topic: topic_name.clone() });
+        push(
+            draft,
+            MirrorRecord::Promoted {
+                mirror: name.to_owned(),
+                topic: topic_name.clone(),
+                end_offsets: end_offsets.clone(),
+            },
+        );
     }
     if !finishes_mirror {
         return Ok(());

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::Failure;
-use crate::messages::{Phase, SourceOffsets, Survey};
-use crate::status::{PartitionStatus, State};
+use crate::messages::{CopiedOffsets, Phase, SourceOffsets, Survey};
+use crate::status::{PartitionStatus, State, Summary};
 
 pub fn all_followed(survey: &Survey) -> Result<(), Failure> {
     let Some((topic, reason)) = survey.skipped.first_key_value() else { return Ok(()) };
@@ -12,6 +12,11 @@ pub fn all_followed(survey: &Survey) -> Result<(), Failure> {
         "topic {topic} is not followed: {reason}\nresolve that, or leave it out with `vltava mirror update --exclude` or \
          `promote --topics`"
     )))
+}
+
+pub fn all_groups_copied(copied: CopiedOffsets) -> Result<CopiedOffsets, Failure> {
+    let Some(refusal) = copied.refusals.first() else { return Ok(copied) };
+    Err(Failure::new(format!("nothing was promoted: {refusal}\nstop its members here, then promote")))
 }
 
 /// A partition may grow only by the end of transactions that were open before. Another quiet period must follow that.
@@ -109,11 +114,19 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
                 Some(format!("{name}: offsets {end} to {} are missing, and any after them", known - 1))
             }
             _ if current.is_some() => None,
-            _ => Some(format!("{name}: records from offset {end} may be missing{}", age.unwrap_or_default())),
+            _ => Some(format!(
+                "{name}: records from offset {end} may be missing{}",
+                age.as_deref().unwrap_or("; its lag is unknown")
+            )),
         });
         if let (State::Stopped, Some(reason)) = (partition.state, &partition.reason) {
             losses.insert(format!("{name} is stopped: {reason}"));
-            losses.insert(format!("{name}: group offsets are not copied since it stopped; see `vltava groups reset`"));
+        }
+        if partition.has_diverged {
+            losses.insert(format!(
+                "{name}: group offsets are not copied since it stopped, because they may mean other records; groups \
+                 resume where they were then"
+            ));
         }
         if partition.is_unverified {
             losses.insert(format!("{name} may hold records that the source has deleted or aborted"));
@@ -125,6 +138,13 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
             )
         }));
     }
+    if survey.is_none() || losses.len() > 1 {
+        let longest = Summary::of(partitions).lag_ms.map(|ms| format!(", at least {} seconds", ms / 1000 + 1));
+        losses.insert(format!(
+            "a group may have passed input whose output is missing or aborted; rewind it with `vltava groups reset`{}",
+            longest.unwrap_or_default()
+        ));
+    }
     losses
 }
 
@@ -132,12 +152,9 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
 fn source_of(partition: &PartitionStatus, survey: &Survey) -> Result<SourceOffsets, Failure> {
     let (topic, stop) = (&partition.topic, partition.reason.as_deref().filter(|_| partition.state == State::Stopped));
     lookup(survey, topic, partition.partition).filter(|_| stop.is_none()).ok_or_else(|| {
-        Failure::new(format!(
-            "{} cannot be completed: {}\ndelete topic {topic} here to copy it again, or keep it as it is with `promote \
-             --force --topics {topic}`",
-            partition.name(),
-            stop.unwrap_or("the source no longer has it")
-        ))
+        let reason = partition.reason.as_deref().unwrap_or("the source does not show it to the mirror's user");
+        let advice = stop.map(|_| format!("\n{}", partition.advice())).unwrap_or_default();
+        Failure::new(format!("{} cannot be completed: {reason}{advice}", partition.name()))
     })
 }
 
@@ -206,9 +223,9 @@ mod tests {
     }
 
     #[test]
-    fn losses_include_absent_partitions_and_the_groups_of_stopped_ones() {
+    fn losses_include_absent_partitions_and_the_groups_of_diverged_ones() {
         assert!(losses(&[], Some(&survey((9, 9)))).contains("t-0 exists only on the source"));
-        let stopped = copied(|status| (status.state, status.reason) = (State::Stopped, Some("x".into())));
+        let stopped = copied(|status| status.has_diverged = true);
         assert!(losses(&stopped, None).iter().any(|loss| loss.contains("group offsets are not copied")));
     }
 

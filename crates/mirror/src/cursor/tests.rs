@@ -17,7 +17,19 @@ fn batch(offsets: Range<i64>, value: &str) -> Bytes {
 fn local(copied: Bytes, delete_retention: Option<Duration>) -> Local {
     let last_batch = BatchHeader::parse(&batches::translate(&batches::split(copied).unwrap(), LeaderEpoch(1))).ok();
     let log_end_offset = last_batch.map_or(Offset(0), |header| header.next_offset());
-    Local { leader_epoch: LeaderEpoch(2), log_end_offset, last_batch, first_open_transaction: None, delete_retention }
+    Local { leader_epoch: LeaderEpoch(2), log_end_offset, last_batch, open_transactions: vec![], delete_retention }
+}
+
+/// A copied transaction from offset 2.
+fn open(source_producer_id: i64) -> ActiveProducer {
+    ActiveProducer {
+        producer_id: ProducerId((1 << 48) + source_producer_id),
+        producer_epoch: ProducerEpoch(0),
+        last_sequence: Sequence(0),
+        last_timestamp: TimestampMs(1),
+        coordinator_epoch: -1,
+        current_txn_first_offset: Some(Offset(2)),
+    }
 }
 
 fn fetched(offsets: Range<i64>, records: &[Bytes]) -> Fetched {
@@ -95,7 +107,7 @@ fn a_gap_needs_verification_once_tombstones_may_have_expired() {
 
 #[test]
 fn a_transaction_that_is_open_only_here_has_lost_its_marker() {
-    let local = Local { first_open_transaction: Some(Offset(2)), ..local(batch(0..5, "a"), Some(DAY)) };
+    let local = Local { open_transactions: vec![open(7)], ..local(batch(0..5, "a"), Some(DAY)) };
     let response = |stable| Fetched { last_stable_offset: Offset(stable), ..fetched(0..5, &[batch(0..5, "a")]) };
     assert!(start(&local, response(2)).is_ok());
     assert_eq!(start(&local, response(5)).unwrap_err(), Divergence::MissedMarker(Offset(2)));
@@ -112,4 +124,33 @@ fn retention_can_overtake_an_empty_copy() {
     let mut cursor = start(&local(Bytes::new(), None), fetched(0..0, &[])).unwrap().cursor;
     let outcome = cursor.locate(Offset(0)..Offset(0), Offset(3)..Offset(5));
     assert_eq!(outcome, Err(Divergence::Overtaken(Offset(0)..Offset(3))));
+}
+
+#[test]
+fn skipped_offsets_end_the_transactions_that_get_no_later_marker() {
+    let mut cursor = Cursor::default();
+    cursor.skip(&(Offset(5)..Offset(9)));
+    assert_eq!(cursor.fetch_offset(Offset(5)), Offset(9));
+    // The producers with open transactions, and each appended batch's offset with whether it is a marker.
+    for (producers, response, expected) in [
+        (vec![], fetched(9..9, &[]), vec![(8, false)]),
+        (vec![7, 8], fetched(9..9, &[]), vec![(7, true), (8, true)]),
+        (vec![7, 8], fetched(9..12, &[batch(8..12, "b")]), vec![(7, true), (8, false)]),
+        (vec![8], fetched(9..12, &[batch(5..12, "b")]), vec![(5, false)]),
+        (vec![8], fetched(9..12, &[]), vec![]),
+    ] {
+        let open_transactions = producers.into_iter().map(open).collect();
+        let accepted = cursor.accept(&Local { open_transactions, ..local(batch(0..5, "a"), None) }, response).unwrap();
+        let headers = batches::split(accepted.append).unwrap().into_iter().map(|batch| batch.header);
+        assert_eq!(headers.map(|header| (header.base_offset.0, header.is_control())).collect::<Vec<_>>(), expected);
+        assert!(!accepted.needs_verification);
+    }
+}
+
+#[test]
+fn a_known_epoch_does_not_excuse_another_last_batch() {
+    let local = local(batch(0..5, "a"), Some(DAY));
+    let mut cursor = start(&local, fetched(0..5, &[batch(0..5, "a")])).unwrap().cursor;
+    cursor.locate(Offset(0)..Offset(5), Offset(0)..Offset(5)).unwrap();
+    assert!(cursor.accept(&local, fetched(0..5, &[batch(0..5, "x")])).unwrap().needs_verification);
 }

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use vltava_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions as Current;
-use vltava_protocol::messages::{OffsetCommitRequest, StrBytes, WireId as _};
+use vltava_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, StrBytes, WireId as _};
 use vltava_types::{ErrorCode, TopicPartition};
 
 use crate::node::Node;
 use crate::source::groups::Committed;
+use crate::topics::some;
 
 /// The leader epoch with which a mirror commits, so that it knows its own commits after a restart. OffsetFetch reports
 /// it as no epoch. The source's epoch would mean nothing here.
@@ -27,28 +29,40 @@ enum Verdict {
     Passed,
 }
 
-/// Returns a warning if the group does not end up with these offsets.
+pub enum Outcome {
+    Copied,
+    /// The group has consumed further here, and keeps those offsets.
+    Ahead(String),
+    /// The group has members here, and other offsets than on the source.
+    Refused(String),
+}
+
 pub async fn commit(
     node: &Node,
     group: &StrBytes,
     offsets: Vec<(TopicPartition, Committed)>,
-    is_final: bool,
-) -> Result<Option<&'static str>, Failure> {
+    renews: bool,
+) -> Result<Outcome, Failure> {
     let stored = node.groups.fetch(group.clone()).await.map_err(failure)?;
     check(stored.error_code).map_err(failure)?;
     let mut current = BTreeMap::new();
     for topic in &stored.topics {
         current.extend(topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it)));
     }
-    let (image, mut topics, mut warning, mut has_changes) = (node.image(), vec![], None, false);
+    let (image, mut topics, mut outcome, mut change) = (node.image(), vec![], Outcome::Copied, None);
     // A topic may have been promoted since the source was read.
     for (id, source) in offsets.into_iter().filter(|(id, _)| image.mirrors.topics.contains_key(&id.topic_id)) {
-        match decide(&source, current.get(&(source.topic.clone(), source.partition)).copied()) {
-            Verdict::Write => has_changes = true,
-            Verdict::Unchanged if is_final => {}
+        let current = current.get(&(source.topic.clone(), source.partition)).copied();
+        let difference = || {
+            let here = current.map_or("no offset".to_owned(), |current| current.committed_offset.to_string());
+            format!("{}-{} is at {here} here and at {} on the source", source.topic, source.partition, source.offset)
+        };
+        match decide(&source, current) {
+            Verdict::Write => _ = change.get_or_insert_with(difference),
+            Verdict::Unchanged if renews => {}
             Verdict::Unchanged | Verdict::Reached => continue,
             Verdict::Passed => {
-                warning = Some("has consumed further here than on the source, and keeps those offsets");
+                outcome = Outcome::Ahead(format!("group {group} keeps what it has committed here: {}", difference()));
                 continue;
             }
         }
@@ -62,20 +76,54 @@ pub async fn commit(
         topics.push(make!(OffsetCommitRequestTopic { name, topic_id, partitions: vec![partition] }));
     }
     if topics.is_empty() {
-        return Ok(warning);
+        return Ok(outcome);
     }
     // The coordinator accepts a commit without a generation only while the group has no members.
     let request = make!(OffsetCommitRequest { group_id: group.clone(), generation_id_or_member_epoch: -1, topics });
-    let outcome = node.groups.commit(request).await.and_then(|response| {
+    let committed = node.groups.commit(request).await.and_then(|response| {
         response.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|partition| check(partition.error_code))
     });
-    match outcome {
-        Ok(()) => Ok(warning),
+    match committed {
+        Ok(()) => Ok(outcome),
         Err(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
-            Ok(has_changes.then_some("has members here, so its offsets are not copied").or(warning))
+            let refusal =
+                change.map(|it| format!("group {group} has members here, so its offsets are not copied: {it}"));
+            Ok(refusal.map_or(outcome, Outcome::Refused))
         }
         Err(code) => Err(failure(code)),
     }
+}
+
+/// Deletes the group's copied offsets that are gone on the source, and returns a warning if there were any.
+pub async fn delete(
+    node: &Node,
+    group: &StrBytes,
+    is_gone: impl Fn(&str, i32) -> bool,
+) -> Result<Option<String>, Failure> {
+    let stored = node.groups.fetch(group.clone()).await.map_err(failure)?;
+    check(stored.error_code).map_err(failure)?;
+    let (mut topics, mut names) = (vec![], vec![]);
+    for topic in stored.topics {
+        for Current { partition_index, committed_offset, committed_leader_epoch, .. } in topic.partitions {
+            if committed_leader_epoch == COPIED_OFFSET_EPOCH && is_gone(&topic.name, partition_index) {
+                let partitions = vec![make!(OffsetDeleteRequestPartition { partition_index })];
+                topics.push(make!(OffsetDeleteRequestTopic { name: topic.name.clone(), partitions }));
+                names.push(format!("{committed_offset} in {}-{partition_index}", topic.name));
+            }
+        }
+    }
+    if topics.is_empty() {
+        return Ok(None);
+    }
+    let response =
+        node.groups.delete(make!(OffsetDeleteRequest { group_id: group.clone(), topics })).await.map_err(failure)?;
+    let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
+    let fate = match codes.chain([response.error_code]).try_for_each(check) {
+        Ok(()) => "loses",
+        Err(ErrorCode::GroupSubscribedToTopic | ErrorCode::NonEmptyGroup) => "has members here, and keeps",
+        Err(code) => return Err(failure(code)),
+    };
+    Ok(Some(format!("group {group} {fate} the offsets that the source has deleted: {}", some(&names))))
 }
 
 /// A copied offset follows the source in both directions. One that was committed here only moves forward.
@@ -99,7 +147,7 @@ fn check(error_code: i16) -> Result<(), ErrorCode> {
     }
 }
 
-fn failure(code: ErrorCode) -> Failure {
+pub fn failure(code: ErrorCode) -> Failure {
     match code {
         ErrorCode::OffsetMetadataTooLarge => Failure::new("its metadata exceeds offset.metadata.max.bytes here"),
         _ => Failure::retriable(format!("its coordinator here answered {code}")),

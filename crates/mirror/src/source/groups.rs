@@ -2,12 +2,13 @@
 //!
 //! A group's coordinator is the broker that lists it. FindCoordinator is not used, because it can create a topic.
 
+use vltava_acl::Operation;
 use vltava_client::ClientError;
 use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use vltava_protocol::messages::{ListGroupsRequest, OffsetFetchRequest, StrBytes};
+use vltava_protocol::messages::{DescribeClusterRequest, ListGroupsRequest, OffsetFetchRequest, StrBytes};
 use vltava_protocol::versions::ApiKey;
 
 use super::partitions::Each;
@@ -18,6 +19,7 @@ const PERMISSION: &str = "Describe on the group";
 /// The first version that takes several groups.
 const BATCHED_OFFSET_FETCH: i16 = 8;
 
+#[derive(Clone)]
 pub struct Committed {
     pub topic: StrBytes,
     pub partition: i32,
@@ -44,6 +46,20 @@ macro_rules! committed {
 }
 
 impl Source {
+    /// A warning unless the source lists all its groups, which it does for a user with Describe on the cluster.
+    pub async fn hidden_groups(&mut self) -> Result<Option<String>, Failure> {
+        if self.supports(None, ApiKey::DescribeCluster, 0).await? {
+            let request = make!(DescribeClusterRequest { include_cluster_authorized_operations: true });
+            let allowed = self.call(None, 0..=0, &request).await?.cluster_authorized_operations;
+            if allowed & Operation::bit_field([Operation::Describe]) != 0 {
+                return Ok(None);
+            }
+        }
+        let warning = "groups may be missing: without Describe on the cluster, the source lists only those that the \
+                       mirror's user may describe";
+        Ok(Some(warning.to_owned()))
+    }
+
     /// The groups that this broker coordinates.
     pub async fn groups(&mut self, broker: i32) -> Result<Vec<ListedGroup>, Failure> {
         let response = self.call(Some(broker), 3..=5, &ListGroupsRequest::default()).await?;

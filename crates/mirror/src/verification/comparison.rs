@@ -1,7 +1,8 @@
 //! Decides whether two logs hold the same committed records.
 //!
 //! Each side compacts on its own schedule. In a compacted topic, a record may therefore be on one side only if it is a
-//! tombstone or a later record has its key.
+//! tombstone or a later record has its key. The copy of any topic may have such records, because the source may have
+//! compacted it under an earlier `cleanup.policy`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -97,8 +98,9 @@ impl Comparison {
 
     fn on_one_side(&mut self, record: &Digest, side: Side) {
         self.supersede(record);
-        if !self.is_compacted {
-            self.difference = Some(format!("only {side} has the record at offset {}", record.offset));
+        if !self.is_compacted && (side == Side::Source || record.key_hash.is_none()) {
+            let cause = "a truncation or an earlier cleanup.policy can cause this";
+            self.difference = Some(format!("only {side} has the record at offset {}; {cause}", record.offset));
         } else if let Some(key) = record.key_hash
             && !record.is_tombstone
             && key % self.shard.modulus == self.shard.remainder
@@ -147,7 +149,8 @@ mod tests {
         for (source, copy, if_deleted, if_compacted) in [
             ("aba", "aba", true, true),
             ("aba", "abb", false, false),
-            (".ba", "aba", false, true),
+            (".ba", "aba", true, true),
+            ("aba", ".ba", false, true),
             ("aAb", "..b", false, true),
             ("..b", "a.b", false, false),
             ("aba", "a.a", false, false),

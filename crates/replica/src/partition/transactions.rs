@@ -105,7 +105,9 @@ impl Partition {
     }
 }
 
-fn marker_batch(marker: &EndTxnMarker, now: TimestampMs) -> Bytes {
+/// The control batch that ends a transaction, at offset 0.
+#[must_use]
+pub fn marker_batch(marker: &EndTxnMarker, now: TimestampMs) -> Bytes {
     const VALUE_VERSION: i16 = 0;
     let value = [&VALUE_VERSION.to_be_bytes()[..], &marker.coordinator_epoch.to_be_bytes()].concat();
     let ProducerIdAndEpoch { id, epoch } = marker.producer;

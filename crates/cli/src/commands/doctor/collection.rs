@@ -10,6 +10,8 @@ use futures::future::join_all;
 use vltava_client::admin::{ConfigResourceType, QuorumState, silent_voters};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_host::clock;
+use vltava_mirror_admin::status::MirrorStatus;
+use vltava_mirror_admin::{Failure, MirrorAdmin};
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use vltava_types::{ErrorCode, Uuid};
@@ -60,10 +62,15 @@ pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age
         broker::visit(admin.fork(), target, &cluster_id, *id, broker.clone(), led)
     });
     let visits = join_all(visits.collect::<Vec<_>>());
-    let (visits, ()) = tokio::join!(visits, async {
+    let mirrors = mirrors(admin.fork());
+    let (visits, mirrors, ()) = tokio::join!(visits, mirrors, async {
         reassignments(admin, &mut facts).await;
         configs(admin, &mut facts).await;
     });
+    match mirrors {
+        Ok(mirrors) => facts.mirrors = mirrors,
+        Err(cause) => facts.add_gap(Check::Mirrors, "", cause),
+    }
     let mut open = vec![];
     for visit in visits {
         facts.brokers.insert(visit.id, visit.broker);
@@ -158,6 +165,16 @@ async fn partitions(admin: &mut Admin, facts: &mut Facts) {
             };
             facts.partitions.insert((name.clone(), partition.partition_index), state);
         }
+    }
+}
+
+async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
+    match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
+        Err(failure) if failure == Failure::unsupported() => Ok(vec![]),
+        Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
+            Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
+        }
+        listed => listed.map_err(|failure| Cause::Failed(failure.message)),
     }
 }
 

@@ -22,6 +22,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         partitions::replication,
         partitions::transactions,
         partitions::reassignments,
+        partitions::mirrors,
         maintenance::certificates,
         maintenance::throttles,
         maintenance::upgrade,
@@ -49,7 +50,12 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         // Either may be why the quorum is lost.
         Check::Brokers => "Start it on its own data with `vltava serve FILE`. ",
         Check::Disks => "Repair or enlarge the disk, and keep its data. ",
-        Check::Partitions | Check::Transactions | Check::Reassignments | Check::Throttles | Check::Upgrade => "",
+        Check::Partitions
+        | Check::Transactions
+        | Check::Mirrors
+        | Check::Reassignments
+        | Check::Throttles
+        | Check::Upgrade => "",
     };
     (finding.fix, finding.command) = (format!("{harmless}{restore}"), None);
 }

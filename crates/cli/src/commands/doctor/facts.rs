@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_client::admin::{FeatureLevels, Partition};
+use vltava_mirror_admin::status::MirrorStatus;
 use vltava_security::tls::CertificateInfo;
 
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub struct Facts {
     /// Only those that have been open for too long.
     pub transactions: Vec<Transaction>,
     pub client_certificates: Vec<CertificateInfo>,
+    pub mirrors: Vec<MirrorStatus>,
     pub gaps: Vec<Gap>,
 }
 
@@ -34,6 +36,7 @@ pub enum Check {
     Disks,
     Partitions,
     Transactions,
+    Mirrors,
     Certificates,
     Reassignments,
     Throttles,
@@ -149,13 +152,14 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 10] = [
+    pub const OF_CLUSTER: [Self; 11] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
         Self::Disks,
         Self::Partitions,
         Self::Transactions,
+        Self::Mirrors,
         Self::Certificates,
         Self::Reassignments,
         Self::Throttles,
@@ -171,6 +175,7 @@ impl Check {
             Self::Disks => "disks",
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",
+            Self::Mirrors => "mirrors",
             Self::Certificates => "certificates",
             Self::Reassignments => "reassignments",
             Self::Throttles => "throttles",

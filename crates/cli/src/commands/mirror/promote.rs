@@ -1,11 +1,13 @@
 //! `vltava mirror promote`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::json;
 use vltava_mirror_admin::promotion::{Options, prepare};
+use vltava_mirror_admin::status::{MirrorStatus, PartitionStatus};
 
 use super::Named;
 use crate::commands::Outcome;
@@ -49,7 +51,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         }
     };
     let Some(plan) = prepare(&mut admin, options, &mut on_wait).await? else {
-        return mirror.report("already promoted", console);
+        mirror.common.show(&end_offsets(&admin.status().await?, &[]), console)?;
+        return Ok(console.complain(format_args!("mirror {} is already promoted", mirror.name))?);
     };
     // A forced promotion lists its losses afterwards, when they are final.
     if !arguments.yes || !arguments.force {
@@ -59,19 +62,23 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         confirm(plan.topics.len(), console).await?;
     }
     let promoted = plan.complete(&mut admin).await?;
-    let mut report = Report::new(&["topic", "partition", "copied_end_offset", "aborted_transactions"]);
-    for status in &promoted.partitions {
-        let aborted = status.open_transactions.len();
-        report.push(vec![json!(status.topic), json!(status.partition), json!(status.high_watermark), json!(aborted)]);
-    }
-    mirror.common.show(&report, console)?;
     let mut warnings = promoted.warnings.iter().filter(|warning| arguments.force || !plan.warnings.contains(*warning));
     warnings.try_for_each(|warning| console.complain(format_args!("warning: {warning}")))?;
-    let groups = match promoted.groups.len() {
-        0 => String::new(),
-        count => format!(", with the last offsets of {count} group(s)"),
-    };
-    Ok(console.complain(format_args!("{} topic(s) are now writable{groups}", plan.topics.len()))?)
+    let (topics, groups) = (plan.topics.len(), promoted.groups.len());
+    console.complain(format_args!("{topics} topic(s) are now writable, with the last offsets of {groups} group(s)"))?;
+    mirror.common.show(&end_offsets(&admin.status().await?, &promoted.partitions), console)
+}
+
+/// Includes the topics of earlier promotions, because the way back needs them all.
+fn end_offsets(mirror: &MirrorStatus, just_promoted: &[PartitionStatus]) -> Report {
+    let aborted: BTreeMap<_, _> = just_promoted.iter().map(|it| (it.key(), it.open_transactions.len())).collect();
+    let mut report = Report::new(&["topic", "partition", "copied_end_offset", "aborted_transactions"]);
+    for (topic, ends) in &mirror.promoted {
+        for (index, end) in (0..).zip(ends) {
+            report.push(vec![json!(topic), json!(index), json!(end), json!(aborted.get(&(topic.clone(), index)))]);
+        }
+    }
+    report
 }
 
 async fn confirm(topics: usize, console: &mut Console<'_>) -> Outcome {

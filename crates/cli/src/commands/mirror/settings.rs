@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
@@ -45,19 +45,22 @@ struct Options {
     #[arg(long, value_name = "FILE")]
     source_config: Option<String>,
     /// The topics to copy: names or regular expressions, separated by commas [default: all].
-    #[arg(long, value_name = "PATTERN")]
-    topics: Option<String>,
+    #[arg(long, value_name = "PATTERN", num_args = 1..)]
+    topics: Option<Vec<String>>,
     /// The topics to leave out.
-    #[arg(long, value_name = "PATTERN")]
-    exclude: Option<String>,
+    #[arg(long, value_name = "PATTERN", num_args = 1..)]
+    exclude: Option<Vec<String>>,
     /// Also follow the source's ACLs.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     acls: Option<bool>,
     /// Also follow the source's client quotas.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     quotas: Option<bool>,
-    /// The bytes per second that each broker may read from the source; 0 for no limit [default: 0].
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(0..))]
+    /// Where the source's retention deletes records before they are copied, continue after them instead of stopping.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    skip_deleted: Option<bool>,
+    /// The bytes per second that each broker may read from the source, such as 10MB; 0 for no limit [default: 0].
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     throttle: Option<i64>,
 }
 
@@ -66,17 +69,13 @@ pub async fn create(Create { options, dry_run, mirror }: Create, console: &mut C
     if dry_run {
         return assess(&mirror, settings, console).await;
     }
-    let pattern = TopicPattern::new(settings.topics.as_deref().unwrap_or(TopicPattern::ALL))?;
     let mut admin = mirror.admin(console).await?;
     admin.create(settings).await?;
     match admin.survey(TopicPattern::ALL).await {
         Ok(survey) => {
-            let unmatched = pattern.unmatched(survey.topics.keys().chain(survey.skipped.keys()));
-            let unmatched =
-                unmatched.map(|it| format!("{it} matches no topic that the mirror's user may describe yet"));
             let skipped =
                 survey.skipped.iter().map(|(topic, reason)| format!("topic {topic} is not followed: {reason}"));
-            for warning in skipped.chain(unmatched).chain(survey.warnings) {
+            for warning in skipped.chain(survey.warnings) {
                 console.complain(format_args!("warning: {warning}"))?;
             }
         }
@@ -142,8 +141,9 @@ impl Options {
         Ok(Settings {
             source: self.source.map(without_listeners),
             source_config: self.source_config.as_deref().map(read_source_config).transpose()?,
-            topics: self.topics,
-            exclude: self.exclude,
+            topics: self.topics.map(|all| all.join(",")),
+            exclude: self.exclude.map(|all| all.join(",")),
+            skips_deleted: self.skip_deleted,
             copies_acls: self.acls,
             copies_quotas: self.quotas,
             throttle: self.throttle,
@@ -152,11 +152,32 @@ impl Options {
     }
 }
 
+fn parse_bytes(text: &str) -> Result<i64, &'static str> {
+    const UNITS: [(&str, i64); 7] = [
+        ("", 1),
+        ("kB", 1000),
+        ("MB", 1_000_000),
+        ("GB", 1_000_000_000),
+        ("KiB", 1 << 10),
+        ("MiB", 1 << 20),
+        ("GiB", 1 << 30),
+    ];
+    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit.trim()));
+    unit.and_then(|(_, factor)| factor.checked_mul(digits.parse().ok()?))
+        .ok_or("expected a size such as 500000, 10MB or 1GiB")
+}
+
 /// Keeps only what a connection uses, because the file may hold an application's other secrets. Makes paths absolute,
 /// because the brokers have another working directory.
 fn read_source_config(file: &str) -> anyhow::Result<BTreeMap<String, String>> {
     const USED: [&str; 5] = ["security.protocol", "ssl.", "sasl.", "client.id", "request.timeout.ms"];
     let mut settings = settings_file::read_settings(file)?;
+    if !settings.contains_key("security.protocol")
+        && let Some(prefix) = settings.keys().find_map(|name| name.strip_suffix("security.protocol"))
+    {
+        bail!("{file} has {prefix}security.protocol; give the source's settings without a prefix");
+    }
     settings.retain(|name, _| USED.iter().any(|start| name.starts_with(start)));
     for (_, path) in settings.iter_mut().filter(|(name, path)| name.ends_with(".location") && !path.trim().is_empty()) {
         *path = std::path::absolute(path.trim())?.display().to_string();

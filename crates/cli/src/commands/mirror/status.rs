@@ -35,7 +35,18 @@ pub struct Arguments {
 }
 
 pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
-    let mut report = lag_report(&["mirror", "source", "pattern", "exclude", "throttle", "acls", "quotas", "topics"]);
+    let mut report = lag_report(&[
+        "mirror",
+        "source",
+        "pattern",
+        "exclude",
+        "throttle",
+        "acls",
+        "quotas",
+        "skip_deleted",
+        "topics",
+        "offsets_age_seconds",
+    ]);
     for mirror in MirrorAdmin::list(common.admin(console).await?).await? {
         let settings = [
             json!(mirror.name),
@@ -45,7 +56,9 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
             json!(Some(mirror.throttle).filter(|throttle| *throttle > 0)),
             json!(mirror.copies_acls),
             json!(mirror.copies_quotas),
+            json!(mirror.skips_deleted),
             json!(mirror.topics.len()),
+            json!(mirror.offsets_age_ms.map(|ms| ms / 1000)),
             json!(mirror.state()),
         ];
         report.push([&settings, &lag(&mirror.partitions)[1..]].concat());
@@ -62,10 +75,11 @@ pub async fn run(Arguments { partitions, wait, mirror }: Arguments, console: &mu
     let mut problems = status.all_problems();
     let has = |state| status.partitions.iter().any(|partition| partition.state == state);
     problems.extend(has(State::Offline).then(|| "some partitions have no leader here; see `vltava doctor`".to_owned()));
-    problems.extend(has(State::Stopped).then(|| {
-        "delete a stopped topic here to copy it again, or keep it with `vltava mirror promote --force --topics`"
-            .to_owned()
-    }));
+    let stopped = status.partitions.iter().filter(|partition| partition.state == State::Stopped);
+    problems.extend(stopped.map(PartitionStatus::advice));
+    problems.dedup();
+    let is_empty = status.topics.is_empty() && status.promoted.is_empty() && !status.is_finished;
+    problems.extend(is_empty.then(|| "the mirror has no topics".to_owned()));
     ensure!(problems.is_empty(), "{}", problems.join("\n"));
     ensure!(!wait || !status.is_paused, "the mirror is paused; run `vltava mirror resume {}`", mirror.name);
     Ok(())
@@ -79,6 +93,7 @@ async fn caught_up(
 ) -> anyhow::Result<MirrorStatus> {
     let mut progress = Progress::new("records copied", 0);
     let (mut least_lag, mut progress_at) = (i64::MAX, Instant::now());
+    let mut close_since = None;
     loop {
         // A leader learns of a write that precedes this command only with its next fetch.
         sleep(POLL_INTERVAL).await;
@@ -90,7 +105,12 @@ async fn caught_up(
             (least_lag, progress_at) = (lag, Instant::now());
         }
         let is_close = |it: &PartitionStatus| it.has_caught_up && it.lag_ms.is_some_and(|ms| ms < CLOSE_ENOUGH_MS);
-        if (is_healthy && status.partitions.iter().all(is_close)) || status.is_paused || progress_at.elapsed() > limit {
+        let is_done = is_healthy && status.partitions.iter().all(is_close) && {
+            // Offsets that were read earlier may be capped.
+            let close_for = close_since.get_or_insert_with(Instant::now).elapsed();
+            status.offsets_age_ms.is_some_and(|age| Duration::from_millis(age) <= close_for)
+        };
+        if is_done || status.is_finished || status.is_paused || progress_at.elapsed() > limit {
             return Ok(status);
         }
     }
@@ -101,8 +121,8 @@ fn by_topic(status: &MirrorStatus) -> Report {
     for partitions in status.by_topic() {
         report.push([&[json!(partitions[0].topic), json!(partitions.len())][..], &lag(partitions)].concat());
     }
-    for topic in &status.promoted {
-        report.push(vec![json!(topic), Value::Null, json!("promoted"), Value::Null, Value::Null, Value::Null]);
+    for (topic, ends) in &status.promoted {
+        report.push(vec![json!(topic), json!(ends.len()), json!("promoted"), Value::Null, Value::Null, Value::Null]);
     }
     report
 }
@@ -118,6 +138,12 @@ fn by_partition(status: &MirrorStatus) -> Report {
             json!(partition.source.map(|(_, end)| end)),
         ];
         report.push([offsets, lag(std::slice::from_ref(partition))].concat());
+    }
+    for (topic, ends) in &status.promoted {
+        for (index, end) in ends.iter().enumerate() {
+            let row = [json!(topic), json!(index), json!(end), Value::Null, json!("promoted")];
+            report.push([&row[..], &[Value::Null, Value::Null, Value::Null]].concat());
+        }
     }
     report
 }

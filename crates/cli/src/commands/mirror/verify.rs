@@ -1,11 +1,13 @@
 //! `vltava mirror verify`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
 use serde_json::json;
 use vltava_mirror_admin::TopicPattern;
+use vltava_mirror_admin::status::State;
 
 use super::Named;
 use crate::commands::Outcome;
@@ -32,9 +34,15 @@ pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<
     progress.finish(console)?;
     let columns = ["topic", "partition", "start_offset", "end_offset", "records", "checksum", "result"];
     let mut report = Report::new(&columns).with_alarm(|column, value| column == "result" && value != "equal");
-    let mut failures = 0;
+    let (status, mut failures) = (admin.status().await?, 0);
+    let stopped = status.partitions.iter().filter(|partition| partition.state == State::Stopped);
+    let stops: BTreeMap<_, _> = stopped.filter_map(|it| Some((it.key(), it.reason.as_ref()?))).collect();
+    let unstable: i64 = results.values().map(|found| found.unstable_offsets).sum();
     for ((topic, partition), found) in results {
-        let problem = found.difference.or(found.error.map(|error| format!("not compared: {error}")));
+        let stop = stops.get(&(topic.clone(), partition)).map(|reason| format!("stopped: {reason}"));
+        let is_blocked = found.start_offset == found.end_offset && found.unstable_offsets > 0;
+        let error = found.error.or(is_blocked.then(|| "all its records are behind an open transaction".to_owned()));
+        let problem = found.difference.or(stop).or(error.map(|error| format!("not compared: {error}")));
         failures += usize::from(problem.is_some());
         let figures = [
             json!(found.start_offset),
@@ -49,12 +57,14 @@ pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<
     }
     mirror.common.show(&report, console)?;
     ensure!(failures == 0, "{failures} partition(s) differ or were not compared");
-    let status = admin.status().await?;
     ensure!(
         topics != TopicPattern::ALL || status.problems.is_empty(),
         "{}",
         Vec::from_iter(status.problems).join("\n")
     );
+    if unstable > 0 {
+        console.complain(format_args!("{unstable} record(s) behind open transactions were not compared"))?;
+    }
     let behind: i64 = status.partitions.iter().filter_map(|partition| partition.lag_records()).sum();
     if behind > 0 {
         console.complain(format_args!("the mirror has yet to copy {behind} record(s), which were not compared"))?;

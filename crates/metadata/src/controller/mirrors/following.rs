@@ -9,7 +9,7 @@ use super::{SourceTopic, mirrored, push, refusal, unfinished};
 use crate::controller::configs::alter_resource;
 use crate::controller::draft::{Draft, error};
 use crate::controller::metric_names::MetricNames;
-use crate::controller::security::QuotaAlteration;
+use crate::controller::security::{self, QuotaAlteration};
 use crate::controller::topics::{add_partitions, create_topic};
 use crate::controller::{ConfigOperation, Controller, ControllerError, CreatePartitionsTopic, CreateTopic};
 use crate::image::ClusterImage;
@@ -18,6 +18,8 @@ use crate::quotas::{QuotaEntity, QuotaKey, QuotaValues};
 use crate::record::{ConfigResource, MetadataRecord};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
+const COMPACTION_CONFIGS: [&str; 4] =
+    [CLEANUP_POLICY, "delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms"];
 
 /// Refuses a change that the mirror would undo. A paused mirror allows it, so that an operator can handle an outage.
 pub(in crate::controller) fn check_configs_alterable(
@@ -33,17 +35,41 @@ pub(in crate::controller) fn check_configs_alterable(
     let is_allowed = |operation: &ConfigOperation| {
         let (Set { name, .. } | Delete { name } | Append { name, .. } | Subtract { name, .. }) = operation;
         // Resuming could not bring back what compaction has removed.
-        is_local_config(name) || (is_paused && name != CLEANUP_POLICY)
+        is_local_config(name) || (is_paused && !COMPACTION_CONFIGS.contains(&name.as_str()))
     };
     if !replace_all && operations.iter().all(is_allowed) {
         return Ok(());
     }
     let message = format!(
         "The topic's configs follow the source of mirror {}. Change them there, or pause the mirror to change any but \
-         {CLEANUP_POLICY} until it resumes.",
+         those of compaction until it resumes.",
         topic.mirror
     );
     Err(error(ErrorCode::PolicyViolation, message))
+}
+
+/// Refuses to delete an ACL or change a quota that a mirror would restore.
+pub(in crate::controller) fn check_not_followed(image: &ClusterImage, item: &Owned) -> Result<(), ControllerError> {
+    for (name, mirror) in image.mirrors.by_name.iter().filter(|(_, mirror)| mirror.owned.contains_key(item)) {
+        let (is_followed, subject, flag) = match item {
+            Owned::Acl(acl) => (mirror.settings.copies_acls, format!("The ACL {acl}"), "--acls"),
+            Owned::Quota(_) => (mirror.settings.copies_quotas, "This quota entity".to_owned(), "--quotas"),
+        };
+        if is_followed && !mirror.settings.is_finished {
+            let message = format!(
+                "{subject} follows the source of mirror {name}. Change it there, or run `vltava mirror update {name} \
+                 {flag}=false`."
+            );
+            return Err(error(ErrorCode::PolicyViolation, message));
+        }
+    }
+    Ok(())
+}
+
+/// What an administrator sets here belongs to this cluster from then on.
+pub(in crate::controller) fn release(image: &ClusterImage, item: Owned) -> Option<MetadataRecord> {
+    let (mirror, _) = image.mirrors.by_name.iter().find(|(_, mirror)| mirror.owned.contains_key(&item))?;
+    Some(MetadataRecord::Mirror(MirrorRecord::Owned { mirror: mirror.clone(), item, is_owned: false }))
 }
 
 /// Returns the topics that were skipped, with the reasons.
@@ -149,9 +175,10 @@ pub(super) fn security(
         }
         let changes = QuotaKey::ALL.map(|key| (key, values.get(&key).copied())).into();
         let alteration = QuotaAlteration { entity: entity.clone(), changes };
-        let altered = Controller::alter_client_quotas(&draft.image, &[alteration], false)?;
-        altered.response.into_iter().collect::<Result<(), _>>()?;
-        altered.records.into_iter().for_each(|record| draft.push(record));
+        security::check_enabled(&draft.image)?;
+        if let Some(record) = alteration.decide(&draft.image)? {
+            draft.push(record);
+        }
         push(draft, MirrorRecord::Owned { mirror: name.to_owned(), item, is_owned: !values.is_empty() });
     }
     Ok(())

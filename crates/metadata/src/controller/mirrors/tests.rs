@@ -56,7 +56,8 @@ impl Cluster {
     }
 
     fn promote(&mut self, phase: Phase, finishes_mirror: bool) -> bool {
-        self.change(MirrorChange::Promote { topics: vec!["t".into()], phase, finishes_mirror }).is_ok()
+        self.change(MirrorChange::Promote { topics: vec![("t".into(), vec![Offset(7)])], phase, finishes_mirror })
+            .is_ok()
     }
 
     fn id(&self) -> TopicId {
@@ -118,12 +119,12 @@ fn a_deleted_topic_is_copied_again_unless_it_was_promoted() {
 fn a_stop_needs_the_current_leader_and_lasts_until_the_mirror_is_resumed() {
     let mut cluster = Cluster::new();
     let partition = TopicPartition { topic_id: cluster.id(), partition: PartitionIndex(0) };
-    let stopped = Some(PartitionFlag::Stopped { reason: "truncated".into() });
+    let stopped = Some(PartitionFlag::Stopped { reason: "truncated".into(), is_prefix: false });
     for (change, expected) in [
         (MirrorChange::Flag(vec![(partition, LeaderEpoch(7), stopped.clone())]), None),
         (MirrorChange::Flag(vec![(partition, LeaderEpoch(0), stopped.clone())]), stopped.clone()),
         (MirrorChange::Flag(vec![(partition, LeaderEpoch(0), None)]), stopped),
-        (MirrorChange::Resume, Some(PartitionFlag::Unverified)),
+        (MirrorChange::Resume, Some(PartitionFlag::Suspect)),
         (MirrorChange::Flag(vec![(partition, LeaderEpoch(0), None)]), None),
     ] {
         cluster.change(change).unwrap();
@@ -185,4 +186,18 @@ fn a_new_cleanup_policy_needs_verification() {
     cluster.image.replay(&MetadataRecord::Config { resource, name: "cleanup.policy".into(), value });
     cluster.follow("t", 9, 1);
     assert_eq!(cluster.image.mirrors.flags.values().collect::<Vec<_>>(), [&PartitionFlag::Unverified]);
+}
+
+#[test]
+fn a_pause_does_not_allow_more_compaction() {
+    let mut cluster = Cluster::new();
+    let before = Box::new(settings_of(&cluster.image, "m").unwrap().clone());
+    let after = MirrorSettings { is_paused: true, ..*before.clone() }.into();
+    cluster.change(MirrorChange::Update { before, after }).unwrap();
+    let is_allowed = |name: &str| {
+        let (resource, operation) =
+            (ConfigResource::Topic(cluster.id()), ConfigOperation::Delete { name: name.into() });
+        check_configs_alterable(&cluster.image, &resource, &[operation], false).is_ok()
+    };
+    assert_eq!(["min.insync.replicas", "min.compaction.lag.ms"].map(is_allowed), [true, false]);
 }

@@ -10,8 +10,10 @@ use super::{
     MAX_CHANGES_PER_REQUEST, MAX_FILTERS_PER_REQUEST, check_capacity, check_count, check_enabled, check_length,
 };
 use crate::controller::draft::error;
+use crate::controller::mirrors::{check_not_followed, release};
 use crate::controller::{Controller, ControllerError, Decision};
 use crate::image::ClusterImage;
+use crate::mirrors::Owned;
 use crate::record::MetadataRecord;
 
 impl Controller {
@@ -32,7 +34,9 @@ impl Controller {
             Ok(())
         });
         let response = results.collect();
-        Ok(Decision { records: created.into_iter().cloned().map(MetadataRecord::Acl).collect(), response })
+        let released = acls.iter().filter_map(|acl| release(image, Owned::Acl(acl.clone())));
+        let records = created.into_iter().cloned().map(MetadataRecord::Acl).chain(released).collect();
+        Ok(Decision { records, response })
     }
 
     /// The ACLs that each filter matches. An ACL is listed for every filter that matches it.
@@ -59,8 +63,14 @@ impl Controller {
             })?;
             response.push(matches);
         }
-        let removed: BTreeSet<_> = response.iter().flatten().collect();
-        Ok(Decision { records: removed.into_iter().cloned().map(MetadataRecord::RemoveAcl).collect(), response })
+        let mut records = vec![];
+        for acl in response.iter().flatten().collect::<BTreeSet<_>>() {
+            let item = Owned::Acl(acl.clone());
+            check_not_followed(image, &item)?;
+            records.push(MetadataRecord::RemoveAcl(acl.clone()));
+            records.extend(release(image, item));
+        }
+        Ok(Decision { records, response })
     }
 }
 

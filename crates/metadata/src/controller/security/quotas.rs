@@ -6,8 +6,10 @@ use vltava_types::ErrorCode;
 
 use super::{MAX_CHANGES_PER_REQUEST, check_capacity, check_count, check_enabled, check_length};
 use crate::controller::draft::error;
+use crate::controller::mirrors::{check_not_followed, release};
 use crate::controller::{Controller, ControllerError, Decision};
 use crate::image::ClusterImage;
+use crate::mirrors::Owned;
 use crate::quotas::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::record::MetadataRecord;
 
@@ -34,7 +36,9 @@ impl Controller {
         let mut image = image.clone();
         let mut records = vec![];
         let results = alterations.iter().map(|alteration| {
-            if let Some(record) = alteration.decide(&image)? {
+            let item = Owned::Quota(alteration.entity.clone());
+            check_not_followed(&image, &item)?;
+            for record in alteration.decide(&image)?.into_iter().chain(release(&image, item)) {
                 image.replay(&record);
                 records.push(record);
             }
@@ -53,7 +57,10 @@ impl QuotaAlteration {
     }
 
     /// `None` if nothing changes.
-    fn decide(&self, image: &ClusterImage) -> Result<Option<MetadataRecord>, ControllerError> {
+    pub(in crate::controller) fn decide(
+        &self,
+        image: &ClusterImage,
+    ) -> Result<Option<MetadataRecord>, ControllerError> {
         self.check()?;
         let before = image.client_quotas.get(&self.entity).cloned().unwrap_or_default();
         let mut values = before.clone();

@@ -142,3 +142,12 @@ fn transaction(open: &Transaction) -> Finding {
     let fix = format!("It is in {state}, and ends when all of its partitions take writes. List them:");
     Finding::warning(Check::Transactions, problem, fix).with_command(["transactions", "describe"]).with_operands([id])
 }
+
+pub fn mirrors(facts: &Facts) -> Vec<Finding> {
+    let findings = facts.mirrors.iter().filter_map(|mirror| {
+        let problem = format!("mirror {} is {}: {}", mirror.name, mirror.state(), mirror.all_problems().first()?);
+        let finding = Finding::warning(Check::Mirrors, problem, "Its status has all problems, and what to do:");
+        Some(finding.with_command(["mirror", "status"]).with_operands([&mirror.name]))
+    });
+    findings.collect()
+}

@@ -19,6 +19,7 @@ public class RunningTotals {
                 "default.key.serde", Serdes.StringSerde.class,
                 "default.value.serde", Serdes.StringSerde.class,
                 "statestore.cache.max.bytes", 0,
+                "repartition.purge.interval.ms", 1_000,
                 "session.timeout.ms", 6_000,
                 "heartbeat.interval.ms", 500));
         var builder = new StreamsBuilder();

@@ -1,0 +1,43 @@
+//! Looks up positions in any partitions of the cluster, by asking their leaders.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vltava_metadata::ClusterImage;
+use vltava_peer::positions::{self, LagInfo, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
+use vltava_peer::{Plane, client};
+use vltava_types::BrokerId;
+
+use super::ReplicaManager;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl ReplicaManager {
+    /// The results by index in `wanted`. Omits the partitions whose leader is absent, changing or silent. Sends one
+    /// request at a time.
+    pub async fn ask_leaders(&self, image: &ClusterImage, wanted: &[Position]) -> BTreeMap<usize, LagInfo> {
+        let mut by_leader: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
+        for (index, Position { partition, .. }) in wanted.iter().enumerate() {
+            if let Some(leader) = image.partition(partition.topic_id, partition.partition).and_then(|it| it.leader) {
+                by_leader.entry(leader).or_default().push(index);
+            }
+        }
+        let mut results = BTreeMap::new();
+        for (leader, indexes) in by_leader {
+            for asked in indexes.chunks(MAX_POSITIONS) {
+                let positions = asked.iter().map(|index| wanted[*index]).collect();
+                let request = PositionsRequest { cluster_id: image.cluster_id.clone(), leader, positions };
+                let found = if leader == self.broker.id() {
+                    self.find(request).await
+                } else {
+                    let Some(other) = image.broker(leader) else { continue };
+                    positions::find(client::connect(&other.peer, Plane::Data), request, REQUEST_TIMEOUT).await
+                };
+                let found = found.inspect_err(|error| tracing::debug!(%leader, %error, "cannot get partition offsets"));
+                let found = asked.iter().zip(found.unwrap_or_default());
+                results.extend(found.filter_map(|(index, info)| Some((*index, info.ok()?))));
+            }
+        }
+        results
+    }
+}
