@@ -48,6 +48,10 @@ bench-stalled-directory *arguments:
 bench-connect *arguments:
     cargo xtask bench-connect {{arguments}}
 
+# Measure a mirror beside MirrorMaker 2.
+bench-mirror *arguments:
+    cargo xtask bench-mirror {{arguments}}
+
 # Measure transactions beside Apache Kafka's.
 bench-transactions *arguments:
     cargo xtask bench-transactions {{arguments}}

@@ -118,6 +118,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure a mirror beside MirrorMaker 2.
+    BenchMirror {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure Connect's file pipeline beside Apache Kafka's.
     BenchConnect {
         /// Passed on to the script.
@@ -255,6 +261,7 @@ fn main() -> ExitCode {
         Task::BenchGrowth { arguments } => bench("performance.growth", &arguments),
         Task::BenchQuotas { arguments } => bench("performance.quotas", &arguments),
         Task::BenchSchemas { arguments } => bench("performance.schema_registry", &arguments),
+        Task::BenchMirror { arguments } => bench("performance.mirror", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::BenchStreams { arguments } => bench_streams(&arguments),

@@ -82,6 +82,8 @@ pub enum Suite {
     LongFiles,
     /// The schema suite with more kills and more seeds.
     LongSchemas,
+    /// Mirrors of Kafka 4.4, 3.9 and 2.8, under load and with Kafka Streams, and the migration runbook.
+    LongMirror,
 }
 
 impl Suite {
@@ -125,6 +127,7 @@ impl Suite {
         Self::LongPatterns,
         Self::LongFiles,
         Self::LongSchemas,
+        Self::LongMirror,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -169,6 +172,7 @@ impl Suite {
             Self::OldSecureClients => "Old clients with TLS and SASL",
             Self::Connect => "Connect and MirrorMaker 2",
             Self::Mirror => "Mirrors of Apache Kafka 4.4.0 and Vltava",
+            Self::LongMirror => "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::Console => "Web console in Chromium",
             Self::KafkaPython => "kafka-python 3.0.12",
@@ -192,6 +196,9 @@ impl Suite {
             Self::Smoke => build_for_tests().and_then(|binary| smoke(|| Command::new(&binary))),
             Self::Release => release(),
             Self::LongSim => sim(&["--test", "storage"].map(str::to_owned))
+                .and_then(|()| {
+                    run(sim_cargo("test", "sim").args(["--test", "mirror"]).env("VLTAVA_MIRROR_SEEDS", "40"))
+                })
                 .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
             Self::LongChaos => {
                 chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"].map(str::to_owned))
@@ -237,6 +244,11 @@ impl Suite {
             Self::Cli => with_cluster(&mut process_tests("cli")?),
             Self::Connect => run(&mut process_tests("connect")?),
             Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
+            Self::LongMirror => {
+                install::kafka_broker()?;
+                install::old_kafka_brokers()?;
+                run(process_tests("mirror")?.arg("--long"))
+            }
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);
