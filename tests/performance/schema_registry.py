@@ -1,9 +1,9 @@
 """The schema registry with 10,000 schemas, and what validating schema ids costs a broker.
 
-    just bench-schemas [--schemas 10000] [--seconds 0.5] [--rounds 25]
+    just bench-schemas [--schemas 10000] [--seconds 0.5] [--rounds 25] [--durability flush]
 
-The broker runs on one core, and this client on the others. Compared sides take turns, and each figure is the median of
-its rounds. VLTAVA_BINARY names the broker.
+The broker runs on one core, and this client on the others. Each rate is one sample. For validation the sides take
+turns, and the figure is the median of the rounds, with their quartiles. VLTAVA_BINARY names the broker.
 """
 
 import argparse
@@ -49,11 +49,12 @@ def schema(number: int) -> dict[str, Any]:
 
 
 @contextmanager
-def running(has_registry: bool) -> Iterator[Cluster]:
+def running(has_registry: bool, durability: str = "flush") -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory:
         cluster = Cluster(Path(directory), 1, homes=[Home("127.0.0.1", ("taskset", "-c", str(CORES[0])))],
                           vltava_schema_registry_listener=f"127.0.0.1:{free_ports(1)[0]}" if has_registry else "",
-                          log_segment_delete_delay_ms="0", broker_session_timeout_ms="30000")
+                          log_segment_delete_delay_ms="0", broker_session_timeout_ms="30000",
+                          vltava_durability=durability)
         try:
             yield cluster.start()
         finally:
@@ -100,7 +101,8 @@ def exchange(broker: Broker, requests: Iterator[bytes]) -> str:
         for stream in streams[:count]:
             read_response(stream)
     micros = (cpu_seconds(broker) - cpu) * 1e6 / count
-    return f"{count / (time.monotonic() - started):,.0f}/s, {micros:,.0f} µs of CPU each"
+    rate = count / (time.monotonic() - started)
+    return f"{rate:,.0f}/s, {micros:,.0f} µs of CPU each, {rate * micros / 1e6:.0%} of the core"
 
 
 def repeated(requests: list[bytes], seconds: float) -> Iterator[bytes]:
@@ -182,9 +184,10 @@ def measure_validation(cluster: Cluster, seconds: float, rounds: int) -> None:
             for is_validated in (number % 2 == 0, number % 2 == 1):
                 turns[is_validated].append(produce_micros(cluster, batch, is_validated, seconds))
         # Neighboring turns share the machine's state, so their ratio is steadier than that of two medians.
-        ratio = statistics.median(on / off for off, on in zip(*turns.values(), strict=True))
+        low, added, high = statistics.quantiles(on / off - 1 for off, on in zip(*turns.values(), strict=True))
         report(f"CPU of validation, batches of {count} × {size} bytes, compression {codec}",
-               f"{ratio - 1:+.1%} on {statistics.median(turns[False]):.1f} µs a request", "10 %")
+               f"{added:+.1%} ({low:+.1%} to {high:+.1%}) on {statistics.median(turns[False]):.1f} µs a request",
+               "10 %")
 
 
 def main() -> None:
@@ -192,12 +195,15 @@ def main() -> None:
     parser.add_argument("--schemas", type=int, default=10_000)
     parser.add_argument("--seconds", type=float, default=0.5, help="the longest turn of producing")
     parser.add_argument("--rounds", type=int, default=25)
+    parser.add_argument("--durability", choices=["flush", "page-cache"], default="flush")
     arguments = parser.parse_args()
-    os.sched_setaffinity(0, CORES[1:] or CORES)
+    if len(CORES) < 2:
+        parser.error("the broker and the client each need a core")
+    os.sched_setaffinity(0, CORES[1:])
     print("| measure | result | goal |\n|---|---|---|")
     off, on = (statistics.median(idle_bytes(has_registry) for _ in range(3)) for has_registry in (False, True))
     report("memory of an unused registry", f"{(on - off) / 1e6:.1f} MB", "2 MB")
-    with running(True) as cluster:
+    with running(True, arguments.durability) as cluster:
         measure_registry(cluster.brokers[0], arguments.schemas, 10 * arguments.seconds, off)
         measure_validation(cluster, arguments.seconds, arguments.rounds)
 

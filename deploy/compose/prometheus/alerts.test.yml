@@ -63,3 +63,18 @@ tests:
           - exp_labels: {mirror: old}
             exp_annotations:
               summary: "mirror old does not copy everything; see vltava mirror status"
+
+  - name: a lasting outage of the schema registry is reported
+    interval: 1m
+    input_series:
+      - series: vltava_schema_registry_available{instance="a"}
+        values: 1 0 0
+      - series: vltava_schema_registry_available{instance="b"}
+        values: 1 1 0
+    alert_rule_test:
+      - alertname: SchemaRegistryUnavailable
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations:
+              summary: "the schema registry on a cannot read _schemas"

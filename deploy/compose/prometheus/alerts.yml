@@ -98,3 +98,9 @@ groups:
         for: 5m
         annotations:
           summary: "mirror {{ $labels.mirror }} does not copy everything; see vltava mirror status"
+
+      - alert: SchemaRegistryUnavailable
+        expr: vltava_schema_registry_available == 0
+        for: 1m
+        annotations:
+          summary: "the schema registry on {{ $labels.instance }} cannot read _schemas"
