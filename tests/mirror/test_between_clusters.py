@@ -4,7 +4,10 @@ import json
 import threading
 
 from confluent_kafka.admin import AdminClient, NewPartitions
-from mirroring import TIMEOUT, commit, committed, create, producer, purge, read, run, status, wait_message, wait_status, write
+from mirroring import (
+    TIMEOUT, commit, committed, create, producer, purge, read, run,
+    status, wait_message, wait_status, write,
+)
 
 from harness.processes import wait_for
 from harness.secure import SecureCluster, password

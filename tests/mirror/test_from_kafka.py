@@ -5,7 +5,10 @@ import json
 import pytest
 from confluent_kafka import TIMESTAMP_CREATE_TIME, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from mirroring import TIMEOUT, commit, committed, consumer, create, drain, producer, purge, read, run, wait_status, write
+from mirroring import (
+    TIMEOUT, commit, committed, consumer, create, drain, producer, purge, read, run,
+    wait_status, write,
+)
 from sources import ZooKeeperCluster, jars
 
 from harness.kafka import KafkaCluster

@@ -218,7 +218,7 @@ def main() -> None:
             backlog = Backlog("wide", arguments.partitions, arguments.records, arguments.compression)
             create(source, backlog)
             fill(source, backlog)
-            print(f"| brokers, {backlog.partitions} partitions | idle, MB | written by a producer | mirrored | verified |")
+            print(f"| brokers, {backlog.partitions} partitions | idle, MB | produced | mirrored | verified |")
             print("|---|---|---|---|---|")
             for brokers in (1, 3):
                 compare_memory(source, directory, brokers, backlog)
