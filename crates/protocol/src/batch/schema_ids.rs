@@ -24,14 +24,15 @@ pub enum Part {
     Value,
 }
 
-/// What a key or a value carries.
+/// What a key or a value carries. It is flat and aligned, because a nested [`SchemaId`] is copied and compared in pieces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Framing {
     /// Null, or not validated.
     #[default]
     Exempt,
     Missing,
-    Framed(SchemaId),
+    Id(i32),
+    Guid(u128),
 }
 
 /// The schema ids of one batch. Seeing its first records twice changes nothing.
@@ -58,7 +59,7 @@ impl IdCollector {
     #[inline(always)]
     fn on_data(&mut self, part: Part, start: Option<&[u8]>) {
         if self.is_validated[part as usize] {
-            self.current[part as usize] = start.map_or(Framing::Exempt, Framing::read);
+            self.current[part as usize] = if let Some(start) = start { Framing::read(start) } else { Framing::Exempt };
         }
     }
 
@@ -69,7 +70,8 @@ impl IdCollector {
             let key = match self.current[part as usize] {
                 Framing::Exempt => continue,
                 Framing::Missing => (part, None),
-                Framing::Framed(id) => (part, Some(id)),
+                Framing::Id(id) => (part, Some(SchemaId::Id(id))),
+                Framing::Guid(guid) => (part, Some(SchemaId::Guid(guid.to_ne_bytes()))),
             };
             if self.first_records.len() < MAX_SCHEMA_IDS {
                 self.first_records.entry(key).or_insert(index);
@@ -115,12 +117,14 @@ impl Observer for IdCollector {
 impl Framing {
     #[inline(always)]
     fn read(start: &[u8]) -> Self {
-        let id = match start {
-            [0, rest @ ..] => rest.first_chunk().map(|id| SchemaId::Id(i32::from_be_bytes(*id))),
-            [1, rest @ ..] => rest.first_chunk().copied().map(SchemaId::Guid),
-            _ => None,
-        };
-        id.map_or(Self::Missing, Self::Framed)
+        match *start {
+            [0, a, b, c, d, ..] => Self::Id(i32::from_be_bytes([a, b, c, d])),
+            [1, ref rest @ ..] => match rest.first_chunk() {
+                Some(guid) => Self::Guid(u128::from_ne_bytes(*guid)),
+                None => Self::Missing,
+            },
+            _ => Self::Missing,
+        }
     }
 }
 
