@@ -171,7 +171,8 @@ def test_normalization_stores_no_schema_that_its_sorted_references_break(registr
     registry.register("diamond-b", file("message Old {}"))
     registry.register("diamond-b", file("message Old {} message New {}"))
     registry.register("diamond-a", file("message A { Old old = 1; }", b=1))
-    top = file("message Top { A a = 1; New new = 2; }", b=2, a=1)
+    registry.register("diamond-c", file("message C { New new = 1; }", b=2))
+    top = file("message Top { A a = 1; C c = 2; }", c=1, a=1)
     assert registry.refusal("POST", "/subjects/diamond/versions?normalize=true", top).code == 42201
     assert registry.get(f"/schemas/ids/{registry.register('diamond', top)}?format=serialized")
 
@@ -181,3 +182,12 @@ def test_an_invalid_avro_default_is_refused_only_with_normalize(registry):
     body = {"schema": json.dumps({"type": "record", "name": "Lax", "fields": fields})}
     assert "invalid default" in registry.refusal("POST", "/subjects/lax/versions?normalize=true", body).message
     assert registry.get(f"/schemas/ids/{registry.register('lax', body)}/schema")["fields"] == fields
+
+
+def test_what_javas_json_library_tolerates_is_accepted(registry):
+    registry.register("quoted-part", record("Part"))
+    references = [{"name": "Part", "subject": "quoted-part", "version": "1"}]
+    schema_id = registry.register("quoted", record("Quoted", part="Part") | {"references": references})
+    assert registry.get(f"/schemas/ids/{schema_id}")["references"][0]["version"] == 1
+    assert registry.call("PUT", "/config/quoted", {"compatibility": "FULL", "alias": ""}) == {"compatibility": "FULL"}
+    assert registry.get("/v1/metadata/version")["version"].count(".") == 2

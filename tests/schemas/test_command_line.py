@@ -9,6 +9,7 @@ from decimal import Decimal
 import fastavro
 import pytest
 
+from console.pages import produce
 from harness.secure import SecureCluster
 from schemas import topics
 from schemas.rest import framed, record, referring
@@ -38,12 +39,14 @@ def test_the_life_of_a_subject(cluster):
         assert "'age': the field has no default" in failure(cluster, "schemas", command, subject, "-", lines=breaking)
     assert rows(cluster, "compatibility", subject, "forward")[0]["compatibility"] == "FORWARD"
     [second] = rows(cluster, "register", subject, "-", lines=breaking)
+    assert rows(cluster, "check", subject, "-", lines="// Registered already.\n" + first)[0]["compatible"]
     assert rows(cluster, "list", subject) == [registered, second] and second in rows(cluster, "list")
     for selection in ([subject, "--version", 1], ["--id", registered["id"]]):
         assert json.loads(vltava(cluster, "schemas", "get", *selection)) == json.loads(first)
     assert rows(cluster, "delete", subject, "--version", "latest", "--permanent")[0]["versions"] == [2]
     vltava(cluster, "schemas", "delete", subject)
-    assert registered in rows(cluster, "list", "--deleted")
+    assert registered | {"deleted": True} in rows(cluster, "list", "--deleted")
+    assert json.loads(vltava(cluster, "schemas", "get", subject, "--version", 1, "--deleted")) == json.loads(first)
     vltava(cluster, "schemas", "delete", subject, "--permanent")
     assert "no schema with the id" in failure(cluster, "schemas", "get", "--id", registered["id"])
     for text, cause in {'{"type": "string"}': "add --type", "": "is empty", '{"fields": []}': "is missing"}.items():
@@ -112,6 +115,8 @@ def test_the_kafka_login_also_serves_the_registry(make_cluster, tmp_path):
     assert consumed(secured, "secret", *login)[0]["value"] == 7
     wrong = ["--set", "basic.auth.user.info=admin:wrong"]
     assert "40101" in failure(secured, "consume", "secret", "--where", ".=7", *login, *wrong)
+    plain = secured.brokers[0].registry_url.replace("https:", "http:")
+    assert "write https://" in failure(secured, "schemas", "list", "--schema-registry", plain, *login)
 
 
 def test_a_direct_reference_wins_over_an_indirect_one_with_its_name(cluster, registry):
@@ -128,3 +133,30 @@ def test_a_direct_reference_wins_over_an_indirect_one_with_its_name(cluster, reg
         schema_id = register(f"{topic}-value", "message Top { New new = 1; Middle middle = 2; }", **dict(order))
         write(cluster, topic, [framed(schema_id, bytes([0, 10, 2, 8, 5]))])
         assert [each["value"] for each in consumed(cluster, topic)] == [{"new": {"n": 5}}]
+
+
+def test_only_global_changes_the_level_of_all_subjects(make_cluster):
+    cluster = make_cluster().start()
+    assert "the subject is empty" in failure(cluster, "schemas", "compatibility", "", "NONE")
+    assert "use --global" in attempt(cluster, "schemas", "compatibility", "FULL").stderr
+    assert rows(cluster, "compatibility", "--global") == [{"compatibility": "BACKWARD"}]
+    assert rows(cluster, "compatibility", "--global", "FULL") == [{"compatibility": "FULL"}]
+
+
+def test_usual_mistakes_get_advice(cluster, registry):
+    registry.register("advised-value", {"schemaType": "JSON", "schema": "{}"})
+    vltava(cluster, "topics", "create", "advised", "--config", "vltava.value.schema.validation=true")
+    assert "needs --schema" in failure(cluster, "produce", "advised", "{}")
+    assert "schemas register" in failure(cluster, "produce", "advised", "--schema", '{"type": "object"}')
+    assert "did you mean advised-value" in failure(cluster, "schemas", "get", "advised")
+    vltava(cluster, "produce", "advised", "--schema", '{"type": "click"}')
+    for path, is_unknown in {"type": False, "value.type": True}.items():
+        assert ("has the field" in attempt(cluster, "consume", "advised", "--where", f"{path}=x").stderr) == is_unknown
+
+
+def test_binary_keys_cause_few_lookups_and_no_failure(make_cluster):
+    cluster = make_cluster().start()
+    vltava(cluster, "schemas", "register", "s", "-", lines='"double"')
+    produce(cluster, "longs", [{"key": (number << 24).to_bytes(8), "value": "v"} for number in range(1, 301)])
+    assert len(consumed(cluster, "longs", "--decode")) == 300
+    assert 'registry_request_duration_seconds_count{status="404"} 99\n' in cluster.brokers[0].get("/metrics", 60)[1]

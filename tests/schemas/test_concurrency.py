@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from harness.processes import free_ports, wait_for
 from schemas.rest import Refused, Registry, record
+from schemas.tools import vltava
 from schemas.topics import configure, read
 
 PATIENCE = 120
@@ -159,3 +160,20 @@ def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(make_clu
         assert deletion.result() == [1]
     kinds = [json.loads(each.key())["keytype"] for each in read(cluster, "_schemas")]
     assert kinds == ["NOOP", "SCHEMA", "DELETE_SUBJECT"]
+
+
+def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(make_cluster):
+    cluster, registries = start(make_cluster)
+    persist(lambda: registries[0].register("s", record("R", "first")))
+    cluster.wait_in_sync("_schemas")
+    leader, controller = cluster.leader("_schemas"), cluster.controller()
+    follower = next(broker for broker in cluster.others(leader) if broker.node_id != controller)
+    follower.pause()
+    assert "first" in vltava(cluster, "schemas", "get", "s")
+    follower.resume()
+
+    for broker in cluster.others(follower):
+        broker.kill()
+    impatient = Registry(follower, **{"vltava-wait-ms": "200"})
+    wait_for("the cause", lambda: re.search(r"(broker \d|_schemas).* may still take effect",
+                                            impatient.refusal("DELETE", "/subjects/s").message), PATIENCE)

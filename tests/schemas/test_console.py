@@ -81,3 +81,18 @@ def test_a_subject_shows_its_versions_and_their_differences(page, broker, regist
     page.get_by_label("Compare with").select_option("3")
     expect(page.locator("del")).to_contain_text('"third"')
     expect(row(page, "shown-part")).to_have_text(["Part", "shown-part", "1"])
+
+
+def test_a_long_schema_is_folded_and_a_missing_base_is_replaced(page, broker, registry):
+    for count in (100, 101):
+        registry.register("folded", record("Long", *(f"f{index}" for index in range(count))))
+    visit(page, broker, "subject?name=folded&version=latest&base=9")
+    expect(page.locator("ins")).to_contain_text('"f100"')
+    expect(page.locator("pre.diff")).to_contain_text("unchanged lines")
+    expect(page.locator("pre.diff")).not_to_contain_text('"f50"')
+
+
+def test_a_value_with_an_unknown_id_causes_a_warning(page, cluster, broker):
+    produce(cluster, "unknown-id", [{"value": framed(999_998)}])
+    shown_values(page, broker, "unknown-id", 1)
+    expect(page.get_by_text("Some records are shown and searched as bytes")).to_be_visible()

@@ -1,6 +1,7 @@
 """Connect's Avro, Protobuf and JSON Schema converters."""
 
 import json
+import re
 from decimal import Decimal
 
 import pytest
@@ -103,6 +104,41 @@ def test_a_source_waits_for_its_schema_and_skips_nothing(cluster, broker, regist
     registry.register("given-value", record("given", "added", id="long", at=micros))
     assert wait_for("the record", lambda: decoded(cluster, "given"), TIMEOUT, interval=0.3) == [
         {"id": 1, "at": "2024-05-31T14:30:00.123Z", "added": 0}]
+    database.sql("ALTER TABLE given ADD plain timestamptz NOT NULL DEFAULT 'epoch';"
+                 "INSERT INTO given VALUES (2, 'epoch', '1970-01-02Z')")
+    wait_for("the refusal", lambda: "field plain: the schema has no such field" in worker.log_text(), TIMEOUT)
+    registry.register("given-value", record("given", "plain", id="long", at=micros))
+    expected = {"id": 2, "at": "1970-01-01T00:00:00Z", "plain": 86_400_000}
+    wait_for("the wider record", lambda: expected in decoded(cluster, "given"), TIMEOUT, interval=0.3)
+
+
+def test_protobuf_fields_keep_their_numbers_through_changes_of_a_table(broker, registry, database, worker):
+    def numbers(version):
+        found = wait_for("the schema", lambda: registry.get("/schemas?subjectPrefix=altered-")[version - 1:], TIMEOUT)
+        return re.findall(r"\w+ = \d", found[0]["schema"])
+
+    database.sql("CREATE TABLE altered (id int PRIMARY KEY, a text, b text, c text); INSERT INTO altered VALUES (1)")
+    worker.create(source(database, "altered") | converter(broker.registry_url, "protobuf"))
+    assert numbers(1) == ["id = 1", "a = 2", "b = 3", "c = 4"]
+    database.sql("ALTER TABLE altered DROP a, DROP c; INSERT INTO altered VALUES (2)")
+    assert numbers(2) == ["id = 1", "b = 3"]
+    database.sql("ALTER TABLE altered ADD d int; INSERT INTO altered VALUES (3)")
+    assert numbers(3) == ["id = 1", "b = 3", "d = 5"]
+
+
+def test_avro_keeps_long_decimals_and_the_units_of_timestamps(cluster, broker, registry, database, worker):
+    database.sql("CREATE TABLE vast (id int PRIMARY KEY, n numeric(80)); INSERT INTO vast VALUES (1, 1e70)")
+    vltava(cluster, "topics", "create", "vast")
+    worker.create(source(database, "vast") | converter(broker.registry_url))
+    registry.register("units-value", record("Units", a={"type": "long", "logicalType": "timestamp-micros"},
+                                            b={"type": "long", "logicalType": "local-timestamp-millis"}))
+    vltava(cluster, "produce", "units", '{"a": 1, "b": 1}', "--schema")
+    worker.create({"name": "units", "connector.class": "JdbcSinkConnector", **database.login, "topics": "units",
+                   "auto.create": "true"} | converter(broker.registry_url))
+    assert wait_for("the record", lambda: decoded(cluster, "vast"), TIMEOUT, 0.3) == [{"id": 1, "n": str(10**70)}]
+    wait_for("the table", lambda: "units" in str(database.sql("SELECT to_regclass('units')::text")), TIMEOUT)
+    row = str(wait_for("the row", lambda: database.sql("SELECT a || '/' || b FROM units"), TIMEOUT))
+    assert "1970-01-01 00:00:00.000001/1970-01-01 00:00:00.001" in row
 
 
 def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broker, registry, worker, tmp_path):

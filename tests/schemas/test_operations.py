@@ -10,13 +10,14 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from confluent_kafka import KafkaException
-from confluent_kafka.admin import AdminClient, ConfigResource
+from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from console.pages import create_topic, produce
 from harness.processes import binary, free_ports, wait_for
 from harness.startup import command
 from schemas.rest import Registry, record
+from schemas.tools import attempt, failure, vltava
 from schemas.topics import configure, read
 from upgrade import fixture
 
@@ -36,10 +37,9 @@ def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
         {"key": '{"keytype":"CONFIG","subject":null,"magic":0}', "value": '{"compatibilityLevel":"FULL"}'},
         {"key": "stray", "value": "text"},
     ])
+    wait_for("a read that nobody asked for", lambda: "skipped a record" in registry.broker.log_text(), 60)
     assert registry.register("s", record("R")) == 100_001
     assert registry.get("/config") == {"compatibilityLevel": "FULL"}
-    assert "cleanup.policy=compact" in registry.refusal("POST", "/subjects/s/versions", record("R", "a")).message
-    configure(cluster, "_schemas", {"cleanup.policy": "compact"})
     assert registry.register("s", record("R", "a")) == 100_002
     last = read(cluster, "_schemas")[-1]
     assert last.key() == b'{"keytype":"SCHEMA","subject":"s","version":5,"magic":1}'
@@ -51,11 +51,57 @@ def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
     name = r"(vltava_schema_registry_\w+)"
     assert set(re.findall(f"# TYPE {name}", metrics)) == set(re.findall(name, manual))
 
+    assert "--delete-schemas" in failure(cluster, "topics", "delete", "_schemas")
+    vltava(cluster, "topics", "delete", "_schemas", "--delete-schemas")
+    wait_for("the error", lambda: "_schemas was deleted with the ids up to 100002" in registry.broker.log_text())
+    assert registry.get("/subjects") == []
+
+
+def test_no_change_of_the_topic_may_lose_schemas(make_cluster):
+    cluster = make_cluster(num_partitions="3").start()
+    refusal = "one partition and cleanup.policy=compact"
+    for option in ("--partitions=2", "--config=cleanup.policy=delete"):
+        assert refusal in failure(cluster, "topics", "create", "_schemas", option)
+    vltava(cluster, "topics", "create", "_schemas")
+    assert refusal in failure(cluster, "topics", "grow", "_schemas", "--partitions=2")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    admin.delete_topics(["_schemas"])["_schemas"].result(60)
-    wait_for("an empty registry", lambda: registry.get("/subjects") == [])
+    for operation, value in {"SET": "compact,delete", "APPEND": "delete", "SUBTRACT": "compact", "DELETE": ""}.items():
+        entry = ConfigEntry("cleanup.policy", value, incremental_operation=AlterConfigOpType[operation])
+        resource = ConfigResource("topic", "_schemas", incremental_configs=[entry])
+        with pytest.raises(KafkaException, match=refusal):
+            admin.incremental_alter_configs([resource])[resource].result(60)
+    assert Registry(cluster.brokers[0]).register("s", record("R")) == 1
+
+
+def with_registry(cluster):
+    broker = cluster.brokers[0]
+    broker.stop()
+    broker.settings["vltava.schema.registry.listener"] = "127.0.0.1:0"
+    cluster.start()
+    return Registry(broker)
+
+
+def test_an_older_topic_with_several_partitions_is_reported(make_cluster):
+    cluster = make_cluster(vltava_schema_registry_listener="").start()
     create_topic(cluster, "_schemas", 2)
-    assert "several partitions" in registry.refusal("GET", "/subjects").message
+    registry = with_registry(cluster)
+    assert "several partitions" in failure(cluster, "schemas", "list")
+    assert "several partitions" in attempt(cluster, "doctor").stdout
+    wait_for("the warning", lambda: "cannot read _schemas: _schemas has several" in registry.broker.log_text(), 60)
+
+
+def test_an_older_topic_that_lost_records_is_reported_and_their_ids_stay_taken(make_cluster):
+    cluster = make_cluster(vltava_schema_registry_listener="").start()
+    create_topic(cluster, "_schemas")
+    produce(cluster, "_schemas", [{"key": "lost"}] * 3)
+    admin, start = AdminClient({"bootstrap.servers": cluster.bootstrap}), TopicPartition("_schemas", 0, 3)
+    admin.delete_records([start])[start].result(60)
+    registry = with_registry(cluster)
+    assert "retention deletes the schemas" in attempt(cluster, "doctor").stdout
+    assert "cleanup.policy=compact" in registry.refusal("POST", "/subjects/s/versions", record("R")).message
+    configure(cluster, "_schemas", {"cleanup.policy": "compact"})
+    assert registry.register("s", record("R")) == 4
+    wait_for("the error", lambda: "lost its first 3 records" in registry.broker.log_text())
 
 
 def test_an_upgraded_cluster_writes_nothing_new_until_it_is_finalized(tmp_path):
@@ -92,10 +138,10 @@ def test_a_local_cluster_moves_its_registry_off_a_taken_port(tmp_path):
     output = tmp_path / "output"
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        for attempt in range(5):
+        for number in range(5):
             with output.open("w") as file:
                 process = subprocess.Popen(
-                    [binary(), "cluster", "--brokers=1", f"--data-dir={tmp_path}/{attempt}",
+                    [binary(), "cluster", "--brokers=1", f"--data-dir={tmp_path}/{number}",
                      f"--base-port={free_ports(1)[0]}", f"--schema-registry-port={port}"],
                     stdout=file, stderr=file, env=os.environ | {"NO_COLOR": "1"})
             wait_for("the addresses", lambda p=process: "console at" in output.read_text() or p.poll() is not None, 90)

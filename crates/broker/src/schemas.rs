@@ -5,6 +5,7 @@
 
 mod acls;
 mod approvals;
+pub(crate) mod protection;
 mod topic;
 mod validation;
 mod writers;
@@ -14,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 pub use acls::{Scope, authorize, is_audited};
-pub use topic::{Location, connect, locate, prepare_write, serve_peer};
+pub use topic::{Location, connect, is_known, locate, prepare_write, serve_peer};
 pub(crate) use validation::Validation;
 pub use validation::{Catalog, SchemaUse, Strategy};
 pub use vltava_protocol::batch::{Part, SchemaId};

@@ -140,6 +140,13 @@ impl Value {
 }
 
 impl Schema {
+    /// The parameter with a decimal's digits, and what Confluent assumes without it.
+    pub(crate) const PRECISION: &str = "connect.decimal.precision";
+    pub(crate) const DEFAULT_PRECISION: i32 = 64;
+    /// The parameters of an `int64` that is a timestamp, or one without a zone. They hold the nanoseconds of its unit.
+    pub(crate) const TIMESTAMP_UNIT: &str = "vltava.timestamp.unit.nanos";
+    pub(crate) const LOCAL_TIMESTAMP_UNIT: &str = "vltava.local.timestamp.unit.nanos";
+
     /// The name of a schema of [`Value::Decimal`].
     pub const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
     /// The name of a schema of days since 1970.
@@ -202,6 +209,17 @@ impl Schema {
 
     pub(crate) fn is_logical(&self) -> bool {
         [Self::DECIMAL, Self::DATE, Self::TIME, Self::TIMESTAMP].into_iter().any(|name| self.is_named(name))
+    }
+
+    pub(crate) fn with_parameter(mut self, name: &str, value: impl ToString) -> Self {
+        self.parameters.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// The nanoseconds of a timestamp's unit, and whether it lacks a zone.
+    pub(crate) fn timestamp_unit(&self) -> Option<(i64, bool)> {
+        let unit = |name, is_local| Some((self.parameters.get(name)?.parse().ok()?, is_local));
+        unit(Self::TIMESTAMP_UNIT, false).or_else(|| unit(Self::LOCAL_TIMESTAMP_UNIT, true))
     }
 
     pub(crate) fn is_named(&self, name: &str) -> bool {

@@ -8,6 +8,7 @@ import { badge, card, field, filter, heading, href, live, pager, remember, selec
 const FORMAT_NAMES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 const RUN_TAGS = { "+": "ins", "-": "del", " ": "span" };
 const REFRESH_MS = 5000;
+const CONTEXT_LINES = 10;
 
 const subjectLink = (name, version) => h("a.name", { href: href("subject", { name, version }) }, name);
 
@@ -33,14 +34,17 @@ export function subjectPage(view) {
   };
   const content = live(view, REFRESH_MS, async () => {
     const { version, base } = view.parameters;
-    const found = await get("subject", { name, ...(version && { version }), ...(base && { base }) }, view.signal);
+    const query = { name, ...(version && version !== "latest" && { version }), ...(base && { base }) };
+    const found = await get("subject", query, view.signal);
+    const isUnchanged = found.base && found.runs.every(([sign]) => sign === " ");
     const title = found.base ? `Changes from version ${found.base} to ${found.version}` : `Version ${found.version}`;
     return [
       h("div.tiles", tile("Format", FORMAT_NAMES[found.format]), tile("Schema id", found.id),
         tile("Versions", count(found.versions.length)), tile("Compatibility", found.compatibility.replace("_", " "))),
       versionChoice(found, choose),
+      isUnchanged && h("p.muted", "The texts are equal. The versions can differ in references, metadata or rules."),
       card(title, h("pre.document.diff", { tabindex: 0 }, found.runs.map(([sign, text]) =>
-        h(RUN_TAGS[sign], found.base ? text.replace(/[^\n]*\n/g, `${sign} $&`) : text)))),
+        h(RUN_TAGS[sign], found.base ? folded(sign, text).replace(/[^\n]*\n/g, `${sign} $&`) : text)))),
       references(found),
     ];
   });
@@ -52,6 +56,14 @@ export function schemaNote(schema) {
   if (!schema) return null;
   const { id, format, error } = schema;
   return h("p.muted", error ? sentence(`not decoded with schema ${id}: ${error}`) : `${FORMAT_NAMES[format]}, schema ${id}`);
+}
+
+/** A long unchanged run keeps only its ends. */
+function folded(sign, text) {
+  const lines = text.match(/[^\n]*\n/g) ?? [];
+  const hidden = lines.length - 2 * CONTEXT_LINES;
+  if (sign !== " " || hidden < CONTEXT_LINES) return text;
+  return lines.toSpliced(CONTEXT_LINES, hidden, `… ${count(hidden)} unchanged lines\n`).join("");
 }
 
 function versionChoice({ versions, version, base }, choose) {

@@ -82,6 +82,7 @@ function deleteTopic(name) {
     isDangerous: true,
     content: [
       h("p", "This deletes ", h("strong.name", name), " and all its records. It cannot be undone."),
+      name === "_schemas" && h("p", "It holds the schema registry. Records with a schema can then no longer be decoded."),
       field("Type the topic's name", h("input", { name: "confirmation", required: true, autocapitalize: "off" })),
     ],
     submit: async ({ confirmation }) => {

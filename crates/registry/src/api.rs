@@ -21,6 +21,7 @@ pub use call::Call;
 pub use output::with_error_body;
 use output::{Reply, reply};
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CLUSTER_ID_PATH: &str = "/v1/metadata/id";
 
 pub fn routes() -> Router {
@@ -30,6 +31,7 @@ pub fn routes() -> Router {
         .route("/", get(async || reply(&json!({}))))
         .route("/contexts", get(async || reply(&["."])))
         .route(CLUSTER_ID_PATH, get(cluster_id))
+        .route("/v1/metadata/version", get(async || reply(&json!({ "version": VERSION, "commitId": "unknown" }))))
         .route("/schemas", get(schemas::list))
         .route("/schemas/types", get(async || reply(&Format::ALL)))
         .route("/schemas/guids/{guid}", get(schemas::by_guid))

@@ -10,6 +10,9 @@ use vltava_types::{BrokerId, TopicId};
 pub trait Host: Send + Sync {
     fn cluster_id(&self) -> String;
 
+    /// Whether this broker knows of `_schemas`. Asks no other node.
+    fn has_topic(&self) -> bool;
+
     /// The leader of `_schemas`. `None` only if the topic certainly does not exist.
     fn leader(&self) -> BoxFuture<'_, Result<Option<Leader>, LogError>>;
 
@@ -45,4 +48,11 @@ pub enum LogError {
     Permanent(String),
     /// The leader refuses writes by policy, as for a mirrored topic.
     ReadOnly(String),
+}
+
+impl LogError {
+    pub(crate) fn cause(&self) -> &str {
+        let (Self::Transient(cause) | Self::Permanent(cause) | Self::ReadOnly(cause)) = self;
+        cause.trim_end_matches('.')
+    }
 }

@@ -1,5 +1,4 @@
-//! Follows the log on demand. One round trip to the leader serves all requests that arrived before it began, and an idle
-//! registry sends nothing.
+//! Follows the log, from the first demand on. One round trip to the leader serves all requests that arrived before it began.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +22,12 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Outlasts the failover of a leader that hangs.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// An idle registry catches up this often, so that it has the schemas when an outage begins.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A shorter outage is an ordinary change of leader, and is not logged.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
@@ -123,6 +128,10 @@ impl Reader {
         if progress.failure.is_some() { Some(false) } else { progress.confirmed_at.map(|_| true) }
     }
 
+    pub fn failure(&self) -> Option<LogError> {
+        self.progress.borrow().failure.as_ref().map(|(_, error)| error.clone())
+    }
+
     /// Waits until an attempt that began at `time` or later has succeeded, or has failed for good.
     async fn attempt_after(&self, time: Instant) {
         self.refresh();
@@ -141,9 +150,9 @@ impl Drop for Reader {
 }
 
 async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progress>) {
-    let mut backoff = MIN_BACKOFF;
+    let (mut backoff, mut is_reported) = (MIN_BACKOFF, false);
+    demand.notified().await;
     loop {
-        demand.notified().await;
         let started = Instant::now();
         progress.send_if_modified(|progress| {
             progress.waiting_since.get_or_insert(started);
@@ -153,6 +162,10 @@ async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progr
         match catch_up(&mut log, known).await {
             Ok(snapshot) => {
                 backoff = MIN_BACKOFF;
+                if std::mem::take(&mut is_reported) {
+                    tracing::info!("the schema registry is available again");
+                }
+                report_deletion(&progress.borrow().snapshot, &snapshot);
                 progress.send_replace(Progress {
                     snapshot,
                     confirmed_at: Some(started),
@@ -162,6 +175,11 @@ async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progr
             }
             Err(error) => {
                 tracing::debug!(?error, "the schema registry cannot read its topic");
+                if !is_reported && progress.borrow().waiting_since.is_some_and(|since| since.elapsed() >= REPORT_AFTER)
+                {
+                    is_reported = true;
+                    tracing::warn!("the schema registry cannot read _schemas: {}", error.cause());
+                }
                 if matches!(error, LogError::Transient(_)) {
                     demand.notify_one();
                 }
@@ -170,6 +188,20 @@ async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progr
                 backoff = MAX_BACKOFF.min(backoff * 2);
             }
         }
+        // After the topic's deletion, one more attempt brings the state up to date.
+        let host = &log.host;
+        let is_due = || host.has_topic() || progress.borrow().snapshot.leader.is_some();
+        while timeout(POLL_INTERVAL, demand.notified()).await.is_err() && !is_due() {}
+    }
+}
+
+fn report_deletion(old: &Snapshot, new: &Snapshot) {
+    let [before, after] = [old, new].map(|snapshot| snapshot.leader.map(|leader| leader.topic_id));
+    if before != after && old.state.highest_id() > 0 {
+        tracing::error!(
+            "_schemas was deleted with the ids up to {}: restore it, or new schemas will get those ids and old records will be misread",
+            old.state.highest_id()
+        );
     }
 }
 
@@ -188,8 +220,11 @@ async fn catch_up(log: &mut Log, known: Arc<Snapshot>) -> Result<Arc<Snapshot>, 
             return Ok(Arc::new(snapshot));
         }
     }
-    let start =
-        Snapshot { state: State::default(), leader: Some(leader), end: log.offset(leader, EARLIEST).await?.value() };
+    let removed = log.offset(leader, EARLIEST).await?.value();
+    if removed > 0 {
+        tracing::error!("_schemas has lost its first {removed} records: import the missing schemas with their ids");
+    }
+    let start = Snapshot { state: State::after_loss(removed), leader: Some(leader), end: removed };
     let loaded = read_to(log, leader, start, end).await?;
     let (snapshot, _) = loaded.ok_or_else(|| LogError::Transient("_schemas changed while it was read".to_owned()))?;
     Ok(Arc::new(snapshot))

@@ -22,11 +22,12 @@ use tower::ServiceExt as _;
 use vltava_host::fs;
 use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
+use vltava_schema::wire::WAIT_HEADER;
 use vltava_security::{AUDIT, Principal, sasl, tls};
 
 use crate::Registry;
 use crate::api::{self, Call};
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::login::Logins;
 
 /// At the limit, a new connection replaces the oldest one that has no change in progress.
@@ -166,8 +167,22 @@ impl Server {
         head.uri = without_extra_slashes(head.uri);
         let call = Call::new(self.registry.clone(), principal, peer.address, &head, body);
         head.extensions.insert(call);
-        let Ok(response) = self.routes.clone().oneshot(Request::from_parts(head, Body::empty())).await;
+        let wait = head.headers.get(WAIT_HEADER).and_then(|millis| millis.to_str().ok()?.parse().ok());
+        let may_change = !head.method.is_safe();
+        let handled = self.routes.clone().oneshot(Request::from_parts(head, Body::empty()));
+        let Ok(response) = match wait.map(Duration::from_millis) {
+            Some(wait) => timeout(wait, handled).await.map_err(|_| self.late(may_change))?,
+            None => handled.await,
+        };
         Ok(api::with_error_body(response))
+    }
+
+    fn late(&self, may_change: bool) -> Error {
+        let shared = &self.registry.0;
+        let failure = shared.reader.failure().or_else(|| shared.writer.failure().filter(|_| may_change));
+        let cause = failure.as_ref().map_or("the request did not finish in time", |failure| failure.cause());
+        let doubt = if may_change { " A change may still take effect." } else { "" };
+        Code::Unavailable.error(format!("The registry is unavailable: {cause}.{doubt}"))
     }
 }
 

@@ -75,6 +75,11 @@ pub struct Usage {
 }
 
 impl State {
+    /// The start of a log that lacks its first records. Each of them may have taken the next id.
+    pub fn after_loss(records: i64) -> Self {
+        Self { highest_id: records.try_into().unwrap_or(i32::MAX), ..Self::default() }
+    }
+
     /// The versions of all subjects that begin with `prefix`, by subject and number.
     pub fn all_versions<'a>(&'a self, prefix: &'a str, visible: Visible) -> impl Iterator<Item = &'a Version> {
         let from = self.versions.range((Arc::from(prefix), i32::MIN)..).map(|(_, version)| version);

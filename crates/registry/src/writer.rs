@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use vltava_host::task;
 use vltava_types::Offset;
@@ -28,6 +28,8 @@ const MAX_PENDING: usize = 256;
 pub struct Writer {
     log: Mutex<Log>,
     pending: Semaphore,
+    /// Why the latest change is not committed, once an attempt has failed.
+    failure: watch::Sender<Option<LogError>>,
 }
 
 pub struct Outcome<T> {
@@ -46,7 +48,11 @@ struct Proposal<T> {
 
 impl Writer {
     pub fn new(log: Log) -> Self {
-        Self { log: Mutex::new(log), pending: Semaphore::new(MAX_PENDING) }
+        Self { log: Mutex::new(log), pending: Semaphore::new(MAX_PENDING), failure: watch::Sender::new(None) }
+    }
+
+    pub fn failure(&self) -> Option<LogError> {
+        self.failure.borrow().clone()
     }
 
     /// After [`Code::Unavailable`], the change may still take effect.
@@ -64,7 +70,10 @@ impl Writer {
         let mut snapshot = Arc::clone(&proposal.basis);
         while !proposal.batch.is_empty() {
             let (backoff, error) = match proposal.advance(&mut log, &snapshot).await {
-                Ok(Append::Committed) => return Ok(Outcome { response: proposal.response, has_changed: true }),
+                Ok(Append::Committed) => {
+                    self.failure.send_replace(None);
+                    return Ok(Outcome { response: proposal.response, has_changed: true });
+                }
                 Ok(Append::Conflict) => (
                     CONFLICT_BACKOFF,
                     LogError::Transient("earlier records of _schemas are not replicated yet".to_owned()),
@@ -72,6 +81,7 @@ impl Writer {
                 Err(error @ LogError::Transient(_)) => (FAILURE_BACKOFF, error),
                 Err(error) => return Err(error.into()),
             };
+            self.failure.send_replace(Some(error.clone()));
             if deadline <= Instant::now() {
                 let Error { code, message } = error.into();
                 return Err(code.error(format!("{}. The change may still take effect.", message.trim_end_matches('.'))));

@@ -51,16 +51,16 @@ impl Client {
     }
 
     pub async fn versions(&self, subject: &str, deleted: bool) -> Result<Vec<i32>, Error> {
-        self.get(format!("{}/versions?deleted={deleted}", path(subject))).await
+        self.get(format!("{}/versions?deleted={deleted}", path(subject)?)).await
     }
 
     pub async fn version(&self, subject: &str, version: Version) -> Result<Registered, Error> {
-        self.get(format!("{}/versions/{version}", path(subject))).await
+        self.get(format!("{}/versions/{version}", path(subject)?)).await
     }
 
     /// As [`Client::version`], and also finds a soft-deleted version.
     pub async fn any_version(&self, subject: &str, version: Version) -> Result<Registered, Error> {
-        self.get(format!("{}/versions/{version}?deleted=true", path(subject))).await
+        self.get(format!("{}/versions/{version}?deleted=true", path(subject)?)).await
     }
 
     pub async fn definition(&self, id: SchemaId) -> Result<Definition, Error> {
@@ -76,12 +76,12 @@ impl Client {
         struct Response {
             id: i32,
         }
-        Ok(self.post::<Response>(format!("{}/versions?normalize={normalize}", path(subject)), definition).await?.id)
+        Ok(self.post::<Response>(format!("{}/versions?normalize={normalize}", path(subject)?), definition).await?.id)
     }
 
     /// The version of the subject that has this schema.
     pub async fn lookup(&self, subject: &str, definition: &Definition, normalize: bool) -> Result<Registered, Error> {
-        self.post(format!("{}?normalize={normalize}", path(subject)), definition).await
+        self.post(format!("{}?normalize={normalize}", path(subject)?), definition).await
     }
 
     /// Why the subject's compatibility level forbids the schema. The result is empty if it does not.
@@ -92,7 +92,7 @@ impl Client {
             #[serde(default)]
             messages: Vec<String>,
         }
-        let path = format!("/compatibility{}/versions?verbose=true&normalize={normalize}", path(subject));
+        let path = format!("/compatibility{}/versions?verbose=true&normalize={normalize}", path(subject)?);
         Ok(match self.post(path, definition).await? {
             Response { is_compatible: true, .. } => Vec::new(),
             Response { messages, .. } if messages.is_empty() => vec!["the registry gave no reason".to_owned()],
@@ -102,26 +102,29 @@ impl Client {
 
     /// The subject's level, or else the registry's.
     pub async fn compatibility(&self, subject: &str) -> Result<Level, Error> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Response {
-            compatibility_level: Level,
-        }
-        let path = format!("/config/{}?defaultToGlobal=true", utf8_percent_encode(subject, ESCAPED));
-        Ok(self.get::<Response>(path).await?.compatibility_level)
+        let path = format!("/config/{}?defaultToGlobal=true", segment(subject)?);
+        self.level_at(path).await
     }
 
     pub async fn set_compatibility(&self, subject: &str, level: Level) -> Result<(), Error> {
-        let path = format!("/config/{}", utf8_percent_encode(subject, ESCAPED));
-        let body = serde_json::json!({ "compatibility": level }).to_string();
-        self.transport().send::<serde_json::Value>(Method::PUT, &path, body.into()).await.map(drop)
+        let path = format!("/config/{}", segment(subject)?);
+        self.set_level_at(&path, level).await
+    }
+
+    /// The level of the subjects that have none of their own.
+    pub async fn global_compatibility(&self) -> Result<Level, Error> {
+        self.level_at("/config".to_owned()).await
+    }
+
+    pub async fn set_global_compatibility(&self, level: Level) -> Result<(), Error> {
+        self.set_level_at("/config", level).await
     }
 
     /// Deletes one version or all, and returns their numbers. Only what is soft-deleted can be deleted permanently.
     pub async fn delete(&self, subject: &str, version: Option<Version>, permanent: bool) -> Result<Vec<i32>, Error> {
         let number = match version {
             None => {
-                let path = format!("{}?permanent={permanent}", path(subject));
+                let path = format!("{}?permanent={permanent}", path(subject)?);
                 return self.transport().send(Method::DELETE, &path, Bytes::new()).await;
             }
             Some(Version::Number(number)) => number,
@@ -129,7 +132,7 @@ impl Client {
             Some(Version::Latest) if permanent => self.any_version(subject, Version::Latest).await?.version,
             Some(Version::Latest) => self.version(subject, Version::Latest).await?.version,
         };
-        let path = format!("{}/versions/{number}?permanent={permanent}", path(subject));
+        let path = format!("{}/versions/{number}?permanent={permanent}", path(subject)?);
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
     }
 
@@ -138,6 +141,20 @@ impl Client {
         let path = format!("/v1/metadata/id?clusterId={}", utf8_percent_encode(cluster_id, ESCAPED));
         let response: serde_json::Value = self.get(path).await?;
         Ok(response["scope"]["clusters"]["kafka-cluster"] == cluster_id)
+    }
+
+    async fn level_at(&self, path: String) -> Result<Level, Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Response {
+            compatibility_level: Level,
+        }
+        Ok(self.get::<Response>(path).await?.compatibility_level)
+    }
+
+    async fn set_level_at(&self, path: &str, level: Level) -> Result<(), Error> {
+        let body = serde_json::json!({ "compatibility": level }).to_string();
+        self.transport().send::<serde_json::Value>(Method::PUT, path, body.into()).await.map(drop)
     }
 
     async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T, Error> {
@@ -150,8 +167,16 @@ impl Client {
     }
 }
 
-fn path(subject: &str) -> String {
-    format!("/subjects/{}", utf8_percent_encode(subject, ESCAPED))
+fn path(subject: &str) -> Result<String, Error> {
+    Ok(format!("/subjects/{}", segment(subject)?))
+}
+
+/// Without its subject, a path would mean the whole registry.
+fn segment(subject: &str) -> Result<impl fmt::Display, Error> {
+    if subject.trim().is_empty() {
+        return Err(Error::Config("the subject is empty".to_owned()));
+    }
+    Ok(utf8_percent_encode(subject, ESCAPED))
 }
 
 impl fmt::Display for Version {

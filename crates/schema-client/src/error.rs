@@ -33,6 +33,7 @@ impl Error {
     pub const SCHEMA_NOT_FOUND: i32 = 40403;
     pub const SUBJECT_SOFT_DELETED: i32 = 40404;
     pub const VERSION_SOFT_DELETED: i32 = 40406;
+    pub const STORE_FAILED: i32 = 50001;
 
     /// The HTTP status of the registry's refusal.
     #[must_use]

@@ -9,6 +9,7 @@ use http::{Method, Request};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
+use vltava_schema::wire::WAIT_HEADER;
 use vltava_security::http_client::HttpClient;
 use vltava_security::tls::Connector;
 
@@ -60,16 +61,24 @@ impl Transport {
                 }
             }
             let failure = failure.expect("there is at least one server");
-            if failure.status().is_none() || started.elapsed() + RETRY_DELAY >= self.config.timeout {
+            if matches!(failure.code(), None | Some(Error::STORE_FAILED))
+                || started.elapsed() + RETRY_DELAY >= self.wait()
+            {
                 return Err(failure);
             }
             sleep(RETRY_DELAY).await;
         }
     }
 
+    /// Leaves time for the server's explanation to arrive.
+    fn wait(&self) -> Duration {
+        self.config.timeout / 5 * 4
+    }
+
     async fn send_to(&self, url: &str, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, Error> {
         let request = Request::builder().method(method).uri(format!("{url}{path}"));
         let request = request.header(ACCEPT, MEDIA_TYPE).header(CONTENT_TYPE, MEDIA_TYPE);
+        let request = request.header(WAIT_HEADER, self.wait().as_millis().to_string());
         let request = match &self.config.credentials {
             None => request,
             Some(Credentials::Fixed(value)) => request.header(AUTHORIZATION, value),
@@ -97,5 +106,9 @@ impl Transport {
 }
 
 fn unreachable(url: &str, cause: impl ToString) -> Error {
-    Error::Unreachable { url: url.to_owned(), cause: cause.to_string() }
+    let mut cause = cause.to_string();
+    if url.starts_with("http:") && cause.contains("invalid HTTP version") {
+        cause += "; if it uses TLS, write https://";
+    }
+    Error::Unreachable { url: url.to_owned(), cause }
 }

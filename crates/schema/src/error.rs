@@ -16,6 +16,7 @@ pub struct DataError {
     path: Vec<String>,
     problem: String,
     is_limit: bool,
+    is_structural: bool,
 }
 
 /// Returns a [`SchemaError`] with a formatted message.
@@ -37,8 +38,18 @@ impl From<DataError> for SchemaError {
 }
 
 impl DataError {
+    /// Whether the names of the fields are at fault, whatever their values.
+    #[must_use]
+    pub const fn is_structural(&self) -> bool {
+        self.is_structural
+    }
+
+    pub(crate) fn structural(problem: impl fmt::Display) -> Self {
+        Self { is_structural: true, ..Self::new(problem) }
+    }
+
     pub(crate) fn new(problem: impl fmt::Display) -> Self {
-        Self { path: Vec::new(), problem: problem.to_string(), is_limit: false }
+        Self { path: Vec::new(), problem: problem.to_string(), is_limit: false, is_structural: false }
     }
 
     pub(crate) fn limit(problem: impl fmt::Display) -> Self {

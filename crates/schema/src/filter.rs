@@ -16,33 +16,33 @@ pub struct FieldFilter {
 impl FieldFilter {
     #[must_use]
     pub fn matches(&self, record: &Json) -> bool {
-        self.matches_at(record, &self.path)
+        any_at(record, &self.path, &|value| self.accepts(value))
     }
 
-    fn matches_at(&self, value: &Json, path: &str) -> bool {
-        match value {
-            Json::Array(items) => {
-                let (first, rest) = path.split_once('.').unwrap_or((path, ""));
-                match first.parse::<usize>() {
-                    Ok(index) => items.get(index).is_some_and(|item| self.matches_at(item, rest)),
-                    Err(_) => items.iter().any(|item| self.matches_at(item, path)),
-                }
-            }
-            _ if path.is_empty() => self.accepts(value),
-            // A member's name may itself have dots, as the branches of Avro unions do.
-            Json::Object(members) => members.iter().any(|(name, member)| match path.strip_prefix(name.as_str()) {
-                Some("") => self.matches_at(member, ""),
-                Some(rest) => rest.strip_prefix('.').is_some_and(|rest| self.matches_at(member, rest)),
-                None => false,
-            }),
-            _ => false,
-        }
+    #[must_use]
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    #[must_use]
+    pub fn has_path(&self, record: &Json) -> bool {
+        any_at(record, &self.path, &|_| true)
     }
 
     fn accepts(&self, value: &Json) -> bool {
         let test = |text: &str| if self.is_substring { text.contains(&self.operand) } else { text == self.operand };
         match (value, &self.number) {
             (Json::Number(text), Some(number)) if !self.is_substring => text.parse().as_ref() == Ok(number),
+            // Decimals are shown as strings.
+            (Json::String(text), Some(number)) if !self.is_substring && text.contains('.') => {
+                text.parse().as_ref() == Ok(number)
+            }
+            // An Avro union wraps its value.
+            (Json::Object(members), _)
+                if members.len() == 1 && members[0].as_object().is_none() && self.accepts(&members[0]) =>
+            {
+                true
+            }
             (Json::String(text), _) => test(text),
             _ => test(&value.to_string()),
         }
@@ -57,11 +57,34 @@ impl FromStr for FieldFilter {
             text.split_once(['=', '~']).filter(|(path, _)| !path.is_empty() && !path.ends_with(['!', '<', '>']));
         let (path, operand) =
             parts.ok_or_else(|| DataError::new("expected PATH=VALUE or PATH~TEXT, such as customer.name=Ann"))?;
+        let is_substring = text[path.len()..].starts_with('~');
+        let operand = operand.strip_prefix('=').filter(|_| !is_substring).unwrap_or(operand);
+        let operand = if path.ends_with(' ') { operand.trim_start() } else { operand };
         Ok(Self {
-            path: path.trim().trim_start_matches('.').to_owned(),
+            path: path.trim().trim_start_matches("$.").trim_start_matches('.').to_owned(),
             operand: operand.to_owned(),
             number: operand.parse().ok(),
-            is_substring: text[path.len()..].starts_with('~'),
+            is_substring,
         })
+    }
+}
+
+fn any_at(value: &Json, path: &str, test: &dyn Fn(&Json) -> bool) -> bool {
+    match value {
+        Json::Array(items) => {
+            let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+            match first.parse::<usize>() {
+                Ok(index) => items.get(index).is_some_and(|item| any_at(item, rest, test)),
+                Err(_) => items.iter().any(|item| any_at(item, path, test)),
+            }
+        }
+        _ if path.is_empty() => test(value),
+        // A member's name may itself have dots, as the branches of Avro unions do.
+        Json::Object(members) => members.iter().any(|(name, member)| match path.strip_prefix(name.as_str()) {
+            Some("") => any_at(member, "", test),
+            Some(rest) => rest.strip_prefix('.').is_some_and(|rest| any_at(member, rest, test)),
+            None => false,
+        }),
+        _ => false,
     }
 }

@@ -40,6 +40,7 @@ pub struct Reference {
     /// The Avro type's full name, the path of the Protobuf import, or the URI of the `$ref`.
     pub name: String,
     pub subject: String,
+    #[serde(deserialize_with = "number_or_digits")]
     pub version: i32,
 }
 
@@ -210,5 +211,19 @@ impl FromStr for Format {
     fn from_str(text: &str) -> Result<Self, SchemaError> {
         let unknown = || SchemaError("the schema types are AVRO, PROTOBUF and JSON".to_owned());
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(text)).ok_or_else(unknown)
+    }
+}
+
+/// Java's JSON library reads both.
+fn number_or_digits<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a reference's version must be a number")]
+    enum Written {
+        Number(i32),
+        Digits(String),
+    }
+    match Written::deserialize(deserializer)? {
+        Written::Number(number) => Ok(number),
+        Written::Digits(digits) => digits.parse().map_err(serde::de::Error::custom),
     }
 }

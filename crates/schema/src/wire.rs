@@ -108,3 +108,6 @@ impl FromStr for Guid {
         guid.filter(|guid| guid.to_string().eq_ignore_ascii_case(text)).ok_or_else(|| DataError::new("expected a UUID"))
     }
 }
+
+/// The HTTP header with the milliseconds after which Vltava's registry answers with the cause of its delay.
+pub const WAIT_HEADER: &str = "vltava-wait-ms";

@@ -16,6 +16,7 @@ use crate::api::access::AccessContext;
 use crate::api::certificate_reload::take_reloads;
 use crate::api::create_topics::duplicates;
 use crate::api::refused::{denied, mismatched, refuse, unanswered};
+use crate::schemas::protection;
 use crate::topic_creation::is_valid_name;
 
 /// The permissions that both APIs check.
@@ -177,6 +178,7 @@ pub async fn alter(
                         .check_group_bounds(group_id, &operations, replace_all)
                         .map_err(|message| refuse(ErrorCode::InvalidConfig, message))?;
                 }
+                protection::check_configs(context.broker, &context.image, &resource, &operations, replace_all)?;
                 resources.push((resource, operations));
                 Ok(resources.len() - 1)
             })

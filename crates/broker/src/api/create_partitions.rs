@@ -18,6 +18,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::create_topics::duplicates;
 use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::schemas::protection;
 
 pub const ACCESS: Access<CreatePartitionsRequest> =
     Access::per_resource(&[(Operation::Alter, ResourceType::Topic)]).audited(changes::create_partitions);
@@ -31,9 +32,10 @@ pub async fn handle(context: &AccessContext<'_>, request: CreatePartitionsReques
         .collect();
     let mut wanted = vec![];
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-        match context.authorize(Operation::Alter, Resource::topic(&topic.name)) {
+        let authorized = context.authorize(Operation::Alter, Resource::topic(&topic.name)).map_err(denied);
+        match authorized.and_then(|()| protection::check_expansion(context.broker, &topic.name)) {
             Ok(()) => wanted.push(to_expand(topic)),
-            Err(error) => _ = outcomes.insert(topic.name.to_string(), Err(denied(error))),
+            Err(error) => _ = outcomes.insert(topic.name.to_string(), Err(error)),
         }
     }
     if !wanted.is_empty() {

@@ -18,6 +18,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::configs;
 use crate::api::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
+use crate::schemas::protection;
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
@@ -62,7 +63,7 @@ async fn create(
             outcomes.insert(topic.name.to_string(), Err(refused));
             continue;
         }
-        match to_create(context, topic) {
+        match to_create(context, topic).and_then(|topic| protection::for_creation(context.broker, topic)) {
             Ok(topic) => wanted.push(topic),
             Err(refused) => _ = outcomes.insert(topic.name.to_string(), Err(refused)),
         }

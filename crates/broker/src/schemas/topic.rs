@@ -50,6 +50,11 @@ impl ConnectionInfo {
     }
 }
 
+/// Whether this broker's metadata has the topic.
+pub fn is_known(broker: &Broker) -> bool {
+    broker.image().topic_id(SCHEMAS_TOPIC).is_some()
+}
+
 /// Finds the topic's leader. Creates nothing.
 pub async fn locate(broker: &Broker) -> Location {
     // The listeners open once the image has caught up.
@@ -63,7 +68,7 @@ pub async fn locate(broker: &Broker) -> Location {
     let Some(topic_id) = image.topic_id(SCHEMAS_TOPIC) else { return confirm_absence(broker).await };
     if image.partition(topic_id, PartitionIndex(1)).is_some() {
         return Location::Unusable(
-            "_schemas has several partitions: copy its records to a topic of that name with one",
+            "_schemas has several partitions: save its records, create it again with one, and copy them back",
         );
     }
     match image.partition(topic_id, PartitionIndex(0)).and_then(|partition| partition.leader) {

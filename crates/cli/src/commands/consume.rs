@@ -252,7 +252,7 @@ async fn show(
             timer.fail_if_late().await?;
         }
     }
-    Ok(())
+    decoder.finish(console)
 }
 
 fn pause_finished(consumer: &mut Consumer, ranges: &mut BTreeMap<TopicPartition, Range>) {

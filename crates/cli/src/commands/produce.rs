@@ -10,8 +10,9 @@ use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use vltava_client::{ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
+use vltava_client::{ProduceError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
 use vltava_protocol::batch::RecordHeader;
+use vltava_types::ErrorCode;
 
 use super::report::Report;
 use super::stall::{CLOSE_LIMIT, Transfer};
@@ -62,7 +63,7 @@ struct Written {
 }
 
 pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
-    arguments.values.splice(..0, arguments.schemas.take_misplaced_value());
+    arguments.values.splice(..0, arguments.schemas.take_misplaced_value()?);
     let headers = arguments.headers.iter().map(|pair| header(pair)).collect::<anyhow::Result<Vec<_>>>()?;
     let mut settings = arguments.common.client_settings(&arguments.settings)?;
     if let Some(id) = &arguments.transactional_id {
@@ -117,7 +118,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
             let taken = producer.produce(record, move |outcome| {
                 drop(pending);
                 // Bounded by the producer's buffer.
-                let _ = outcomes.send(outcome.with_context(place));
+                let _ = outcomes.send(outcome.map_err(explain).with_context(place));
             });
             taken
                 .await
@@ -163,6 +164,16 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
         ]);
     }
     arguments.common.show(&report, console)
+}
+
+/// The producer's error has only the broker's code.
+fn explain(error: ProduceError) -> anyhow::Error {
+    if error != ProduceError::Refused(ErrorCode::InvalidRecord) {
+        return error.into();
+    }
+    anyhow::anyhow!(
+        "{error}: a compacted topic needs a key, and one with schema validation needs --schema or --key-schema with its subject"
+    )
 }
 
 fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
+use futures::{StreamExt as _, stream};
 use http::Uri;
+use tokio::time::timeout;
 use vltava_client::Security;
 use vltava_client::admin::ConfigResourceType;
 use vltava_schema_client::{Client, Config};
@@ -14,15 +17,20 @@ use vltava_security::sasl::Mechanism;
 use super::Common;
 use super::common::{BOOTSTRAP_SERVERS, GRACE_PERIOD};
 
+pub(super) const TOPIC: &str = "_schemas";
+
 const LISTENER: &str = "vltava.schema.registry.listener";
 const USUAL_PORT: &str = "8081";
 
 /// Enough servers to outlast a restart, without asking every broker of a large cluster.
 const MAX_SERVERS: usize = 3;
 
+/// Once one server is known, a slower broker is left out.
+const FURTHER_SERVER_WAIT: Duration = Duration::from_millis(250);
+
 pub(super) const NOT_FOUND: &str = "no schema registry was found: name it with --schema-registry URL, or set vltava.schema.registry.listener on the brokers";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Registry {
     /// The schema registry [default: schema.registry.url of --command-config, or the one that the brokers serve].
     #[arg(long, env = "VLTAVA_SCHEMA_REGISTRY", hide_env_values = true, value_name = "URL")]
@@ -56,13 +64,23 @@ impl Registry {
 
         let mut admin = target.client();
         admin.reach_any(GRACE_PERIOD).await.map_err(|error| anyhow::anyhow!(target.explain(&error)))?;
+        // This also selects a broker that answers.
+        admin.check_quorum(common.quorum_wait()).await;
         let cluster = admin.describe_cluster(false).await.context("cannot look for the schema registry")?;
         let (mut urls, mut guesses) = (Vec::new(), Vec::new());
-        for broker in &cluster.brokers {
-            let resource = [(ConfigResourceType::Broker, broker.broker_id.to_string())];
-            let described =
-                tokio::time::timeout(common.limit() / 2, admin.describe_configs(Some(broker.broker_id), &resource));
-            match described.await.ok().and_then(Result::ok).as_deref() {
+        let questions = cluster.brokers.iter().map(|broker| {
+            let (mut admin, resource) = (target.client(), [(ConfigResourceType::Broker, broker.broker_id.to_string())]);
+            let described = async move {
+                admin.reach_any(GRACE_PERIOD).await.ok()?;
+                admin.describe_configs(Some(broker.broker_id), &resource).await.ok()
+            };
+            async move { (broker, timeout(common.limit() / 2, described).await.ok().flatten()) }
+        });
+        let mut answers = stream::iter(questions).buffer_unordered(MAX_SERVERS);
+        while let Ok(Some((broker, described))) =
+            timeout(if urls.is_empty() { common.limit() } else { FURTHER_SERVER_WAIT }, answers.next()).await
+        {
+            match described.as_deref() {
                 Some([result]) if result.error_code == 0 => {
                     let config =
                         |name: &str| result.configs.iter().find(|entry| &*entry.name == name)?.value.as_deref();

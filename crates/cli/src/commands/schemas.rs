@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use vltava_schema::Level;
-use vltava_schema::wire::SchemaId;
+use vltava_schema::wire::{Part, SchemaId};
 use vltava_schema_client::{Client, Error, Registered, Version};
 
 use super::registry::Registry;
@@ -30,7 +30,7 @@ pub enum Command {
     /// Register a schema as the next version of a subject.
     #[command(alias = "create")]
     Register(Candidate),
-    /// Check whether a subject would accept a schema. Exits with 1 if not.
+    /// Check whether a schema is compatible with a subject. Exits with 1 if not.
     Check(Candidate),
     /// Show or set which changes a subject accepts.
     Compatibility(Compatibility),
@@ -69,6 +69,9 @@ pub struct Get {
     /// The schema with this id, instead of a subject's.
     #[arg(long, conflicts_with_all = ["subject", "version"])]
     id: Option<i32>,
+    /// Also find a soft-deleted version.
+    #[arg(long)]
+    deleted: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -89,9 +92,13 @@ pub struct Candidate {
 #[derive(Debug, Args)]
 pub struct Compatibility {
     /// The subject.
-    subject: String,
+    #[arg(required_unless_present = "global")]
+    subject: Option<String>,
     /// The new level: NONE, or BACKWARD, FORWARD or FULL with an optional _TRANSITIVE.
     level: Option<Level>,
+    /// Show or set the level of all subjects that have none of their own.
+    #[arg(long, value_name = "LEVEL", conflicts_with = "subject")]
+    global: Option<Option<Level>>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -148,29 +155,47 @@ async fn list(List { subject, deleted, connection }: List, console: &mut Console
         }
     };
     let fetch = |(subject, version): (String, Version)| async move {
-        if deleted { client.any_version(&subject, version).await } else { client.version(&subject, version).await }
+        match client.version(&subject, version).await {
+            Err(error) if deleted && error.status() == Some(404) => {
+                Ok((client.any_version(&subject, version).await?, true))
+            }
+            live => live.map(|found| (found, false)),
+        }
     };
     let mut versions = stream::iter(wanted).map(fetch).buffered(CONCURRENT_REQUESTS);
-    let (mut report, mut denials) = (Report::new(COLUMNS), Vec::new());
+    let columns = [COLUMNS, deleted.then_some("deleted").as_slice()].concat();
+    let (mut report, mut denials) = (Report::new(&columns), Vec::new());
     while let Some(outcome) = versions.next().await {
         match outcome {
             // It was deleted after it was listed.
             Err(error) if matches!(error.code(), Some(Error::SUBJECT_NOT_FOUND | Error::VERSION_NOT_FOUND)) => {}
             Err(error) if error.status() == Some(403) => denials.push(Err(error.into())),
-            outcome => report.push(row(&outcome?)),
+            Err(error) => return Err(error.into()),
+            Ok((found, is_deleted)) => {
+                report.push(row(&found).into_iter().chain(deleted.then_some(is_deleted.into())).collect())
+            }
         }
     }
     connection.common.show(&report, console)?;
     together(denials)
 }
 
-async fn get(Get { subject, version, id, connection }: Get, console: &mut Console<'_>) -> Outcome {
+async fn get(Get { subject, version, id, deleted, connection }: Get, console: &mut Console<'_>) -> Outcome {
     let client = connection.open(console).await?;
     let (mut cells, definition) = if let Some(id) = id {
         let definition = client.definition(SchemaId::Id(id)).await?;
         (vec![Value::Null, Value::Null, json!(id), json!(definition.format)], definition)
     } else {
-        let found = client.version(&subject.unwrap_or_default(), version).await?;
+        let subject = subject.unwrap_or_default();
+        let found =
+            if deleted { client.any_version(&subject, version).await } else { client.version(&subject, version).await };
+        let of_values = Part::Value.subject(&subject);
+        if found.as_ref().is_err_and(|error| error.code() == Some(Error::SUBJECT_NOT_FOUND))
+            && client.versions(&of_values, false).await.is_ok()
+        {
+            bail!("the subject {subject} does not exist; did you mean {of_values}?");
+        }
+        let found = found?;
         (row(&found), found.definition)
     };
     if connection.common.output != Format::Table {
@@ -207,6 +232,8 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
             Vec::new()
         }
         Err(error) => return Err(error.into()),
+        // Registering it again would change nothing.
+        Ok(_) if client.lookup(&subject, &definition, normalize).await.is_ok() => Vec::new(),
         Ok(_) => {
             client.check(&subject, &definition, normalize).await.with_context(|| format!("cannot check {file}"))?
         }
@@ -222,14 +249,24 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
 }
 
 async fn compatibility(
-    Compatibility { subject, level, connection }: Compatibility,
+    Compatibility { subject, level, global, connection }: Compatibility,
     console: &mut Console<'_>,
 ) -> Outcome {
     let client = connection.open(console).await?;
+    let Some(subject) = subject else {
+        if let Some(level) = global.flatten() {
+            client.set_global_compatibility(level).await?;
+        }
+        return connection.show(&["compatibility"], vec![json!(client.global_compatibility().await?)], console);
+    };
     if let Some(level) = level {
         client.set_compatibility(&subject, level).await?;
     }
     let level = client.compatibility(&subject).await?;
+    if client.versions(&subject, false).await.is_err_and(|error| error.code() == Some(Error::SUBJECT_NOT_FOUND)) {
+        console
+            .complain(format_args!("warning: the subject {subject} has no schemas; for all subjects, use --global"))?;
+    }
     connection.show(&["subject", "compatibility"], vec![json!(subject), json!(level)], console)
 }
 

@@ -8,7 +8,7 @@ use vltava_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use super::report::Report;
-use super::{Common, Outcome, pair};
+use super::{Common, Outcome, pair, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::lookup::find_topics;
@@ -46,6 +46,9 @@ pub enum Command {
         common: Common,
         #[arg(required = true)]
         topics: Vec<String>,
+        /// Allow deleting _schemas, and with it the schema registry.
+        #[arg(long)]
+        delete_schemas: bool,
     },
 }
 
@@ -89,7 +92,15 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             grown.map_err(cannot(format!("grow {topic}")))?;
             Ok(console.complain(format_args!("{topic} has {partitions} partitions now"))?)
         }
-        Command::Delete { common, topics } => {
+        Command::Delete { common, topics, delete_schemas } => {
+            if !delete_schemas
+                && topics.iter().any(|topic| topic == registry::TOPIC)
+                && Box::pin(registry::Registry::default().find(&common, &[])).await?.is_some()
+            {
+                anyhow::bail!(
+                    "_schemas holds the schema registry, and without it records cannot be decoded; to delete it anyway, add --delete-schemas"
+                );
+            }
             let outcomes = common.admin(console).await?.delete_each_topic(&topics).await;
             let mut failures = Failures::to("delete");
             for (topic, outcome) in outcomes.map_err(cannot(format!("delete {}", topics.join(", "))))? {

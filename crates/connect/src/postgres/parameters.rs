@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as Sql, to_sql_checked};
+use vltava_schema::time::format_instant;
 
 use super::calendar::{Moment, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, TimeOfDay};
 use super::destination::{Column, Scalar, Shape};
@@ -138,7 +139,15 @@ impl Rules {
                 Some(Temporal::Date) => self.date(Moment::from_days(*number), scalar),
                 Some(Temporal::Time) => self.time(*number, scalar),
                 Some(Temporal::Timestamp) => self.instant(Moment::from_epoch(*number, NANOS_PER_MILLI), scalar),
-                None => self.number(number.to_string(), scalar),
+                None => match (schema.and_then(Schema::timestamp_unit), scalar) {
+                    (Some((unit, is_local)), Scalar::Timestamp { .. } | Scalar::Date) => {
+                        let Some(text) = format_instant(i128::from(*number) * i128::from(unit)) else {
+                            bail!("the timestamp is outside the calendar")
+                        };
+                        self.string(if is_local { text.trim_end_matches('Z') } else { &text }, scalar)
+                    }
+                    _ => self.number(number.to_string(), scalar),
+                },
             },
             (Value::Float(number), Scalar::Real) if f64::from(*number as f32) == *number => {
                 Ok(format!("{:?}", *number as f32).into())

@@ -276,6 +276,7 @@ impl Cell<'_> {
             (Some(Schema::DATE), _) => "date",
             (Some(Schema::TIME), _) => "time",
             (Some(Schema::TIMESTAMP), _) => "timestamp",
+            (_, Type::Int64) if schema.timestamp_unit().is_some() => "timestamp",
             (_, Type::Boolean) => "boolean",
             (_, Type::Int8 | Type::Int16) => "smallint",
             (_, Type::Int32) => "integer",

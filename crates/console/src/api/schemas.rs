@@ -46,6 +46,8 @@ pub async fn subject(user: User, Query(Wanted { name, version, base }): Query<Wa
     let client = user.schemas()?;
     let shown = client.version(&name, version.map_or(Version::Latest, Version::Number)).await?;
     let versions = client.versions(&name, false).await?;
+    // The chosen one may have been deleted since.
+    let base = base.filter(|base| *base == 0 || versions.contains(base));
     let base =
         base.or_else(|| versions.iter().copied().rfind(|number| *number < shown.version)).filter(|base| *base > 0);
     let new = text(&client, &shown).await?;

@@ -50,7 +50,8 @@ pub async fn config(call: Call, path: ScopePath) -> Reply {
 pub async fn set_config(call: Call, path: ScopePath) -> Reply {
     let scope = scope(&call, path, Operation::AlterConfigs)?;
     let mut body: ConfigBody = input::json(&call.body, Code::Unprocessable)?;
-    if let Some((name, _)) = body.others.iter().find(|(_, value)| !matches!(value, Value::Null | Value::Bool(false))) {
+    let is_unset = |value: &Value| matches!(value, Value::Null | Value::Bool(false)) || value == "";
+    if let Some((name, _)) = body.others.iter().find(|(_, value)| !is_unset(value)) {
         return Err(
             Code::Unprocessable.error(format!("'{name}' is not supported. A config has compatibility and normalize."))
         );

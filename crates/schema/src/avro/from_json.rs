@@ -121,7 +121,7 @@ impl Reader<'_> {
         if !self.is_default
             && let Some(unknown) = members.keys().find(|name| !fields.contains_key(*name))
         {
-            return Err(DataError::new("the schema has no such field").at(unknown));
+            return Err(DataError::structural("the schema has no such field").at(unknown));
         }
         let mut values = Vec::new();
         for (name, field) in fields {
@@ -130,7 +130,7 @@ impl Reader<'_> {
                 (None, Some(default)) => Reader { schema: self.schema, budget: self.budget, is_default: true }
                     .value(field.type_id, default, depth)
                     .map_err(invalid_default),
-                (None, None) => Err(DataError::new("it is missing and has no default")),
+                (None, None) => Err(DataError::structural("it is missing and has no default")),
             };
             values.push(value.map_err(|error| error.at(name))?);
         }
@@ -179,5 +179,5 @@ fn choices<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
 }
 
 fn invalid_default(error: DataError) -> DataError {
-    if error.is_limit() { error } else { DataError::new("it is missing, and its default does not fit its type") }
+    if error.is_limit() { error } else { DataError::structural("it is missing, and its default does not fit its type") }
 }

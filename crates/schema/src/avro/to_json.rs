@@ -11,7 +11,8 @@ impl Schema {
         self.show(self.root, value, &mut Budget::default())
     }
 
-    fn show(&self, id: TypeId, value: Value, budget: &mut Budget) -> Result<Json, DataError> {
+    /// A decoded value of the type `id` as JSON.
+    pub fn show(&self, id: TypeId, value: Value, budget: &mut Budget) -> Result<Json, DataError> {
         if let Some(logical) = self[id].logical
             && let Some(text) = logical.format(&value)?
         {

@@ -235,3 +235,10 @@ fn identity(value: &Json) -> String {
     normalize(&mut value);
     value.to_string()
 }
+
+impl Node {
+    /// `then`, `else` and dependent schemas, which apply to some values only.
+    pub fn conditional(&self) -> impl Iterator<Item = NodeId> {
+        self.condition.iter().flatten().skip(1).chain(self.dependencies.iter().map(|(_, id)| id)).copied()
+    }
+}

@@ -88,7 +88,8 @@ impl Reader {
             let Some(field) = descriptor.get_field_by_name(name).or_else(|| descriptor.get_field_by_json_name(name))
             else {
                 let extension = descriptor.get_extension_by_json_name(name).filter(|extension| !extension.is_map());
-                let extension = extension.ok_or_else(|| locate(DataError::new("the schema has no such field")))?;
+                let extension =
+                    extension.ok_or_else(|| locate(DataError::structural("the schema has no such field")))?;
                 message.set_extension(
                     &extension,
                     self.values(&extension.kind(), extension.is_list(), json, depth).map_err(locate)?,

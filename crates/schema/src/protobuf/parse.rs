@@ -107,7 +107,7 @@ fn read(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, SchemaErr
 
 fn read_source(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, SchemaError> {
     prescan::check(text)?;
-    let mut declared: FileDescriptorProto = match File::from_source(name, text) {
+    let mut declared: FileDescriptorProto = match File::from_source(name, &with_full_ranges(text)) {
         Ok(file) => file.into(),
         Err(_) if text.lines().any(|line| line.starts_with("edition")) => invalid!("{}", super::vet::EDITIONS),
         Err(error) => return Err(explain(error)),
@@ -120,6 +120,16 @@ fn read_source(name: &str, text: &str, vetting: &mut Vetting) -> Result<File, Sc
         declared.dependency.push(built_in::META.to_owned());
     }
     Ok(disambiguated(&declared, || declared.encode_to_vec()).unwrap_or_else(|| declared.into()))
+}
+
+/// The parser takes options after `extensions 5 to 5`, but not after `extensions 5`.
+fn with_full_ranges(text: &str) -> String {
+    let complete = |line: &str| {
+        let (ranges, options) = line.split_once('[')?;
+        let last: u32 = ranges.trim_start().strip_prefix("extensions ")?.rsplit(',').next()?.trim().parse().ok()?;
+        Some(format!("{ranges} to {last} [{options}"))
+    };
+    text.split_inclusive('\n').map(|line| complete(line).unwrap_or_else(|| line.to_owned())).collect()
 }
 
 fn disambiguated(file: &FileDescriptorProto, encoded: impl FnOnce() -> Vec<u8>) -> Option<File> {

@@ -268,3 +268,9 @@ fn a_fully_qualified_meta_option_needs_no_import() {
     let with = |name: &str| message(&format!("int32 a = 1 [({name}).doc = 'x'];"));
     assert_eq!(with(".confluent.field_meta").canonical(), with("confluent.field_meta").canonical());
 }
+
+#[test]
+fn a_single_extension_number_may_have_options() {
+    let schema = parse(Protobuf, "message M {\n  extensions 5 [verification = UNVERIFIED];\n}");
+    assert!(schema.canonical().contains("extensions 5"));
+}

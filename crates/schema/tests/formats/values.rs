@@ -45,3 +45,11 @@ fn filters_follow_paths_through_arrays() {
     assert_eq!(["id=9007199254740992", "items.0.sku=b", "items.sku=a", "y=null"].map(matches), [false; 4]);
     assert!(["id", "=1", "id!=1"].iter().all(|filter| filter.parse::<FieldFilter>().is_err()));
 }
+
+#[test]
+fn filters_take_usual_spellings_decimals_and_unions() {
+    let record = Json::parse(r#"{"a":1,"price":"12.50","zip":"01","u":{"string":"x"}}"#).unwrap();
+    let matches = |filter: &str| filter.parse::<FieldFilter>().unwrap().matches(&record);
+    assert_eq!(["a = 1", "a==1", "$.a=1", "price=12.5", "u=x"].map(matches), [true; 5]);
+    assert_eq!(["zip=1", "price=12", "u=y"].map(matches), [false; 3]);
+}

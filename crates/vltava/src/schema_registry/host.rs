@@ -28,6 +28,10 @@ impl Host for BrokerHost {
         self.broker().map(|broker| broker.image().cluster_id.clone()).unwrap_or_default()
     }
 
+    fn has_topic(&self) -> bool {
+        self.broker().is_ok_and(|broker| schemas::is_known(&broker))
+    }
+
     fn leader(&self) -> BoxFuture<'_, Result<Option<Leader>, LogError>> {
         Box::pin(async {
             match schemas::locate(&*self.broker()?).await {

@@ -10,8 +10,7 @@ use vltava_types::{ErrorCode, Offset};
 use super::Failure;
 use crate::api::RequestContext;
 use crate::partition::{AppendOptions, Appended, Partition, ProduceError};
-use crate::schemas::Validation;
-use crate::topic_creation::SCHEMAS_TOPIC;
+use crate::schemas::{Validation, protection};
 
 pub(super) enum Condition<'a> {
     /// The log ends at the batch's base offset, as proposed in KIP-27.
@@ -26,7 +25,7 @@ impl<'a> Condition<'a> {
         if context.connection.is_schema_registry() {
             return Some(Self::LogEnd);
         }
-        if &*topic.name == SCHEMAS_TOPIC && matches!(context.broker.config.schema_registry(), Ok(Some(_))) {
+        if protection::applies_to(context.broker, &topic.name) {
             return Some(Self::Unowned);
         }
         Validation::of(&context.image, topic).map(Self::Registered)

@@ -2,6 +2,7 @@
 //!
 //! The registry is looked up at the first such record, so other topics cost nothing.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -20,6 +21,8 @@ use crate::console::Console;
 /// After the registry has failed, records with uncached schemas stay undecoded for this long.
 const PAUSE: Duration = Duration::from_secs(15);
 const MAX_WARNINGS: usize = 5;
+/// After this many keys with unknown ids, keys are taken to be binary unless their schema is cached.
+const MAX_UNKNOWN_KEYS: usize = 100;
 
 #[derive(Debug, Args)]
 pub struct SchemaOptions {
@@ -53,11 +56,22 @@ pub struct Decoder<'a> {
     client: Option<Option<Client>>,
     paused_until: Option<Instant>,
     warnings: usize,
+    unknown_keys: usize,
+    /// For each path that was searched, whether any record had it.
+    paths: BTreeMap<&'a str, bool>,
 }
 
 impl<'a> Decoder<'a> {
     pub const fn new(arguments: &'a Consume) -> Self {
-        Self { arguments, client: None, paused_until: None, warnings: 0 }
+        Self { arguments, client: None, paused_until: None, warnings: 0, unknown_keys: 0, paths: BTreeMap::new() }
+    }
+
+    /// A misspelled path would otherwise look like a search without matches.
+    pub fn finish(&self, console: &mut Console<'_>) -> anyhow::Result<()> {
+        for (path, _) in self.paths.iter().filter(|(_, was_found)| !**was_found) {
+            console.complain(format_args!("warning: no searched record has the field {path}"))?;
+        }
+        Ok(())
     }
 
     /// `None` if a filter excludes the record.
@@ -79,7 +93,14 @@ impl<'a> Decoder<'a> {
                 }
                 _ => None,
             };
-            if !filters.is_empty() && !matches(filters, decoded.as_ref(), bytes.as_ref()) {
+            let test = |json: &Json| {
+                filters.iter().all(|filter| {
+                    let was_found = self.paths.entry(filter.path()).or_default();
+                    *was_found = *was_found || filter.has_path(json);
+                    filter.matches(json)
+                })
+            };
+            if !filters.is_empty() && !matches(test, decoded.as_ref(), bytes.as_ref()) {
                 return Ok(None);
             }
             *shown = decoded.filter(|_| is_shown);
@@ -104,14 +125,21 @@ impl<'a> Decoder<'a> {
         let Some(id) = wire::schema_id(bytes, header).filter(|id| !matches!(id, SchemaId::Id(..=0))) else {
             return Ok(None);
         };
+        // Binary keys are common, and some start like a frame.
+        let may_be_binary = part == Part::Key && !is_searched;
+        let is_cached = || self.client.iter().flatten().any(|client| client.cached(id).is_some());
+        let is_new = may_be_binary && !is_cached();
+        if is_new && self.unknown_keys >= MAX_UNKNOWN_KEYS {
+            return Ok(None);
+        }
         let is_demanded = self.arguments.schemas.decode;
         let error = match self.fetch(id, bytes, header, is_demanded || is_searched).await {
             Ok(decoded) => return Ok(decoded),
             Err(error) => error,
         };
         let cause = error.downcast_ref::<Error>();
-        // Binary keys are common, and some start like a frame.
-        if part == Part::Key && !is_searched && matches!(cause, Some(Error::UnknownId(_))) {
+        if may_be_binary && cause.is_some_and(Error::is_caused_by_record) {
+            self.unknown_keys += usize::from(is_new);
             return Ok(None);
         }
         let place =
@@ -151,8 +179,7 @@ impl<'a> Decoder<'a> {
 }
 
 /// Bytes without a schema are searched as JSON, or else as one string.
-fn matches(filters: &[FieldFilter], decoded: Option<&Decoded>, bytes: Option<&Bytes>) -> bool {
-    let test = |json: &Json| filters.iter().all(|filter| filter.matches(json));
+fn matches(test: impl FnOnce(&Json) -> bool, decoded: Option<&Decoded>, bytes: Option<&Bytes>) -> bool {
     match (decoded, bytes) {
         (Some(decoded), _) => test(&decoded.json),
         (None, Some(bytes)) => {

@@ -3,6 +3,7 @@
 mod maintenance;
 mod nodes;
 mod partitions;
+mod schemas;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         nodes::brokers,
         nodes::disks,
         partitions::replication,
+        schemas::topic,
         partitions::transactions,
         partitions::reassignments,
         partitions::mirrors,

@@ -4,8 +4,8 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use vltava_client::ProducerRecord;
-use vltava_schema::Json;
 use vltava_schema::wire::Part;
+use vltava_schema::{Format, Json, Schema};
 use vltava_schema_client::{Client, Error, Serializer};
 
 use crate::commands::Common;
@@ -39,9 +39,14 @@ pub struct Encoder {
 
 impl SchemaOptions {
     /// In `--schema '{"id": 1}'`, the option has taken a value. This returns that value, and selects the default schema.
-    pub fn take_misplaced_value(&mut self) -> Option<String> {
+    pub fn take_misplaced_value(&mut self) -> anyhow::Result<Option<String>> {
         let mut options = [&mut self.schema, &mut self.key_schema].into_iter().flatten();
-        options.find(|text| text.trim_start().starts_with(['{', '[', '"'])).map(std::mem::take)
+        let value = options.find(|text| text.trim_start().starts_with(['{', '[', '"'])).map(std::mem::take);
+        anyhow::ensure!(
+            !value.as_deref().is_some_and(resembles_schema),
+            "--schema takes a subject or an id: register this schema with `vltava schemas register`, or if it is a value, put it before the option"
+        );
+        Ok(value)
     }
 
     pub async fn encoder(&self, topic: &str, common: &Common, pairs: &[String]) -> anyhow::Result<Encoder> {
@@ -66,6 +71,11 @@ impl Encoder {
         let key = encode(self.key.as_ref(), record.key).context("key")?;
         Ok(ProducerRecord { key, value: encode(self.value.as_ref(), record.value)?, ..record })
     }
+}
+
+fn resembles_schema(text: &str) -> bool {
+    let has_keyword = Json::parse(text).is_ok_and(|json| json.get("type").or(json.get("$schema")).is_some());
+    has_keyword && [Format::Avro, Format::Json].into_iter().any(|format| Schema::parse(format, text, &[]).is_ok())
 }
 
 async fn serializer(

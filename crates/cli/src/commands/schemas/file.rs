@@ -5,7 +5,7 @@ use std::fmt;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use vltava_schema::limits::MAX_SCHEMA_BYTES;
-use vltava_schema::{Format, Json, Reference};
+use vltava_schema::{Format, Json, Reference, Schema};
 use vltava_schema_client::{Client, Definition};
 
 use super::subject_and_version;
@@ -59,6 +59,8 @@ fn detect(name: &str, text: &str) -> anyhow::Result<Format> {
         (Some("avsc" | "avro"), _) => return Ok(Format::Avro),
         (Some("proto"), _) => return Ok(Format::Protobuf),
         (_, Ok(json)) => json,
+        // Avro allows comments.
+        _ if Schema::parse(Format::Avro, text, &[]).is_ok() => return Ok(Format::Avro),
         _ if text.trim().is_empty() => bail!("the file is empty"),
         (extension, Err(error)) if extension == Some("json") || text.trim_start().starts_with(['{', '[']) => {
             return Err(error.into());

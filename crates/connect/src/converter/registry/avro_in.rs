@@ -14,7 +14,8 @@ use crate::converter::json::holds;
 use crate::{Field, Fields, Schema, Type, Value};
 
 pub(super) fn schema(avro: &avro::Schema, mapping: &Mapping) -> anyhow::Result<Schema> {
-    Reader { avro, mapping, expansion: Expansion::default(), defaults: Budget::default() }.any(avro.root())
+    Reader { avro, mapping, expansion: Expansion::default(), defaults: Budget::default(), enclosing: Vec::new() }
+        .any(avro.root())
 }
 
 struct Reader<'a> {
@@ -22,22 +23,31 @@ struct Reader<'a> {
     mapping: &'a Mapping,
     expansion: Expansion,
     defaults: Budget,
+    enclosing: Vec<TypeId>,
 }
 
 impl Reader<'_> {
     fn any(&mut self, id: TypeId) -> anyhow::Result<Schema> {
         self.expansion.enter()?;
+        if self.enclosing.contains(&id) {
+            return self.expansion.leave(metadata::json_text());
+        }
+        self.enclosing.push(id);
         let declared = &self.avro[id];
         let property = |name| declared.properties.get(name).and_then(Json::as_str);
         let mut schema = match (declared.logical, &declared.kind) {
             (Some(Logical::Decimal { precision, scale }), _) => {
-                let mut decimal = Schema::decimal(scale);
-                decimal.parameters.insert(metadata::PRECISION.to_owned(), precision.to_string());
-                decimal
+                Schema::decimal(scale).with_parameter(Schema::PRECISION, precision)
             }
             (Some(Logical::Date), _) => Schema::logical(Type::Int32, Schema::DATE),
             (Some(Logical::Time(Unit::Millis)), _) => Schema::logical(Type::Int32, Schema::TIME),
             (Some(Logical::Timestamp(Unit::Millis)), _) => Schema::logical(Type::Int64, Schema::TIMESTAMP),
+            (Some(Logical::Timestamp(unit)), _) => {
+                Schema::new(Type::Int64).with_parameter(Schema::TIMESTAMP_UNIT, unit.nanos())
+            }
+            (Some(Logical::LocalTimestamp(unit)), _) => {
+                Schema::new(Type::Int64).with_parameter(Schema::LOCAL_TIMESTAMP_UNIT, unit.nanos())
+            }
             (_, Kind::Null) => Schema::new(Type::String).with_optional(true),
             (_, Kind::Boolean) => Schema::new(Type::Boolean),
             (_, Kind::Int) => Schema::new(metadata::integer(property(metadata::TYPE), Type::Int32)),
@@ -58,6 +68,7 @@ impl Reader<'_> {
                 fields.iter().map(|(name, field)| self.field(name, field)).collect::<Result<_, _>>()?,
             )),
         };
+        self.enclosing.pop();
         let own_name =
             declared.name.as_deref().filter(|name| !name.starts_with(&format!("{AVRO_NAMESPACE}.{UNNAMED}")));
         schema.name = schema.name.or_else(|| property("connect.name").or(own_name).map(str::to_owned));
@@ -161,6 +172,7 @@ fn convert(
                 entries.into_iter().map(|(key, value)| Ok((key.into(), convert(avro, *id, values, value, budget)?)));
             Value::Object(Box::new(entries.collect::<anyhow::Result<_>>()?))
         }
+        (recursive, _, Type::String) => Value::String(avro.show(id, recursive, budget)?.to_string()),
         (Avro::Record(decoded), Kind::Record(declared), Type::Struct(fields)) => {
             let mut values = Fields::with_capacity(fields.len());
             for ((value, declared), Field { name, schema }) in decoded.into_iter().zip(declared.values()).zip(fields) {

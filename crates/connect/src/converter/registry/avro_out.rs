@@ -10,9 +10,6 @@ use super::names::{self, AVRO_NAMESPACE, MAP_ENTRY, UNNAMED};
 use super::{Mapping, to_json};
 use crate::{Field, Schema, Type};
 
-/// Confluent's precision for a decimal that declares none.
-const DEFAULT_PRECISION: i32 = 64;
-
 /// A null key or value is not encoded, so the top level is never a union.
 pub(super) fn schema(schema: &Schema, mapping: &Mapping) -> anyhow::Result<Json> {
     Writer { mapping, records: HashMap::new() }.required(schema)
@@ -110,9 +107,13 @@ impl Writer<'_> {
             if scale < 0 {
                 return self.annotate(members, &Schema::decimal(0));
             }
-            let precision = schema.parameters.get(metadata::PRECISION).and_then(|precision| precision.parse().ok());
+            let precision = schema.parameters.get(Schema::PRECISION).and_then(|precision| precision.parse().ok());
             set(members, "scale", Some(Json::integer(scale)));
-            set(members, "precision", Some(Json::integer(precision.unwrap_or(DEFAULT_PRECISION).max(scale).max(1))));
+            set(
+                members,
+                "precision",
+                Some(Json::integer(precision.unwrap_or(Schema::DEFAULT_PRECISION).max(scale).max(1))),
+            );
         }
         if self.mapping.keeps_metadata {
             set(members, "connect.doc", schema.doc.as_deref());

@@ -5,18 +5,16 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use indexmap::IndexMap;
+use indexmap::IndexSet;
 use vltava_schema::json_schema::{self, Node, NodeId, Types};
 use vltava_schema::limits::Budget;
 use vltava_schema::{Decimal, Json};
 
 use super::Mapping;
-use super::metadata::{self, Expansion};
+use super::json_merge::{Join, merge};
+use super::metadata::{self, Expansion, JSON_TEXT};
 use crate::converter::json::{holds, type_name};
 use crate::{Field, Fields, Schema, Type, Value};
-
-/// The name of the schema of such a string.
-const JSON_TEXT: &str = "vltava.Json";
 
 pub(super) fn schema(json: &json_schema::Schema, mapping: &Mapping) -> anyhow::Result<Schema> {
     let defaults = ValueReader { mapping, budget: Budget::default() };
@@ -50,7 +48,7 @@ impl SchemaReader<'_> {
         self.enclosing.push(id);
         let derived = if is_recursive { None } else { self.combined(node)? };
         self.enclosing.pop();
-        let mut schema = derived.unwrap_or_else(|| Schema::logical(Type::String, JSON_TEXT).with_optional(true));
+        let mut schema = derived.unwrap_or_else(metadata::json_text);
         let text = |name| node.annotations.get(name).and_then(Json::as_str).map(str::to_owned);
         schema.name = schema.name.or_else(|| text("title"));
         schema.doc = text("description").or(schema.doc);
@@ -70,19 +68,37 @@ impl SchemaReader<'_> {
         let (nulls, others): (Vec<NodeId>, Vec<_>) =
             node.any_of.iter().chain(&node.one_of).partition(|id| json[**id].types == Types::NULL);
         let mut parts: Vec<_> = self.own(node)?.into_iter().collect();
-        for id in node.all_of.iter().chain(others.first().filter(|_| others.len() == 1)) {
-            parts.extend(Some(self.any(*id)?).filter(|part| !part.is_named(JSON_TEXT)));
+        let (only, several) = others.split_at(usize::from(others.len() == 1));
+        let mut variants: IndexSet<_> = several.iter().copied().chain(node.conditional()).collect();
+        for id in node.all_of.iter().chain(only) {
+            match self.any(*id)? {
+                untyped if untyped.is_named(JSON_TEXT) => _ = variants.insert(*id),
+                part => parts.push(part),
+            }
         }
         let is_optional = !nulls.is_empty() || parts.iter().all(|part| part.optional);
-        let mut fields = IndexMap::new();
-        for field in parts.iter().flat_map(Schema::fields) {
-            fields.entry(Arc::clone(&field.name)).or_insert_with(|| field.clone());
-        }
-        let Some(mut schema) = parts.into_iter().next() else { return Ok(None) };
-        if schema.is_struct() {
-            schema.kind = Type::Struct(fields.into_values().collect());
+        let Some(mut schema) = parts.into_iter().reduce(|all, part| merge(&all, &part, Join::Both)) else {
+            return Ok(None);
+        };
+        if schema.is_struct()
+            && let Some(variant) = self.variant(variants)?
+        {
+            schema = merge(&schema, &variant, Join::Refinement);
         }
         Ok(Some(schema.with_optional(is_optional)))
+    }
+
+    /// One struct with the properties of these subschemas and of theirs.
+    fn variant(&mut self, mut ids: IndexSet<NodeId>) -> anyhow::Result<Option<Schema>> {
+        let (json, mut structs, mut next) = (self.json, Vec::new(), 0);
+        while let Some(node) = ids.get_index(next).map(|id| &json[*id]) {
+            self.expansion.enter()?;
+            let own = self.own(node)?.unwrap_or_else(metadata::json_text);
+            structs.extend(Some(self.expansion.leave(own)?).filter(Schema::is_struct));
+            ids.extend(node.all_of.iter().chain(&node.any_of).chain(&node.one_of).copied().chain(node.conditional()));
+            next += 1;
+        }
+        Ok(structs.into_iter().reduce(|all, other| merge(&all, &other, Join::Either)))
     }
 
     fn own(&mut self, node: &Node) -> anyhow::Result<Option<Schema>> {
@@ -124,7 +140,8 @@ impl SchemaReader<'_> {
                 self.json[*id].annotations.get("connect.index").and_then(|index| index.to_integer::<u32>().ok());
             let mut schema = self.any(*id)?;
             // A converter's schema lists no required properties, and marks the optional ones.
-            schema.optional |= index.is_none() && !node.required.contains(name);
+            schema.optional |=
+                (index.is_none() || self.defaults.mapping.optional_unless_required) && !node.required.contains(name);
             schema.default.take_if(|_| schema.optional && !self.defaults.mapping.replaces_null);
             fields.push((index.unwrap_or(u32::MAX), Field { name: name.as_str().into(), schema: schema.into() }));
         }
@@ -187,7 +204,7 @@ impl ValueReader<'_> {
                     .iter()
                     .map(|Field { name, schema }| Ok((Arc::clone(name), self.member(json, name, schema)?)));
                 let values = values.collect::<anyhow::Result<Fields>>()?;
-                if let Some(extra) = members.keys().find(|name| !values.contains_key(name.as_str())) {
+                for extra in members.keys().filter(|name| !values.contains_key(name.as_str())) {
                     self.mapping.report_loss(extra, "is not among the schema's properties, and is left out");
                 }
                 Value::Object(values.into())

@@ -10,7 +10,8 @@ const MAX_TYPES: usize = 20_000;
 const MAX_TEXT_BYTES: usize = 4 << 20;
 
 pub(super) const TYPE: &str = "connect.type";
-pub(super) const PRECISION: &str = "connect.decimal.precision";
+/// The name of the schema of a string that holds JSON.
+pub(super) const JSON_TEXT: &str = "vltava.Json";
 
 /// Connect's schemas are trees, so a type is repeated wherever it is used.
 #[derive(Default)]
@@ -23,10 +24,7 @@ pub(super) struct Expansion {
 impl Expansion {
     pub(super) fn enter(&mut self) -> anyhow::Result<()> {
         (self.types, self.depth) = (self.types + 1, self.depth + 1);
-        ensure!(
-            self.depth <= MAX_DEPTH,
-            "Connect cannot hold a schema that is recursive or more than {MAX_DEPTH} levels deep"
-        );
+        ensure!(self.depth <= MAX_DEPTH, "Connect cannot hold a schema that is more than {MAX_DEPTH} levels deep");
         ensure!(self.types <= MAX_TYPES, "the schema expands to more than {MAX_TYPES} fields");
         Ok(())
     }
@@ -39,6 +37,11 @@ impl Expansion {
         ensure!(self.text_bytes <= MAX_TEXT_BYTES, "the schema expands to more than {MAX_TEXT_BYTES} bytes");
         Ok(schema)
     }
+}
+
+/// Stands for a type that Connect lacks.
+pub(super) fn json_text() -> Schema {
+    Schema::logical(Type::String, JSON_TEXT).with_optional(true)
 }
 
 pub(super) fn set(members: &mut Members, name: &str, value: Option<impl Into<Json>>) {

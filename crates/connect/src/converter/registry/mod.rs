@@ -6,12 +6,14 @@
 mod avro_in;
 mod avro_out;
 mod json_in;
+mod json_merge;
 mod json_out;
 mod metadata;
 mod names;
 mod options;
 mod protobuf_in;
 mod protobuf_out;
+mod subject;
 #[cfg(test)]
 mod tests;
 mod to_json;
@@ -21,16 +23,18 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use tokio::time::Instant;
 use vltava_protocol::batch::RecordHeader;
 use vltava_schema::protobuf::reflect::ReflectMessage as _;
 use vltava_schema::wire::{self, Part, SchemaId};
 use vltava_schema::{Format, Level, Model};
-use vltava_schema_client::{Client, Definition, Error, Serializer, Version};
+use vltava_schema_client::{Client, Error, Serializer, Version};
 
 use crate::data::SchemaCache;
 use crate::{Config, ConfigError, Data, Schema, Type, Value};
 use options::{Mapping, Selection, Strategy};
 pub(super) use options::{PREFIXES, SETTINGS};
+use subject::Subject;
 
 /// Each cache is emptied at this size.
 const MAX_CACHED: usize = 1000;
@@ -51,6 +55,7 @@ pub(super) struct RegistryConverter {
     described: SchemaCache<Arc<str>>,
     /// By topic and derived schema.
     serializers: HashMap<(Arc<str>, Option<Arc<str>>), Serializer>,
+    fetched_since: Instant,
     /// By id and Protobuf message.
     derived: HashMap<(SchemaId, String), Arc<Schema>>,
 }
@@ -65,6 +70,7 @@ impl RegistryConverter {
             part,
             described: SchemaCache::default(),
             serializers: HashMap::new(),
+            fetched_since: Instant::now(),
             derived: HashMap::new(),
         })
     }
@@ -79,13 +85,27 @@ impl RegistryConverter {
         let text =
             text.transpose().with_context(|| RegistryFailure(format!("cannot derive a schema for topic {topic}")))?;
         let key = (Arc::clone(topic), text.cloned());
+        if let Selection::Latest { lifetime: Some(lifetime), .. } = self.selection
+            && self.fetched_since.elapsed() >= lifetime
+        {
+            self.serializers.clear();
+            self.fetched_since = Instant::now();
+        }
         if !self.serializers.contains_key(&key) {
-            let serializer = Box::pin(self.serializer(topic, key.1.as_deref())).await;
+            let serializer = Box::pin(self.serializer(topic, schema.as_deref(), key.1.as_deref())).await;
             let serializer = serializer.with_context(|| RegistryFailure(format!("no schema for topic {topic}")))?;
             make_room(&mut self.serializers).insert(key.clone(), serializer);
         }
-        let json = to_json::record(&data.value, schema.as_deref(), &self.mapping)?;
-        Ok(Some(self.serializers[&key].serialize(&json)?.into()))
+        let serializer = &self.serializers[&key];
+        let json = to_json::record(&data.value, schema.as_deref(), serializer.schema().model(), &self.mapping)?;
+        let bytes = serializer.serialize(&json).map_err(|error| match &error {
+            // All records of one schema have the same fields.
+            Error::Data { cause, .. } if cause.is_structural() && schema.is_some() => {
+                anyhow::Error::from(error).context(RegistryFailure(format!("no schema for topic {topic}")))
+            }
+            _ => error.into(),
+        });
+        Ok(Some(bytes?.into()))
     }
 
     /// Reads all three formats, whichever this converter writes.
@@ -135,24 +155,26 @@ impl RegistryConverter {
         })
     }
 
-    async fn serializer(&self, topic: &str, text: Option<&str>) -> anyhow::Result<Serializer> {
+    async fn serializer(&self, topic: &str, schema: Option<&Schema>, text: Option<&str>) -> anyhow::Result<Serializer> {
         let (client, format) = (&self.client, self.mapping.format);
         let derived = text.map(|text| vltava_schema::Schema::parse(format, text, &[])).transpose()?;
         let name = derived.as_ref().and_then(vltava_schema::Schema::record_name);
         let subject = self.strategy.subject(topic, self.part, name.as_deref())?;
         let (chosen, is_strict) = match self.selection {
             Selection::Id { id, is_strict } => (client.serializer_by_id(id).await?, is_strict),
-            Selection::Latest { is_strict } => (client.serializer(&subject, Version::Latest).await?, is_strict),
+            Selection::Latest { is_strict, .. } => (client.serializer(&subject, Version::Latest).await?, is_strict),
             Selection::Derived { registers, normalizes } => {
-                let derived = derived.context(
+                let (schema, derived) = schema.zip(derived).context(
                     "the records have no schema; register one, and set auto.register.schemas=false and use.latest.version=true",
                 )?;
-                let definition = Definition { format, text: derived.canonical().to_owned(), references: Vec::new() };
-                let id = match registers {
-                    true => client.register(&subject, &definition, normalizes).await,
-                    false => client.lookup(&subject, &definition, normalizes).await.map(|found| found.id),
+                let subject = Subject { client, name: &subject, normalizes };
+                let found = async {
+                    let derived = subject.renumbered(derived, schema, &self.mapping).await?;
+                    let id =
+                        if registers { subject.register(&derived).await? } else { subject.look_up(&derived).await? };
+                    anyhow::Ok(Serializer::new(id, derived.into()))
                 };
-                return Ok(Serializer::new(id.with_context(|| format!("subject {subject}"))?, derived.into()));
+                return found.await.with_context(|| format!("subject {}", subject.name));
             }
         };
         let (id, registered) = (chosen.id(), chosen.schema());
@@ -175,7 +197,7 @@ impl RegistryConverter {
 fn describe(schema: &Schema, mapping: &Mapping) -> anyhow::Result<String> {
     match mapping.format {
         Format::Avro => Ok(avro_out::schema(schema, mapping)?.to_string()),
-        Format::Protobuf => protobuf_out::schema(schema, mapping),
+        Format::Protobuf => protobuf_out::schema(schema, &[], mapping),
         Format::Json => Ok(json_out::schema(schema, mapping)?.to_string()),
     }
 }

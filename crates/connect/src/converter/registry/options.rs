@@ -1,6 +1,7 @@
 //! The settings of the registry's converters, under Confluent's names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ const fn flag(name: &'static str, default: &'static str, documentation: &'static
     Setting::with_default(name, Kind::Boolean, default, documentation)
 }
 
+const MAX_REPORTED_FIELDS: usize = 100;
 const STRATEGIES: &str = "TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy.";
 const FIXED_CACHE: &str = "the cache has a fixed size";
 
@@ -29,6 +31,7 @@ pub(in crate::converter) const SETTINGS: &[Setting] = &[
     flag("normalize.schemas", "false", "Whether schemas are normalized when they are registered or looked up."),
     flag("use.latest.version", "false", "Without auto.register.schemas: write with the subject's latest version."),
     flag("latest.compatibility.strict", "true", "Whether that version must be able to read the records' schema."),
+    Setting::with_default("latest.cache.ttl.sec", Kind::Long, "-1", "How long that version is used; -1 for no limit."),
     Setting::with_default("use.schema.id", Kind::Long, "-1", "Without auto.register.schemas: write with this schema."),
     flag("id.compatibility.strict", "true", "Whether that schema must be able to read the records' schema."),
     Setting::optional("key.subject.name.strategy", Kind::String, STRATEGIES),
@@ -47,7 +50,14 @@ pub(in crate::converter) const SETTINGS: &[Setting] = &[
     flag("json.fail.invalid.schema", "false", "JSON Schema: whether a sink validates records. A source always does."),
     Setting::with_default("decimal.format", Kind::String, "NUMERIC", "JSON Schema: NUMERIC or BASE64."),
     Setting::unsupported("generalized.sum.type.support", "false", "a union's fields are named after its branches"),
-    Setting::superseded("use.optional.for.nonrequired", "a property that is not required is always optional"),
+    Setting::unsupported("use.latest.with.metadata", "", "choose the schema with use.schema.id"),
+    Setting::unsupported("wrapper.for.raw.primitives", "true", "a wrapper is always read as its value"),
+    Setting::unsupported("generate.index.for.unions", "true", "rename the field, or set flatten.unions=true"),
+    flag(
+        "use.optional.for.nonrequired",
+        "false",
+        "JSON Schema: whether a property with a connect.index may be absent.",
+    ),
     Setting::superseded("schemas.enable", "this converter always uses schemas"),
     Setting::superseded("schemas.cache.config", FIXED_CACHE),
     Setting::superseded("schemas.cache.size", FIXED_CACHE),
@@ -58,7 +68,7 @@ pub(in crate::converter) const SETTINGS: &[Setting] = &[
 #[derive(Clone, Copy)]
 pub(super) enum Selection {
     Derived { registers: bool, normalizes: bool },
-    Latest { is_strict: bool },
+    Latest { is_strict: bool, lifetime: Option<Duration> },
     Id { id: i32, is_strict: bool },
 }
 
@@ -86,9 +96,10 @@ pub(super) struct Mapping {
     pub(super) numeric_enums: bool,
     pub(super) textual_times: bool,
     pub(super) open_objects: bool,
+    pub(super) optional_unless_required: bool,
     pub(super) validates: bool,
     pub(super) numeric_decimals: bool,
-    reported_losses: Mutex<BTreeSet<&'static str>>,
+    reported_losses: Mutex<BTreeMap<&'static str, BTreeSet<String>>>,
 }
 
 pub(super) fn client(config: &Config) -> Result<Client, ConfigError> {
@@ -114,7 +125,12 @@ impl Selection {
         let (setting, chosen) = match (config.number("use.schema.id", -1)?, config.flag("use.latest.version")?) {
             (id @ 0.., _) => ("use.schema.id", Self::Id { id, is_strict: config.flag("id.compatibility.strict")? }),
             (_, true) => {
-                ("use.latest.version", Self::Latest { is_strict: config.flag("latest.compatibility.strict")? })
+                let seconds: i64 = config.number("latest.cache.ttl.sec", -1)?;
+                let lifetime = seconds.try_into().ok().map(Duration::from_secs);
+                (
+                    "use.latest.version",
+                    Self::Latest { is_strict: config.flag("latest.compatibility.strict")?, lifetime },
+                )
             }
             _ => return Ok(Self::Derived { registers, normalizes }),
         };
@@ -162,16 +178,20 @@ impl Mapping {
             numeric_enums: config.flag("int.for.enums")?,
             textual_times: config.flag("vltava.timestamps.as.strings")?,
             open_objects: config.flag("object.additional.properties")?,
+            optional_unless_required: config.flag("use.optional.for.nonrequired")?,
             validates: config.flag("json.fail.invalid.schema")?,
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
             reported_losses: Mutex::default(),
         })
     }
 
-    /// Logs, once for each kind and task, that Connect's type or the format holds less than the value.
+    /// Logs, once for each field, kind and task, that Connect's type or the format holds less than the value.
     pub(super) fn report_loss(&self, field: &str, loss: &'static str) {
-        if self.reported_losses.lock().insert(loss) {
-            tracing::warn!("field {:?} {loss}", format!("{field:.100}"));
+        let (mut reported, field) = (self.reported_losses.lock(), format!("{field:.100}"));
+        let fields = reported.entry(loss).or_default();
+        if fields.len() < MAX_REPORTED_FIELDS && !fields.contains(&field) {
+            tracing::warn!("field {field:?} {loss}");
+            fields.insert(field);
         }
     }
 }

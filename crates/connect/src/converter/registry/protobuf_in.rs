@@ -21,7 +21,8 @@ const DATE: &str = "google.type.Date";
 const TIME: &str = "google.type.TimeOfDay";
 
 pub(super) fn schema(message: &MessageDescriptor, mapping: &Mapping) -> anyhow::Result<Schema> {
-    SchemaReader { mapping, expansion: Expansion::default() }.element(&Kind::Message(message.clone()), None)
+    SchemaReader { mapping, expansion: Expansion::default(), enclosing: Vec::new() }
+        .element(&Kind::Message(message.clone()), None)
 }
 
 pub(super) fn value(message: &DynamicMessage, schema: &Schema, mapping: &Mapping) -> anyhow::Result<Value> {
@@ -31,6 +32,7 @@ pub(super) fn value(message: &DynamicMessage, schema: &Schema, mapping: &Mapping
 struct SchemaReader<'a> {
     mapping: &'a Mapping,
     expansion: Expansion,
+    enclosing: Vec<MessageDescriptor>,
 }
 
 impl SchemaReader<'_> {
@@ -70,9 +72,13 @@ impl SchemaReader<'_> {
                 parameter(field, "scale").and_then(|scale| scale.parse().ok()).map_or(text, Schema::decimal)
             }
             (Some(WellKnown::Value | WellKnown::Collection), _) => text,
+            _ if self.enclosing.contains(message) => metadata::json_text(),
             (_, full_name) => {
                 let name = if self.mapping.full_names { full_name } else { message.name() };
-                Schema { name: Some(name.to_owned()), ..Schema::new(Type::Struct(self.fields(message)?)) }
+                self.enclosing.push(message.clone());
+                let fields = self.fields(message)?;
+                self.enclosing.pop();
+                Schema { name: Some(name.to_owned()), ..Schema::new(Type::Struct(fields)) }
             }
         })
     }

@@ -1,8 +1,10 @@
-//! Connect's schemas as Protobuf source text. A field's number is its position, unless its schema has one.
+//! Connect's schemas as Protobuf source text. A field's number is that of its schema, that of its name in an earlier
+//! version, or else the next unused one.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use anyhow::{Context as _, bail};
+use vltava_schema::protobuf::reflect::MessageDescriptor;
 
 use super::names::{self, UNNAMED};
 use super::{Mapping, metadata};
@@ -11,7 +13,8 @@ use crate::{Field, Schema, Type};
 /// The parameter that holds a field's number.
 const TAG: &str = "io.confluent.connect.protobuf.Tag";
 
-pub(super) fn schema(schema: &Schema, mapping: &Mapping) -> anyhow::Result<String> {
+/// `history` holds the earlier versions of the message, newest first.
+pub(super) fn schema(schema: &Schema, history: &[MessageDescriptor], mapping: &Mapping) -> anyhow::Result<String> {
     if !schema.is_struct() {
         let names = scalar(&schema.kind).filter(|_| !schema.is_logical());
         let (keyword, wrapper) =
@@ -22,7 +25,7 @@ pub(super) fn schema(schema: &Schema, mapping: &Mapping) -> anyhow::Result<Strin
     }
     let mut writer = Writer { mapping, imports: BTreeSet::new(), unnamed: 0 };
     let (package, name) = writer.name(schema)?;
-    let message = writer.message(&name, schema.fields())?;
+    let message = writer.message(&name, schema.fields(), history)?;
     let package = if package.is_empty() { package } else { format!("package {package};") };
     let imports: Vec<_> = writer.imports.iter().map(|path| format!("import \"{path}.proto\";")).collect();
     Ok(format!("syntax = \"proto3\"; {package} {} {message}", imports.concat()))
@@ -38,6 +41,8 @@ struct Writer<'a> {
 struct Scope {
     text: String,
     names: HashSet<String>,
+    /// The earlier versions of the current field's message.
+    history: Vec<MessageDescriptor>,
 }
 
 impl Writer<'_> {
@@ -52,12 +57,13 @@ impl Writer<'_> {
         Ok((package.to_owned(), simple.to_owned()))
     }
 
-    fn message(&mut self, name: &str, fields: &[Field]) -> anyhow::Result<String> {
+    fn message(&mut self, name: &str, fields: &[Field], history: &[MessageDescriptor]) -> anyhow::Result<String> {
         let names = fields.iter().map(|field| Ok(names::simple(&field.name, self.mapping)?.into_owned()));
         let names = names.collect::<anyhow::Result<Vec<_>>>()?;
-        let mut scope = Scope { text: String::new(), names: names.iter().cloned().collect() };
-        for ((name, Field { schema, .. }), position) in names.iter().zip(fields).zip(1_u32..) {
-            let number = schema.parameters.get(TAG).and_then(|tag| tag.parse().ok()).unwrap_or(position);
+        let mut scope = Scope { text: String::new(), names: names.iter().cloned().collect(), history: Vec::new() };
+        for ((name, Field { schema, .. }), number) in names.iter().zip(fields).zip(numbers(&names, history)) {
+            let number = schema.parameters.get(TAG).and_then(|tag| tag.parse().ok()).unwrap_or(number);
+            scope.history = history.iter().filter_map(|message| message_of(message, name)).collect();
             let (kind, element) = self.field_type(schema, &mut scope).with_context(|| format!("field {name:?}"))?;
             scope.text += &format!("{kind} {name} = {number}{};\n", self.options(element)?);
         }
@@ -95,7 +101,7 @@ impl Writer<'_> {
                 while !scope.names.insert(name.clone()) {
                     name.push('_');
                 }
-                scope.text += &self.message(&name, schema.fields())?;
+                scope.text += &self.message(&name, schema.fields(), &scope.history)?;
                 return Ok(name);
             }
             _ => bail!("Protobuf has no array or map directly inside another"),
@@ -113,6 +119,31 @@ impl Writer<'_> {
         self.imports.insert("confluent/meta");
         Ok(format!(" [(confluent.field_meta) = {{ params: [{{ key: \"{key}\", value: \"{value}\" }}] }}]"))
     }
+}
+
+fn numbers(names: &[String], history: &[MessageDescriptor]) -> Vec<u32> {
+    let (mut known, mut used) = (HashMap::new(), BTreeSet::new());
+    for field in history.iter().flat_map(MessageDescriptor::fields) {
+        if used.insert(field.number()) {
+            known.entry(field.name().to_owned()).or_insert(field.number());
+        }
+    }
+    let reserved: Vec<_> = history.iter().flat_map(MessageDescriptor::reserved_ranges).collect();
+    let mut last = used.last().copied().unwrap_or(0);
+    let mut next = || {
+        last += 1;
+        while let Some(range) = reserved.iter().find(|range| range.contains(&last)) {
+            last = range.end;
+        }
+        last
+    };
+    names.iter().map(|name| known.get(name).copied().unwrap_or_else(&mut next)).collect()
+}
+
+/// The message that a field holds, also as the value of a map.
+fn message_of(parent: &MessageDescriptor, field: &str) -> Option<MessageDescriptor> {
+    let message = parent.get_field_by_name(field)?.kind().as_message()?.clone();
+    if message.is_map_entry() { message_of(&message, "value") } else { Some(message) }
 }
 
 /// The keyword, and the name of Google's wrapper.

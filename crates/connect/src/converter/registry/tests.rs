@@ -35,7 +35,8 @@ fn data(envelope: &'static str) -> Data {
 fn copy(format: Format, settings: &str, data: &Data) -> anyhow::Result<Data> {
     let (mapping, schema) = (converter(format, settings).mapping, data.schema.as_deref().unwrap());
     let text = describe(schema, &mapping)?;
-    read(format, settings, &text, &to_json::record(&data.value, Some(schema), &mapping)?.to_string())
+    let derived = vltava_schema::Schema::parse(format, &text, &[])?;
+    read(format, settings, &text, &to_json::record(&data.value, Some(schema), derived.model(), &mapping)?.to_string())
 }
 
 fn read(format: Format, settings: &str, schema: &str, json: &str) -> anyhow::Result<Data> {
@@ -82,8 +83,14 @@ fn types_that_connect_lacks_keep_their_values() {
         "Struct{E=X}"
     );
     let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
-    let error = read(Format::Avro, "", list, r#"{"next":null}"#).map(drop).unwrap_err();
-    assert!(error.is::<super::RegistryFailure>() && format!("{error:#}").contains("recursive"), "{error:#}");
+    assert_eq!(shown(Format::Avro, "", list, r#"{"next":{"next":null}}"#), r#"Struct{next={"next":null}}"#);
+    assert_eq!(
+        shown(Format::Protobuf, "", "message L { optional L next = 1; }", r#"{"next":{"next":{}}}"#),
+        r#"Struct{next={"next":{}}}"#
+    );
+    let deep = format!(r#"{}"int"{}"#, r#"{"type":"array","items":"#.repeat(50), "}".repeat(50));
+    let error = read(Format::Avro, "", &deep, "[]").map(drop).unwrap_err();
+    assert!(error.is::<super::RegistryFailure>() && format!("{error:#}").contains("levels deep"), "{error:#}");
 
     let message = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
         message M { uint64 u = 1; google.protobuf.Timestamp t = 2; oneof o { string a = 3; bool b = 4; } }";
@@ -96,4 +103,22 @@ fn types_that_connect_lacks_keep_their_values() {
 
     let open = r##"{"allOf":[{"properties":{"a":{"type":["string","integer"]}}},{"properties":{"b":{"$ref":"#"},"c":{"enum":["x"],"default":"x"}}}]}"##;
     assert_eq!(shown(Format::Json, "", open, r#"{"a":"1","b":{"a":1}}"#), r#"Struct{a="1",b={"a":1},c=x}"#);
+}
+
+#[test]
+fn every_declared_property_of_a_json_schema_is_read() {
+    let expand = |text: &str| {
+        text.replace('<', "{'properties':{").replace('>', "}}").replace('I', "{'type':'integer'}").replace('\'', "\"")
+    };
+    for (schema, record, expected) in [
+        ("{'properties':{'k':I},'anyOf':[<'a':I>,<'b':I>]}", "{'k':1,'b':2}", "Struct{k=1,b=2}"),
+        ("{'properties':{'k':I},'oneOf':[<'a':I>,<'a':<'b':I>>]}", "{'a':{'b':2}}", r#"Struct{a={"b":2}}"#),
+        ("{'allOf':[<'d':<'a':I>>,<'d':<'b':I>>]}", "{'d':{'a':1,'b':2}}", "Struct{d=Struct{a=1,b=2}}"),
+        ("{'allOf':[<'k':I>,{'if':true,'then':<'a':I>,'else':<'b':I>}]}", "{'a':1,'b':2}", "Struct{a=1,b=2}"),
+        ("{'properties':{'k':I},'dependencies':{'k':<'a':{'$ref':'#'}>}}", "{'a':{}}", "Struct{a={}}"),
+        ("<'a':I,'b':{'type':'string','connect.index':1}>", "{'a':1}", "Struct{a=1}"),
+    ] {
+        let data = read(Format::Json, "use.optional.for.nonrequired=true", &expand(schema), &expand(record));
+        assert_eq!(data.unwrap().to_string(), expected, "{schema}");
+    }
 }

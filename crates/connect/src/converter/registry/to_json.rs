@@ -5,16 +5,21 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
 use jiff::tz::Offset;
+use vltava_schema::avro::{self, Kind, TypeId};
 use vltava_schema::time::format_instant;
-use vltava_schema::{Decimal, Format, Json, Members};
+use vltava_schema::{Decimal, Format, Json, Members, Model};
 
 use super::{Mapping, metadata, names};
 use crate::{Fields, Schema, Type, Value};
 
 const MILLIS_PER_DAY: i64 = 86_400_000;
 
-pub(super) fn record(value: &Value, schema: Option<&Schema>, mapping: &Mapping) -> anyhow::Result<Json> {
-    let json = Writer { mapping, is_default: false }.value(value, schema)?;
+pub(super) fn record(value: &Value, schema: Option<&Schema>, model: &Model, mapping: &Mapping) -> anyhow::Result<Json> {
+    let target = match model {
+        Model::Avro(avro) if mapping.writes_given_schema => Some((avro, avro.root())),
+        _ => None,
+    };
+    let json = Writer { mapping, is_default: false, target }.value(value, schema)?;
     let is_wrapped = mapping.format == Format::Protobuf && schema.is_some_and(|schema| !schema.is_struct());
     Ok(if is_wrapped { Json::object([("value", json)]) } else { json })
 }
@@ -22,13 +27,15 @@ pub(super) fn record(value: &Value, schema: Option<&Schema>, mapping: &Mapping) 
 /// A schema's default as its format declares it.
 pub(super) fn default(schema: &Schema, mapping: &Mapping) -> anyhow::Result<Option<Json>> {
     let default = schema.default.as_ref().filter(|default| !matches!(default, Value::Null));
-    default.map(|default| Writer { mapping, is_default: true }.value(default, Some(schema))).transpose()
+    default.map(|default| Writer { mapping, is_default: true, target: None }.value(default, Some(schema))).transpose()
 }
 
 struct Writer<'a> {
     mapping: &'a Mapping,
     /// Avro's defaults have no logical types.
     is_default: bool,
+    /// The type that a given Avro schema has for the value.
+    target: Option<(&'a avro::Schema, TypeId)>,
 }
 
 impl Writer<'_> {
@@ -51,7 +58,8 @@ impl Writer<'_> {
             (Value::Bytes(bytes), _) => self.bytes(bytes),
             (Value::Array(items), kind) => {
                 let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
-                Json::Array(items.iter().map(|item| self.value(item, schema)).collect::<Result<_, _>>()?)
+                let writer = self.within("");
+                Json::Array(items.iter().map(|item| writer.value(item, schema)).collect::<Result<_, _>>()?)
             }
             (Value::Object(entries), Some(Type::Map { keys, values })) => {
                 self.map(entries.iter().map(|(key, value)| (Value::String(key.to_string()), value)), keys, values)?
@@ -73,7 +81,9 @@ impl Writer<'_> {
             return Ok(Json::Object(members));
         };
         for crate::Field { name, schema } in schema.fields() {
+            let encoded_name = names::simple(name, self.mapping)?;
             let json = self
+                .within(&encoded_name)
                 .value(values.get(name).unwrap_or(&Value::Null), Some(schema))
                 .with_context(|| format!("field {name:?}"))?;
             if self.mapping.format == Format::Protobuf
@@ -81,7 +91,7 @@ impl Writer<'_> {
             {
                 self.mapping.report_loss(name, "is null, and Protobuf writes a null array or map as an empty one");
             }
-            members.insert(names::simple(name, self.mapping)?.into_owned(), json);
+            members.insert(encoded_name.into_owned(), json);
         }
         Ok(Json::Object(members))
     }
@@ -92,7 +102,8 @@ impl Writer<'_> {
         keys: &Schema,
         values: &Schema,
     ) -> anyhow::Result<Json> {
-        let entries = entries.map(|(key, value)| Ok((self.value(&key, Some(keys))?, self.value(value, Some(values))?)));
+        let entries = entries
+            .map(|(key, value)| Ok((self.value(&key, Some(keys))?, self.within("").value(value, Some(values))?)));
         let entries = entries.collect::<anyhow::Result<Vec<_>>>()?.into_iter();
         if !metadata::are_names(keys) && self.mapping.format != Format::Protobuf {
             return Ok(Json::Array(
@@ -107,11 +118,37 @@ impl Writer<'_> {
         Ok(Json::Object(members.collect::<Result<_, _>>()?))
     }
 
+    /// The writer of a field, or of the items of an array or a map.
+    fn within(&self, field: &str) -> Self {
+        let inner = self.target_type().and_then(|target| match &target.kind {
+            Kind::Record(fields) => fields.get(field).map(|field| field.type_id),
+            Kind::Array(id) | Kind::Map(id) => Some(*id),
+            _ => None,
+        });
+        Self { target: self.target.map(|(avro, _)| avro).zip(inner), ..*self }
+    }
+
+    fn target_type(&self) -> Option<&avro::Type> {
+        let (avro, id) = self.target?;
+        match &avro[id].kind {
+            Kind::Union(branches) if avro.is_simple_union(branches) => {
+                branches.iter().map(|id| &avro[*id]).find(|branch| !matches!(branch.kind, Kind::Null))
+            }
+            _ => Some(&avro[id]),
+        }
+    }
+
     fn integer(&self, number: i64, logical: Option<&str>) -> anyhow::Result<Json> {
         let civil = |millis| Timestamp::from_millisecond(millis).ok().map(|time| Offset::UTC.to_datetime(time));
         let fields =
             |fields: &[(&str, i64)]| Json::object(fields.iter().map(|(name, part)| (*name, Json::integer(*part))));
         Ok(match (self.mapping.format, logical) {
+            _ if self
+                .target_type()
+                .is_some_and(|target| matches!((&target.kind, target.logical), (Kind::Int | Kind::Long, None))) =>
+            {
+                Json::integer(number)
+            }
             // As text, a time also fits a registered schema with another unit.
             (Format::Avro, Some(Schema::TIMESTAMP)) if !self.is_default && self.mapping.writes_given_schema => {
                 Json::String(

@@ -23,7 +23,7 @@ pub struct Decoder {
     lookups: [Lookups; 2],
     /// Why the registry was given up on. Each further attempt would wait for the timeout.
     outage: Option<String>,
-    /// The first reason, other than an unknown id, for which a search could not look into a record.
+    /// The first reason, other than a key's unknown id, for which a search could not look into a record.
     pub warning: Option<String>,
 }
 
@@ -68,6 +68,9 @@ impl Decoder {
                     Ok(()) => to_json(&client, data, header).await.inspect_err(|cause| self.warn(cause)),
                     Err(cause) => Err(cause),
                 };
+                if let (Part::Value, Err(cause)) = (part, &json) {
+                    self.warn(cause);
+                }
                 bytes += json.as_ref().map_or(0, |(_, json)| json.len());
                 decodings.0.entry((record.partition, record.offset.value())).or_default()[slot] =
                     Some(Decoding { id, json });
