@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use vltava_schema::wire::{Guid, SchemaId};
+use vltava_types::TopicId;
 
 use crate::definition::{Definition, Digest, Summary};
 use crate::error::{Code, Error, Result};
@@ -27,6 +28,7 @@ pub struct State {
     /// At least every id that was ever given.
     highest_id: i32,
     ambiguous_id: Option<i32>,
+    owned_topic: Option<String>,
     stored_bytes: usize,
     skipped_records: usize,
 }
@@ -73,6 +75,11 @@ pub struct Usage {
 }
 
 impl State {
+    /// The start of a log that lacks its first records. Each of them may have taken the next id.
+    pub fn after_loss(records: i64) -> Self {
+        Self { highest_id: records.try_into().unwrap_or(i32::MAX), ..Self::default() }
+    }
+
     /// The versions of all subjects that begin with `prefix`, by subject and number.
     pub fn all_versions<'a>(&'a self, prefix: &'a str, visible: Visible) -> impl Iterator<Item = &'a Version> {
         let from = self.versions.range((Arc::from(prefix), i32::MIN)..).map(|(_, version)| version);
@@ -176,6 +183,15 @@ impl State {
     /// The first id that the log gave to two definitions at once, which only another writer can cause.
     pub const fn ambiguous_id(&self) -> Option<i32> {
         self.ambiguous_id
+    }
+
+    /// Whether the id has several definitions now.
+    pub fn is_ambiguous(&self, stored: &Stored) -> bool {
+        self.ambiguous_id.is_some() && self.uses(stored.id).any(|other| other.schema.definition != stored.definition)
+    }
+
+    pub fn owns(&self, topic_id: TopicId) -> bool {
+        self.owned_topic == Some(topic_id.to_string())
     }
 
     pub fn usage(&self) -> Usage {

@@ -3,6 +3,7 @@
 mod maintenance;
 mod nodes;
 mod partitions;
+mod schemas;
 #[cfg(test)]
 mod tests;
 
@@ -20,9 +21,11 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         nodes::brokers,
         nodes::disks,
         partitions::replication,
+        schemas::topic,
         partitions::transactions,
         queues,
         partitions::reassignments,
+        partitions::mirrors,
         maintenance::certificates,
         maintenance::throttles,
         maintenance::upgrade,
@@ -53,6 +56,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         Check::Partitions
         | Check::Transactions
         | Check::Queues
+        | Check::Mirrors
         | Check::Reassignments
         | Check::Throttles
         | Check::Upgrade => "",

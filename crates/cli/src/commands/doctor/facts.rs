@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
+use vltava_mirror_admin::status::MirrorStatus;
 use vltava_security::tls::CertificateInfo;
 
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub struct Facts {
     /// Only those that have been open for too long.
     pub transactions: Vec<Transaction>,
     pub client_certificates: Vec<CertificateInfo>,
+    pub mirrors: Vec<MirrorStatus>,
     pub gaps: Vec<Gap>,
 }
 
@@ -35,6 +37,7 @@ pub enum Check {
     Partitions,
     Transactions,
     Queues,
+    Mirrors,
     Certificates,
     Reassignments,
     Throttles,
@@ -160,6 +163,7 @@ impl Check {
         Self::Partitions,
         Self::Transactions,
         Self::Queues,
+        Self::Mirrors,
         Self::Certificates,
         Self::Reassignments,
         Self::Throttles,
@@ -176,6 +180,7 @@ impl Check {
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",
             Self::Queues => "queues",
+            Self::Mirrors => "mirrors",
             Self::Certificates => "certificates",
             Self::Reassignments => "reassignments",
             Self::Throttles => "throttles",
