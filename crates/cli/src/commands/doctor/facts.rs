@@ -155,7 +155,7 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 11] = [
+    pub const OF_CLUSTER: [Self; 12] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
