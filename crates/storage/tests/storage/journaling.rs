@@ -154,12 +154,18 @@ async fn the_journal_grows_to_its_limit_and_then_refuses_commits_until_it_is_rec
     let (log_dir, mut log) = start(root.path()).await;
     let size = || fs::metadata(root.path().join("vltava-journal-0")).expect("it exists").len();
     assert_eq!(size(), 1 << 20);
+    // A journal file takes at most 1/32 of the free space, which other processes change.
+    let has_space_for_the_limit = fs::space(root.path()).expect("the disk works").available_bytes > 3 << 30;
     let overflows = (0..1000).any(|_| {
         append_bytes(&mut log, 250_000);
         commit(&log_dir, &mut log) == Commit::NoSpace
     });
     assert!(overflows);
-    assert_eq!(size(), 64 << 20, "268 commits fit, and end within the last step");
+    if has_space_for_the_limit {
+        assert_eq!(size(), 64 << 20, "268 commits fit, and end within the last step");
+    } else {
+        eprintln!("not tested: the journal reaches its limit only on a disk with more free space");
+    }
     log_dir.journal().maintain().await.expect("there is space");
     assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
     let expected = show(&log);
