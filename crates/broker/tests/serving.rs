@@ -758,14 +758,16 @@ async fn api_versions_in_every_version() {
         DescribeClientQuotas 0-1, AlterClientQuotas 0-1, DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0
         DescribeQuorum 0-2, UpdateFeatures 0-2, DescribeCluster 0-2, DescribeProducers 0-0
         UnregisterBroker 0-0, DescribeTransactions 0-0, ListTransactions 0-2, ConsumerGroupHeartbeat 0-1
-        ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, AddRaftVoter 0-1
-        RemoveRaftVoter 0-0, "#]]
+        ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, ShareGroupHeartbeat 1-1
+        ShareGroupDescribe 1-1, ShareFetch 1-2, ShareAcknowledge 1-2, AddRaftVoter 0-1
+        RemoveRaftVoter 0-0, DescribeShareGroupOffsets 0-1, AlterShareGroupOffsets 0-0, DeleteShareGroupOffsets 0-0
+    "#]]
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
     let features = "\ncontroller.version is 2\neligible.leader.replicas.version is 1\ngroup.version is 1\n\
-         mirror.version is 1\nschema.version is 1\nsecurity.version is 1\nstorage.version is 1\ntransaction.version is 2\n\
-         metadata.version is 30";
+         mirror.version is 1\nschema.version is 1\nsecurity.version is 1\nshare.version is 2\nstorage.version is 1\n\
+         transaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
 

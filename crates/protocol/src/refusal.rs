@@ -63,7 +63,7 @@ mod tests {
                 refused += usize::from(frame.is_some());
             }
         }
-        assert_eq!(refused, 9, "every listed version has an encodable response");
+        assert_eq!(refused, 4, "every listed version has an encodable response");
     }
 
     #[test]

@@ -78,3 +78,28 @@ tests:
           - exp_labels: {instance: a}
             exp_annotations:
               summary: "the schema registry on a cannot read _schemas"
+
+  - name: a late queue and lastingly blocked dead letters are reported
+    interval: 1m
+    input_series:
+      - series: vltava_share_dead_letters_blocked{group="stuck", topic="jobs", partition="0"}
+        values: 1x6
+      - series: vltava_share_dead_letters_blocked{group="fine", topic="jobs", partition="0"}
+        values: 0x5 1
+      - series: vltava_share_oldest_record_seconds{group="stuck", topic="jobs", partition="0"}
+        values: 2400x6
+      - series: vltava_share_oldest_record_seconds{group="fine", topic="jobs", partition="0"}
+        values: 900x6
+    alert_rule_test:
+      - alertname: DeadLettersBlocked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {group: stuck}
+            exp_annotations:
+              summary: "queue stuck cannot write its dead letters; see vltava queues describe"
+      - alertname: QueueLate
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {group: stuck, topic: jobs}
+            exp_annotations:
+              summary: "queue stuck has not finished a record of jobs after 40m 0s"

@@ -86,6 +86,19 @@ groups:
         annotations:
           summary: "{{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
 
+      - alert: QueueLate
+        # Twice the default of vltava.share.redelivery.backoff.max.ms, because a record ages during its back-off too.
+        expr: max by (group, topic) (vltava_share_oldest_record_seconds) > 1800
+        for: 5m
+        annotations:
+          summary: "queue {{ $labels.group }} has not finished a record of {{ $labels.topic }} after {{ $value | humanizeDuration }}"
+
+      - alert: DeadLettersBlocked
+        expr: max by (group) (vltava_share_dead_letters_blocked) > 0
+        for: 2m
+        annotations:
+          summary: "queue {{ $labels.group }} cannot write its dead letters; see vltava queues describe"
+
       - alert: TransactionHanging
         # The default of transaction.max.timeout.ms: by then the coordinator has aborted every transaction that it knows.
         expr: vltava_oldest_open_transaction_age_seconds > 900

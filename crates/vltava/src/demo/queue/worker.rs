@@ -33,7 +33,7 @@ impl Worker {
         let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         let reader = task::spawn(async move {
             while let Some(line) = lines.next_line().await? {
-                let event = serde_json::from_str(&line)?;
+                let event = vltava_json::from_str(&line)?;
                 ledger.lock().add(event);
                 if let Event::Halted(job) = event {
                     return Ok(Some(job));
@@ -70,7 +70,7 @@ pub fn run(bootstrap: &str, accepts_early: bool) -> anyhow::Result<()> {
 }
 
 pub fn job_of(record: &ConsumerRecord) -> anyhow::Result<Job> {
-    serde_json::from_slice(record.value.as_deref().unwrap_or_default()).context("a record is not a job")
+    vltava_json::from_slice(record.value.as_deref().unwrap_or_default()).context("a record is not a job")
 }
 
 async fn work(bootstrap: &str, accepts_early: bool) -> anyhow::Result<()> {

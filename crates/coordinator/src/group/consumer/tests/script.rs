@@ -162,6 +162,7 @@ fn show(world: &World, response: ServiceResponse) -> Outcome<String> {
             )
         }
         ServiceResponse::Classic(response) => show_classic(world, response),
+        ServiceResponse::Share(_) => unreachable!("scripts send no share request"),
     };
     if code == 0 { Ok(text.trim().to_owned()) } else { Err(ErrorCode::from_code(code).unwrap()) }
 }
