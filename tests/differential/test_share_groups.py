@@ -337,5 +337,6 @@ def test_dead_letters(scope, copies):
     kafka, vltava = (wait_for("two dead letters", lambda side=side: letters(side)) for side in pair.sides)
     for letter in vltava:
         assert letter.headers.pop("__dlq.errors.vltava.copied", "false") == copies
+        assert letter.headers.pop("__dlq.errors.vltava.topic.id")
     assert kafka == vltava
     assert_all_intended(pair.mismatches)

@@ -1,13 +1,15 @@
 """A dead letter that cannot be written stays pending with its cause, and is written once the cause is removed."""
 
+import base64
 import random
 
 import pytest
 
+from compare import errors
 from endpoint import BROKER, TOPIC
 from harness.processes import wait_for
 from harness.startup import command
-from share_group import ACCEPTS_DEAD_LETTERS, DEAD_LETTER_TOPIC, ShareGroup, configure, create_topic
+from share_group import ACCEPTS_DEAD_LETTERS, DEAD_LETTER_TOPIC, ShareGroup, configure, connect, create_topic, require
 from shares import ACCEPT, REJECT, RELEASE
 
 
@@ -24,6 +26,7 @@ def assert_written(group):
     assert group.dead_letters() == [{
         "value": b"poison", "topic": group.name, "partition": "0", "offset": "0", "group": group.name,
         "delivery.count": "1", "message": "Offset rejected by client.", "vltava.copied": "true",
+        "vltava.topic.id": base64.urlsafe_b64encode(group.topic_id.bytes).decode().rstrip("="),
     }]
 
 
@@ -46,6 +49,58 @@ def test_a_name_without_the_prefix_and_automatic_creation(make_cluster):
         "errors.deadletterqueue.topic.name.prefix": "", "errors.deadletterqueue.auto.create.topics.enable": "true",
     })
     assert_written(group)
+
+
+def test_a_topic_that_cannot_be_created(make_cluster):
+    group = ShareGroup(make_cluster(errors_deadletterqueue_auto_create_topics_enable="true"))
+    create_topic(group.cluster, "dlq_jobs")
+    group.copy_dead_letters()
+    block(group, "cannot create the dead-letter topic .* collides")
+    require(group.cluster, "DeleteTopics", 5, TopicNames=["dlq_jobs"])
+    assert_written(group)
+
+
+def test_a_topic_that_is_a_mirror(make_cluster):
+    source, group = make_cluster(), ShareGroup(make_cluster())
+    create_topic(source, group.target, configs=ACCEPTS_DEAD_LETTERS)
+    command(group.cluster.brokers[0], "mirror", "create", "old", "--source", source.bootstrap)
+    group.copy_dead_letters()
+    block(group, "read-only mirror")
+    command(group.cluster.brokers[0], "mirror", "promote", "old", "--force", "--yes")
+    assert_written(group)
+
+
+def test_a_record_that_is_damaged_on_disk(make_cluster):
+    group = ShareGroup(make_cluster())
+    group.copy_dead_letters()
+    block(group, "does not exist")
+    # A start checks the end of the log, so the damage must lie well before it.
+    for _ in range(3):
+        group.produce(bytes(600_000))
+    group.cluster.stop()
+    (segment,) = group.cluster.brokers[0].data.glob("**/jobs-0/*.log")
+    segment.write_bytes(segment.read_bytes().replace(b"poison", b"broken"))
+    group.cluster.start()
+    group.create_target()
+    group.await_details("cannot read offset 0", pending_dead_letters=1, waiting=3)
+    group.configure({"errors.deadletterqueue.copy.record.enable": "false"})
+    group.await_details(dead_lettered=1, waiting=3)
+
+
+def test_pending_dead_letters_prevent_a_reset_and_a_deletion(group):
+    group.copy_dead_letters()
+    block(group, "does not exist")
+    endpoint = connect(group.cluster, group.cluster.brokers[0])
+    topics = [{"TopicName": group.name, "Partitions": [{"StartOffset": 2}]}]
+
+    def attempt():
+        return [errors(endpoint.call(api, 0, GroupId=group.name, GroupsNames=[group.name], Topics=topics))
+                for api in ("AlterShareGroupOffsets", "DeleteShareGroupOffsets", "DeleteGroups")]
+
+    assert attempt() == [{"NON_EMPTY_GROUP"}] * 3
+    group.create_target()
+    assert_written(group)
+    assert not any(attempt())
 
 
 def test_the_records_own_topic(cluster):

@@ -1,13 +1,16 @@
 """Timers, sessions, changing topics, quotas and metrics. Times are checked only from below."""
 
+import json
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from compare import errors
 from harness.processes import wait_for
-from share_group import ShareGroup, create_topic, require
+from harness.startup import command
+from share_group import DEAD_LETTER_TOPIC, ShareGroup, connect, create_topic, require
 from shares import ACCEPT, REJECT, RELEASE, RENEW, acquired
 
 BACKOFF, MAX_BACKOFF = "vltava.share.redelivery.backoff.ms", "vltava.share.redelivery.backoff.max.ms"
@@ -45,8 +48,51 @@ def test_a_delayed_record_holds_back_no_other_and_stays_delayed_after_a_restart(
     group.member().process(RELEASE).process(*[ACCEPT] * 99).process(*[ACCEPT] * 99)
     group.cluster.destroy()
     group.cluster.start()
+    group.await_details(delayed=1, waiting=1)
     assert group.member().take() == {199: 1}
     group.await_details(delayed=1, in_flight=1)
+
+
+def test_waiting_members_take_turns(group):
+    """Each record finds all members waiting. The bound leaves room for threads that are scheduled late."""
+    members, finished = [group.member() for _ in range(3)], []
+
+    def work(member):
+        while (offset := min(acquired(member.fetch(1, MaxWaitMs=50_000)))) < 60:
+            member.acknowledge(offset, ACCEPT)
+            finished.append(member)
+
+    with ThreadPoolExecutor(3) as pool:
+        workers = pool.map(work, members)
+        for offset in range(60):
+            group.produce(b"job")
+            wait_for("the job", lambda offset=offset: len(finished) > offset, interval=0.005)
+            time.sleep(0.02)
+        group.produce(*[b"stop"] * 3)
+        list(workers)
+    counts = [finished.count(member) for member in members]
+    assert min(counts) >= 12, counts
+
+
+def test_a_fetch_that_waits_for_more_bytes_holds_back_no_other(group):
+    members = [group.member(), group.member()]
+    assert all(member.finds_nothing() for member in members)
+    _, receive = (member.endpoint.begin("ShareFetch", 2, {
+        "GroupId": group.name, "MemberId": member.id, "ShareSessionEpoch": member.epoch, "MaxWaitMs": 600_000,
+        "MaxRecords": 1, "MinBytes": min_bytes,
+    }) for member, min_bytes in zip(members, [10_000, 1], strict=True))
+    group.produce(b"a")
+    assert acquired(receive()) == {0: 1}
+
+
+def test_a_reset_waits_for_a_coordinator_that_is_starting(make_cluster):
+    """A request can arrive before the broker that FindCoordinator has named knows of `__consumer_offsets`."""
+    cluster = make_cluster()
+    create_topic(cluster, "jobs")
+    request = {"GroupId": "jobs", "Topics": [{"TopicName": "jobs", "Partitions": [{"StartOffset": 0}]}]}
+    receive = connect(cluster, cluster.brokers[0]).begin("AlterShareGroupOffsets", 0, request)
+    require(cluster, "FindCoordinator", 1, Key="jobs")
+    assert not errors(receive())
 
 
 def test_an_expired_lock_passes_the_record_on(group):
@@ -225,7 +271,14 @@ def test_metrics_account_for_every_record(make_cluster):
     wait_for("the counts", lambda: expected.items() <= metrics().items(), interval=0.2)
     assert 0 < metrics()["oldest_record_seconds"] <= time.time() - produced + 0.001
     member.close()
+    group.configure({DEAD_LETTER_TOPIC: ""})
     require(group.cluster, "DeleteGroups", 2, GroupsNames=[group.name])
     wait_for("the series to end", lambda: set(metrics()) == {"unknown_partitions", "sessions", "partitions"})
     assert metrics()["sessions"] == metrics()["unknown_partitions"] == 0
     wait_for("the share partition to be unloaded", lambda: metrics()["partitions"] == 0, interval=0.2)
+
+
+def test_a_mirrors_dry_run_says_that_a_share_group_is_not_copied(group, make_cluster):
+    line = f"mirror create old --source {group.cluster.bootstrap} --dry-run --output json"
+    rows = json.loads(command(make_cluster().brokers[0], *line.split()))
+    assert ("share group", group.name, False) in [(row["kind"], row["name"], row["carries_over"]) for row in rows]

@@ -13,6 +13,7 @@ mod peers;
 pub mod progress;
 pub(crate) mod sessions;
 mod state_writer;
+pub(crate) mod waiters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -103,7 +103,7 @@ impl Assessor<'_> {
             for group in self.source.groups(broker).await? {
                 let name = group.group_id.as_str();
                 match group.protocol_type.as_str() {
-                    "share" => self.add(false, "API", name, "a share group; Vltava has none"),
+                    "share" => self.add(false, "share group", name, "its offsets and configs are not copied"),
                     "streams" => self.add(false, "API", name, "set group.protocol=classic; its offsets are copied"),
                     _ => consumers.push(name.to_owned()),
                 }

@@ -27,6 +27,8 @@ pub mod dead_letter {
     pub const MESSAGE: &str = "__dlq.errors.message";
     /// Vltava's own, if the group copies records: `true`, or `false` if the log no longer had the record.
     pub const COPIED: &str = "__dlq.errors.vltava.copied";
+    /// Vltava's own: the id of the record's topic, which tells it from a later topic of the same name.
+    pub const TOPIC_ID: &str = "__dlq.errors.vltava.topic.id";
 }
 
 /// Far above the tags that Kafka assigns.

@@ -143,6 +143,7 @@ fn share_config(configs: &Configs<'_>, overrides: &ConfigImage) -> Arc<ShareConf
     config.max_size = Values::new(configs.properties).size("group.share.max.size");
     config.session_timeout_ms = number("share.session.timeout.ms");
     config.heartbeat_interval_ms = number("share.heartbeat.interval.ms");
+    config.assignment_interval_ms = number("share.assignment.interval.ms");
     config.lock_duration_ms = number("share.record.lock.duration.ms");
     config.delivery_limit = number("share.delivery.count.limit").try_into().unwrap_or(i16::MAX);
     config.max_record_locks = number("share.partition.max.record.locks").into();

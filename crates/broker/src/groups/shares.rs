@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tokio::time::{Duration, Instant};
 use vltava_coordinator::Outcome;
 use vltava_coordinator::group::ServiceResponse::{self, Share};
 use vltava_coordinator::group::{Caller, ServiceEvent, ShareEvent, ShareOffset, ShareResponse};
@@ -14,6 +15,9 @@ use vltava_types::share::StateWrite;
 use vltava_types::{ErrorCode, Offset, TopicId, TopicPartition};
 
 use super::{GroupCoordinators, expect_response};
+
+const START_TIMEOUT: Duration = Duration::from_secs(8);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The topics whose offsets were changed, or an error with its message, which may be empty.
 type Changed = Result<BTreeSet<TopicId>, (ErrorCode, String)>;
@@ -85,19 +89,24 @@ impl GroupCoordinators {
         group_id: &str,
         offsets: BTreeMap<TopicPartition, Offset>,
     ) -> Changed {
-        changed(self.ask_share(group_id, ShareEvent::AlterOffsets { group_id: group_id.to_owned(), offsets }).await)
+        self.change_offsets(group_id, ShareEvent::AlterOffsets { group_id: group_id.to_owned(), offsets }).await
     }
 
     pub(crate) async fn delete_share_offsets(&self, group_id: &str, topics: BTreeSet<TopicId>) -> Changed {
-        changed(self.ask_share(group_id, ShareEvent::DeleteOffsets { group_id: group_id.to_owned(), topics }).await)
+        self.change_offsets(group_id, ShareEvent::DeleteOffsets { group_id: group_id.to_owned(), topics }).await
+    }
+
+    /// Waits for a shard that is starting. This is often a new cluster's first group request, and franz-go does not repeat it.
+    async fn change_offsets(&self, group_id: &str, event: ShareEvent) -> Changed {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while self.shards.is_starting(group_id) && Instant::now() < deadline {
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+        expect_response!(self.ask_share(group_id, event).await, Share(ShareResponse::Changed(result)) => result)
+            .map_err(|error| (error, String::new()))?
     }
 
     async fn ask_share(&self, group_id: &str, event: ShareEvent) -> Outcome<ServiceResponse> {
         self.shards.shard_of(group_id)?.ask(|token| ServiceEvent::Share(token, event)).await
     }
-}
-
-fn changed(outcome: Outcome<ServiceResponse>) -> Changed {
-    expect_response!(outcome, Share(ShareResponse::Changed(result)) => result)
-        .map_err(|error| (error, String::new()))?
 }

@@ -2,7 +2,7 @@
 //!
 //! A shard lives for one leader epoch. Another broker may have led between two epochs, so each shard reloads the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
@@ -32,6 +32,8 @@ struct Shards<C: Coordinator> {
     /// 0 until the topic exists.
     partition_count: i32,
     running: BTreeMap<PartitionIndex, (TopicId, Shard<C>)>,
+    /// Includes the partitions whose logs are not created yet.
+    led: BTreeSet<PartitionIndex>,
 }
 
 impl<C: Coordinator> ShardSet<C> {
@@ -52,7 +54,7 @@ impl<C: Coordinator> ShardSet<C> {
             options,
             new_coordinator: Box::new(new_coordinator),
             started: Box::new(started),
-            shards: Mutex::new(Shards { partition_count: 0, running: BTreeMap::new() }),
+            shards: Mutex::new(Shards { partition_count: 0, running: BTreeMap::new(), led: BTreeSet::new() }),
         });
         task::spawn(task::critical("coordinators", follow(Arc::downgrade(&set), Arc::downgrade(replicas))));
         set
@@ -72,6 +74,13 @@ impl<C: Coordinator> ShardSet<C> {
     /// The shard of a partition, or NOT_COORDINATOR.
     pub fn shard(&self, partition: PartitionIndex) -> Result<ShardHandle<C>, ErrorCode> {
         self.shards.lock().running.get(&partition).map(|(_, shard)| shard.handle()).ok_or(ErrorCode::NotCoordinator)
+    }
+
+    /// Whether a key's shard is about to serve here, or may be because this broker does not know the topic yet.
+    pub fn is_starting(&self, key: &str) -> bool {
+        let Some(partition) = self.partition_of(key) else { return true };
+        let is_led = self.shards.lock().led.contains(&partition);
+        is_led && !self.shard(partition).is_ok_and(|shard| shard.is_loaded())
     }
 
     /// Every shard on this broker.
@@ -111,6 +120,7 @@ impl<C: Coordinator> ShardSet<C> {
         shards.partition_count =
             topic.map_or(0, |topic| i32::try_from(topic.partitions.len()).expect("a partition count fits in an i32"));
         let led = topic.map(|topic| self.led_partitions(topic)).unwrap_or_default();
+        shards.led = led.keys().copied().collect();
         // Another broker may have led between two epochs, so a shard never outlives its epoch.
         shards.running.retain(|partition, (topic_id, shard)| {
             let is_same_topic = topic.is_some_and(|topic| topic.topic_id == *topic_id);

@@ -113,6 +113,10 @@ impl<C: Coordinator> Clone for ShardHandle<C> {
 }
 
 impl<C: Coordinator> ShardHandle<C> {
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::Acquire)
+    }
+
     /// Sends an event to the coordinator and waits for the response. Fails with NOT_COORDINATOR while the broker has no
     /// lease, because another broker may have become the coordinator and committed newer state.
     pub async fn ask(self, event: impl FnOnce(Token) -> C::Event + Send + 'static) -> Outcome<C::Response> {
@@ -159,7 +163,7 @@ impl<C: Coordinator> ShardHandle<C> {
         even_if_replaced: bool,
         transaction: Option<Transaction>,
     ) -> Outcome<C::Response> {
-        if !self.is_loaded.load(Ordering::Acquire) {
+        if !self.is_loaded() {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let (answer, answered) = oneshot::channel();

@@ -67,6 +67,8 @@ pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) ->
         }
         pause = (pause * 2).clamp(MIN_RETRY_PAUSE, MAX_RETRY_PAUSE);
         tokio::time::sleep(pause).await;
+        // Only a write finds out if the coordinator has lost the state, as in an unclean election.
+        hosted.update_quietly(|machine, _| machine.raise_version());
     }
 }
 
@@ -155,8 +157,8 @@ async fn create_topic(broker: &Broker, name: &str) -> Result<(), String> {
 
 /// Blocks on the disk.
 fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copies_records: bool) -> Built {
-    let (group_id, name) = (hosted.group_id.to_string(), hosted.log.name());
-    let source = Source { group_id, topic: name.topic.clone(), partition: name.partition, copies_records };
+    let (group_id, TopicPartition { topic_id, partition }) = (hosted.group_id.to_string(), hosted.log.id());
+    let source = Source { group_id, topic: hosted.log.name().topic.clone(), topic_id, partition, copies_records };
     let mut batch = DeadLetterBatch::new(target.max_bytes, clock::now());
     let (mut records, mut read_end) = (BTreeMap::new(), Offset(0));
     let failed = |problem| Built { count: 1, batch: Err(problem) };

@@ -14,6 +14,7 @@ use vltava_types::{ErrorCode, LeaderEpoch};
 
 use super::Key;
 use super::delivery::ReadSize;
+use super::waiters::Waiters;
 use crate::partition::Partition;
 
 /// Lives for one load of the state, within one leader epoch.
@@ -22,6 +23,7 @@ pub(crate) struct HostedPartition {
     pub log: Arc<Partition>,
     pub leader_epoch: LeaderEpoch,
     pub owner: u64,
+    pub waiters: Arc<Waiters>,
     /// Why dead letters cannot be written.
     pub(super) problem: Mutex<Option<String>>,
     /// Held from a read to its acquisition, so that members do not read the same records.
@@ -57,6 +59,7 @@ impl HostedPartition {
             log,
             leader_epoch,
             owner: random::u64().max(1),
+            waiters: Arc::default(),
             problem: Mutex::default(),
             reader: tokio::sync::Mutex::default(),
             started: Instant::now(),

@@ -89,7 +89,9 @@ pub(crate) async fn details(
     let mut all = vec![None; offsets.len()];
     for (index, report) in reports.into_iter().flatten() {
         let timestamp = report.timestamp.or_else(|| known_timestamp(&offsets[index]));
-        all[index] = offsets[index].summary.map(|summary| summary.details(LeaderReport { timestamp, ..report }));
+        let delayed = report.delayed.max(offsets[index].delayed);
+        all[index] =
+            offsets[index].summary.map(|summary| summary.details(LeaderReport { timestamp, delayed, ..report }));
     }
     all
 }

@@ -89,6 +89,8 @@ pub struct ShareOffset {
     pub owner: u64,
     /// `None` until the first fetch.
     pub summary: Option<Summary>,
+    /// The records in their back-off. A leader knows them only while it has the share partition loaded.
+    pub delayed: i64,
 }
 
 /// The share groups of one partition of `__consumer_offsets`. Only replay changes them, except for `targets`.
@@ -127,7 +129,7 @@ impl GroupCoordinator {
                 let groups = group_ids.iter().map(|group_id| self.describe_share_group(group_id));
                 return (Decision::nothing(), ShareResponse::Described(groups.collect()));
             }
-            ShareEvent::AllOffsets { limit } => return (Decision::nothing(), self.shares.all_offsets(limit)),
+            ShareEvent::AllOffsets { limit } => return (Decision::nothing(), self.shares.all_offsets(limit, now)),
             ShareEvent::Heartbeat { caller, request } => {
                 let response =
                     self.share_group_heartbeat(&caller, &request, now, &mut records).unwrap_or_else(|error| {
@@ -140,9 +142,10 @@ impl GroupCoordinator {
                 let results = writes.iter().map(|write| self.shares.write_state(&group_id, write, &mut records));
                 (ShareResponse::Written(results.collect()), group_id)
             }
-            ShareEvent::Offsets { group_id } => {
-                (ShareResponse::Offsets { offsets: self.shares.offsets(&group_id).collect(), omitted: 0 }, group_id)
-            }
+            ShareEvent::Offsets { group_id } => (
+                ShareResponse::Offsets { offsets: self.shares.offsets(&group_id, now).collect(), omitted: 0 },
+                group_id,
+            ),
             ShareEvent::AlterOffsets { group_id, offsets } => {
                 (changed(self.alter_share_offsets(&group_id, &offsets, &mut records)), group_id)
             }
@@ -183,8 +186,8 @@ impl ShareGroups {
     /// Deletes an existing group. Its own tombstone comes last, because the log may refuse a part of the records.
     pub fn delete(&self, group_id: &str, records: &mut Vec<LogRecord>) -> ErrorCode {
         let group = &self.groups[group_id];
-        if !group.members.is_empty() {
-            return ErrorCode::NonEmptyGroup;
+        if let Err(error) = group.check_reset(|_| true) {
+            return error.code;
         }
         let partitions = group.partitions.keys().map(|id| ShareGroupRecord::Partition(*id, None));
         records.extend(partitions.chain([ShareGroupRecord::Group(None)]).map(|record| record.encode(group_id)));

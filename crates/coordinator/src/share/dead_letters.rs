@@ -4,7 +4,7 @@ use bytes::Bytes;
 use vltava_protocol::batch::{BatchBuilder, HEADER_SIZE, Record};
 use vltava_protocol::compression::Compression;
 use vltava_protocol::share::dead_letter as header;
-use vltava_types::{Offset, PartitionIndex, TimestampMs};
+use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// A batch of several dead letters is no larger, whatever its topic allows.
 const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -31,6 +31,7 @@ pub struct DeadLetter {
 pub struct Source {
     pub group_id: String,
     pub topic: String,
+    pub topic_id: TopicId,
     pub partition: PartitionIndex,
     /// `errors.deadletterqueue.copy.record.enable`
     pub copies_records: bool,
@@ -54,7 +55,7 @@ impl DeadLetterBatch {
     /// Returns false if the batch is full. The first dead letter is always added.
     pub fn add(&mut self, source: &Source, letter: DeadLetter, record: Option<&Record>) -> bool {
         let (partition, offset) = (source.partition.to_string(), letter.offset.to_string());
-        let delivery_count = letter.delivery_count.to_string();
+        let (delivery_count, topic_id) = (letter.delivery_count.to_string(), source.topic_id.0.to_string());
         let message = match letter.cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
@@ -66,6 +67,7 @@ impl DeadLetterBatch {
             (header::GROUP, &source.group_id),
             (header::DELIVERY_COUNT, &delivery_count),
             (header::MESSAGE, message),
+            (header::TOPIC_ID, &topic_id),
         ];
         let copied = source.copies_records.then_some((header::COPIED, if record.is_some() { "true" } else { "false" }));
         let context = context.into_iter().chain(copied).map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));

@@ -8,7 +8,7 @@ use bytes::BufMut as _;
 use vltava_protocol::make;
 use vltava_protocol::share::ShareDetails;
 use vltava_types::share::LeaderReport;
-use vltava_types::{LeaderEpoch, Offset};
+use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::Cause;
 use super::runs::{Run, Runs, State, length};
@@ -64,6 +64,11 @@ impl Snapshot {
             end_offset: self.end_offset,
             totals: self.totals,
         }
+    }
+
+    /// The number of records whose back-off lasts beyond `time`.
+    pub(crate) fn delayed_at(&self, time: TimestampMs) -> i64 {
+        self.runs.count(|state| matches!(state, State::Delayed { until_ms } if until_ms.cast_signed() > time.value()))
     }
 
     #[must_use]

@@ -29,10 +29,14 @@ const ORDERED: &[[&str; 2]] = &[
     ["group.consumer.session.timeout.ms", "group.consumer.max.session.timeout.ms"],
     ["group.consumer.min.assignment.interval.ms", "group.consumer.assignment.interval.ms"],
     ["group.consumer.assignment.interval.ms", "group.consumer.max.assignment.interval.ms"],
+    ["group.share.min.assignment.interval.ms", "group.share.assignment.interval.ms"],
+    ["group.share.assignment.interval.ms", "group.share.max.assignment.interval.ms"],
 ];
 
-const HEARTBEAT_AND_SESSION: &[&str; 2] =
-    &["group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"];
+const HEARTBEAT_AND_SESSION: &[[&str; 2]] = &[
+    ["group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"],
+    ["group.share.heartbeat.interval.ms", "group.share.session.timeout.ms"],
+];
 
 const ASSIGNORS: &str = "group.consumer.assignors";
 const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
@@ -64,9 +68,10 @@ pub fn broker_conflicts(properties: &BTreeMap<String, String>) -> Vec<Conflict> 
             refuse(names, format!("{lower} ({low}) must not be greater than {upper} ({high})"));
         }
     }
-    let [heartbeat, session] = HEARTBEAT_AND_SESSION;
-    if number(heartbeat) >= number(session) {
-        refuse(HEARTBEAT_AND_SESSION, format!("{heartbeat} must be less than {session}"));
+    for names @ [heartbeat, session] in HEARTBEAT_AND_SESSION {
+        if number(heartbeat) >= number(session) {
+            refuse(names, format!("{heartbeat} must be less than {session}"));
+        }
     }
     // Unlike other enumerations, this one ignores case.
     let policies = ["bidirectional", "upgrade", "downgrade", "disabled"];

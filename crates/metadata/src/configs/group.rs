@@ -51,7 +51,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
     boolean("share.renew.acknowledge.enable", "true", Medium)
         .honoured()
         .doc("Whether members of a share group may renew their locks."),
-    int("share.assignment.interval.ms", "1000", Medium).at_least(1),
+    int("share.assignment.interval.ms", "1000", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("The least time between two runs of a share group's assignor for joining members."),
     boolean("share.assignor.offload.enable", "true", Medium).internal(),
     string("errors.deadletterqueue.topic.name", "", Medium)
         .honoured()

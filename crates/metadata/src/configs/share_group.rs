@@ -90,6 +90,13 @@ impl Configs<'_> {
 #[cfg(test)]
 mod tests {
     use super::ShareOffsetReset;
+    use crate::configs::broker_conflicts;
+
+    #[test]
+    fn a_broker_needs_a_session_timeout_above_the_heartbeat_interval() {
+        let conflicts = |ms: i32| broker_conflicts(&[("group.share.session.timeout.ms".into(), ms.to_string())].into());
+        assert_eq!([4999, 5000, 5001].map(|ms| conflicts(ms).len()), [1, 1, 0]);
+    }
 
     #[test]
     fn a_duration_is_iso_8601_and_not_negative() {

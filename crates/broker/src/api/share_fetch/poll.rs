@@ -17,6 +17,7 @@ use crate::api::share_requests::readable_partition;
 use crate::shares::delivery::Delivery;
 use crate::shares::hosted::HostedPartition;
 use crate::shares::sessions::Session;
+use crate::shares::waiters::Waiter;
 
 /// The partitions that have records or an error.
 pub type Fetched = BTreeMap<TopicPartition, Result<(Bytes, Acquisition), ErrorCode>>;
@@ -30,6 +31,8 @@ pub struct Poll<'a> {
     min_bytes: usize,
     max_bytes: usize,
     fetched: Fetched,
+    /// By the owner of the share partition, which changes when that is loaded again.
+    waiters: BTreeMap<u64, Waiter>,
 }
 
 impl<'a> Poll<'a> {
@@ -56,7 +59,7 @@ impl<'a> Poll<'a> {
         let limit = context.broker.config.replication.fetch_max_bytes.min(context.broker.unsent_records.share());
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit).min(allowance);
         let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
-        Self { context, session, config, partitions, demand, min_bytes, max_bytes, fetched }
+        Self { context, session, config, partitions, demand, min_bytes, max_bytes, fetched, waiters: BTreeMap::new() }
     }
 
     /// Ends at the deadline, or earlier if another request needs the memory.
@@ -64,12 +67,19 @@ impl<'a> Poll<'a> {
         let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, self.context.budget.contended()));
         let mut is_last = Instant::now() >= deadline;
         while self.session.is_open() && !self.have_acls_changed() {
-            let ready = self.ready_partitions();
+            let mut ready = self.ready_partitions();
+            ready.retain(|hosted| is_last || self.waiters.get(&hosted.owner).is_none_or(Waiter::is_first));
             if is_last || self.has_min_bytes(&ready).await {
                 self.acquire(&ready).await;
             }
             if is_last || self.is_complete() {
                 break;
+            }
+            // A fetch that waits for more bytes must not hold back those that would take fewer.
+            if self.min_bytes <= 1 {
+                for hosted in ready {
+                    self.waiters.entry(hosted.owner).or_insert_with(|| hosted.waiters.push(&self.session.changed));
+                }
             }
             tokio::select! {
                 biased;

@@ -17,6 +17,22 @@ pub(super) struct Target {
     /// The version of the cluster's topics at which the hash was last checked.
     pub topics_version: i64,
     pub members: BTreeMap<String, Partitions>,
+    /// When the assignment interval ends.
+    pub next_run_ms: u64,
+    /// Members have joined since the assignor ran.
+    pub is_provisional: bool,
+}
+
+impl Target {
+    /// Lets a new member share some partitions of `peer`, which has the same subscription. Visits no other member.
+    pub fn add_beside(&mut self, member_id: &str, peer: &str) {
+        let (partitions, others) = (&self.members[peer], self.members.len());
+        let count = partitions.len().div_ceil(others + 1);
+        let first = (others * count).checked_rem(partitions.len()).unwrap_or(0);
+        let shared = partitions.iter().cycle().skip(first).take(count).copied().collect();
+        self.members.insert(member_id.to_owned(), shared);
+        self.is_provisional = true;
+    }
 }
 
 /// Returns the targets in the order of `members`. The partitions are spread as in a consumer group. Each member that is

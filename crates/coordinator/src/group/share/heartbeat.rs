@@ -20,7 +20,7 @@ use crate::group::{Caller, ClusterSnapshot, Decision, GroupCoordinator};
 use crate::records::MAX_STRING_LENGTH;
 use crate::records::consumer_group::{Partitions, by_topic, of_topic};
 use crate::records::share_group::{Assignment, GroupMetadata, MemberMetadata, ShareGroupRecord, StoredPartition};
-use crate::share::Snapshot;
+use crate::share::{ShareConfig, Snapshot};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
@@ -48,7 +48,8 @@ impl GroupCoordinator {
         let member = group.members.get(member_id).unwrap_or(&new_member);
         let metadata = updated_metadata(&member.metadata, caller, request);
         let previous = self.shares.targets.remove(group_id).filter(|target| target.is_for(group));
-        let target = group.target(previous, (member_id, &metadata.topics), &cluster, records);
+        let context = Context { cluster: &cluster, config, now_ms: now.monotonic_ms };
+        let target = group.target(previous, (member_id, &metadata.topics), &context, records);
         let (current, epoch, partitions) = (&member.assignment, target.metadata.epoch, &target.members[member_id]);
         if metadata != member.metadata {
             records.push(ShareGroupRecord::Member(member_id.to_owned(), Some(metadata)));
@@ -132,7 +133,18 @@ impl GroupCoordinator {
     }
 }
 
+/// What a target depends on besides its group.
+struct Context<'a> {
+    cluster: &'a ClusterSnapshot,
+    config: &'a ShareConfig,
+    now_ms: u64,
+}
+
 impl Target {
+    fn is_due(&self, now_ms: u64) -> bool {
+        self.is_provisional && self.next_run_ms <= now_ms
+    }
+
     fn is_for(&self, group: &ShareGroup) -> bool {
         self.metadata == group.metadata && self.members.len() == group.members.len()
     }
@@ -144,14 +156,23 @@ impl ShareGroup {
         &self,
         mut previous: Option<Target>,
         subscription: (&str, &BTreeSet<String>),
-        cluster: &ClusterSnapshot,
+        &Context { cluster, config, now_ms }: &Context<'_>,
         records: &mut Records,
     ) -> Target {
         let (member_id, names) = subscription;
         let is_known = self.members.get(member_id).is_some_and(|member| member.metadata.topics == *names);
         let topics_version = cluster.topics_version;
-        if let Some(target) = previous.take_if(|target| is_known && target.topics_version == topics_version) {
+        let is_current = |target: &Target| target.topics_version == topics_version && !target.is_due(now_ms);
+        if let Some(target) = previous.take_if(|target| is_known && is_current(target)) {
             return target;
+        }
+        // A run of the assignor for each join would make the start of a group quadratic.
+        if !self.members.contains_key(member_id)
+            && let Some((peer, _)) = self.members.iter().find(|(_, peer)| peer.metadata.topics == *names)
+            && let Some(mut target) = previous.take_if(|target| is_current(target) && now_ms < target.next_run_ms)
+        {
+            target.add_beside(member_id, peer);
+            return Target { metadata: self.next_epoch(), ..target };
         }
         let stored = self.members.iter().map(|(id, member)| (id.as_str(), &member.metadata.topics));
         let subscriptions: BTreeMap<_, _> = stored.chain([subscription]).collect();
@@ -163,7 +184,7 @@ impl ShareGroup {
         let topics: BTreeSet<_> = resolved.values().flat_map(|topics| topics.iter().copied()).collect();
         let topics_hash = hash_of(&topics);
         let is_unchanged = is_known && topics_hash == self.metadata.topics_hash;
-        if let Some(target) = previous.take_if(|_| is_unchanged) {
+        if let Some(target) = previous.take_if(|target| is_unchanged && !target.is_due(now_ms)) {
             return Target { topics_version, ..target };
         }
 
@@ -175,16 +196,23 @@ impl ShareGroup {
             Subscriber { instance_id: None, topics: Arc::clone(&resolved[names]), previous: previous.unwrap_or(&none) }
         });
         let targets = assignor::assign(&subscribers.collect::<Vec<_>>());
-        let metadata = if is_unchanged && records.is_empty() {
+        let members = subscriptions.into_keys().map(str::to_owned).zip(targets).collect();
+        let metadata = if is_unchanged && records.is_empty() && !self.needs_new_epoch(&members) {
             self.metadata
         } else {
             GroupMetadata { topics_hash, ..self.next_epoch() }
         };
-        Target {
-            metadata,
-            topics_version,
-            members: subscriptions.into_keys().map(str::to_owned).zip(targets).collect(),
-        }
+        let next_run_ms = now_ms + u64::from(config.assignment_interval_ms.unsigned_abs());
+        Target { metadata, topics_version, members, next_run_ms, is_provisional: false }
+    }
+
+    /// A member's partitions change only with its epoch, or a lost response would go unnoticed. A member is ahead of the
+    /// group if the log has refused the group's record.
+    fn needs_new_epoch(&self, targets: &BTreeMap<String, Partitions>) -> bool {
+        self.members.iter().any(|(id, Member { assignment, .. })| {
+            assignment.epoch > self.metadata.epoch
+                || (assignment.epoch == self.metadata.epoch && assignment.partitions != targets[id])
+        })
     }
 
     /// A partition that was added to a known topic starts at 0, or its first records would be skipped (KAFKA-20742).

@@ -47,18 +47,19 @@ impl ShareGroups {
         Ok(response)
     }
 
-    pub(super) fn offsets(&self, group_id: &str) -> impl Iterator<Item = ShareOffset> {
+    pub(super) fn offsets(&self, group_id: &str, now: Now) -> impl Iterator<Item = ShareOffset> {
         let partitions = self.groups.get(group_id).into_iter().flat_map(|group| &group.partitions);
-        partitions.map(move |(id, stored)| offset(group_id, *id, stored))
+        partitions.map(move |(id, stored)| offset(group_id, *id, stored, now))
     }
 
-    pub(super) fn all_offsets(&self, limit: usize) -> ShareResponse {
+    pub(super) fn all_offsets(&self, limit: usize, now: Now) -> ShareResponse {
         /// Leaders learn of pending dead letters from this list, so the limit does not apply to this many of them.
         const MAX_WITH_DEAD_LETTERS: usize = 1_000;
-        let mut offsets: Vec<_> = self.groups.keys().flat_map(|group_id| self.offsets(group_id)).take(limit).collect();
+        let mut offsets: Vec<_> =
+            self.groups.keys().flat_map(|group_id| self.offsets(group_id, now)).take(limit).collect();
         let last = offsets.last().map(|last| (last.group_id.clone(), last.partition));
         let pending = self.with_dead_letters.iter().skip_while(|key| Some(*key) <= last.as_ref());
-        let pending = pending.map(|(group_id, id)| offset(group_id, *id, &self.groups[group_id].partitions[id]));
+        let pending = pending.map(|(group_id, id)| offset(group_id, *id, &self.groups[group_id].partitions[id], now));
         offsets.extend(pending.take(MAX_WITH_DEAD_LETTERS));
         ShareResponse::Offsets { omitted: self.partition_count - offsets.len(), offsets }
     }
@@ -73,7 +74,8 @@ impl GroupCoordinator {
         records: &mut Records,
     ) -> Result<BTreeSet<TopicId>, GroupError> {
         let new_group = ShareGroup::default();
-        let group = self.share_group_or_new(group_id)?.unwrap_or(&new_group).require_empty()?;
+        let group = self.share_group_or_new(group_id)?.unwrap_or(&new_group);
+        group.check_reset(|id| offsets.contains_key(id))?;
         if !offsets.is_empty() {
             records.push(ShareGroupRecord::Group(Some(group.metadata)));
         }
@@ -94,7 +96,8 @@ impl GroupCoordinator {
         mut topics: BTreeSet<TopicId>,
         records: &mut Records,
     ) -> Result<BTreeSet<TopicId>, GroupError> {
-        let group = self.share_group(group_id)?.require_empty()?;
+        let group = self.share_group(group_id)?;
+        group.check_reset(|id| topics.contains(&id.topic_id))?;
         topics.retain(|topic_id| group.partitions_of(*topic_id).next().is_some());
         let partitions = topics.iter().flat_map(|topic_id| group.partitions_of(*topic_id));
         records.extend(partitions.map(|id| ShareGroupRecord::Partition(id, None)));
@@ -121,16 +124,25 @@ impl GroupCoordinator {
 }
 
 impl ShareGroup {
-    fn require_empty(&self) -> Result<&Self, GroupError> {
-        if self.members.is_empty() {
-            Ok(self)
-        } else {
-            Err(GroupError::new(ErrorCode::NonEmptyGroup, "The group is not empty."))
+    /// Fails unless the states of the affected partitions may be replaced or deleted. Their pending dead letters would be lost.
+    pub(super) fn check_reset(&self, is_affected: impl Fn(&TopicPartition) -> bool) -> Result<(), GroupError> {
+        if !self.members.is_empty() {
+            return Err(GroupError::new(ErrorCode::NonEmptyGroup, "The group is not empty."));
         }
+        let snapshots = self.partitions.iter().filter(|(id, _)| is_affected(id)).flat_map(|(_, it)| &it.snapshot);
+        let pending: i64 = snapshots.map(|snapshot| snapshot.summary().pending_dead_letters).sum();
+        if pending > 0 {
+            let message = format!(
+                "The group has {pending} dead letter(s) that are not written yet. Repair its dead-letter topic, or unset \
+                 errors.deadletterqueue.topic.name to discard them."
+            );
+            return Err(GroupError::new(ErrorCode::NonEmptyGroup, message));
+        }
+        Ok(())
     }
 }
 
-fn offset(group_id: &str, partition: TopicPartition, stored: &StoredPartition) -> ShareOffset {
+fn offset(group_id: &str, partition: TopicPartition, stored: &StoredPartition, now: Now) -> ShareOffset {
     let summary = stored.snapshot.as_ref().map(Snapshot::summary);
     ShareOffset {
         group_id: group_id.to_owned(),
@@ -138,5 +150,6 @@ fn offset(group_id: &str, partition: TopicPartition, stored: &StoredPartition) -
         leader_epoch: stored.leader_epoch,
         owner: stored.owner,
         summary,
+        delayed: stored.snapshot.as_ref().map_or(0, |snapshot| snapshot.delayed_at(now.wall_clock)),
     }
 }

@@ -12,7 +12,11 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .doc("The prefix that the name of a share group's dead-letter topic must have."),
-    int("group.share.assignment.interval.ms", "1000", Medium).cluster_wide(),
+    int("group.share.assignment.interval.ms", "1000", Medium)
+        .cluster_wide()
+        .at_least(0)
+        .honoured()
+        .doc("The least time between two runs of a share group's assignor for joining members."),
     boolean("group.share.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
     list("group.share.assignors", "simple", Medium),
     int("group.share.delivery.count.limit", "5", Medium)
@@ -30,7 +34,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("How often members of a share group send heartbeats."),
     int("group.share.initialize.retry.interval.ms", "30000", Low).internal(),
-    int("group.share.max.assignment.interval.ms", "15000", Medium),
+    int("group.share.max.assignment.interval.ms", "15000", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("The upper bound of the group config share.assignment.interval.ms."),
     int("group.share.max.delivery.count.limit", "10", Medium)
         .between(1, 1000)
         .honoured()
@@ -59,7 +66,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .between(1, 1000)
         .honoured()
         .doc("The maximum number of members of a share group."),
-    int("group.share.min.assignment.interval.ms", "0", Medium),
+    int("group.share.min.assignment.interval.ms", "0", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("The lower bound of the group config share.assignment.interval.ms."),
     int("group.share.min.delivery.count.limit", "2", Medium)
         .between(1, 1000)
         .honoured()
