@@ -93,6 +93,8 @@ def test_the_doctor_reports_blocked_dead_letters(cluster):
     assert "(1 pending): the dead-letter topic dlq.blocked does not exist" in finding["problem"]
     assert "does not exist" in shell.run("queues describe blocked").stderr
     assert "not written yet: 1" in shell.run("queues reset blocked --to latest").stderr
+    for line in ("queues reset blocked --to latest --execute", "queues delete blocked"):
+        assert "--no-dead-letters" in shell.run(line, 1).stderr
     shell.run("queues configure blocked --dead-letter-topic dlq.blocked")
     queue.expect(dead=1, dead_pending=0)
     assert "queues" not in [row["check"] for row in shell.rows("doctor", None)]

@@ -68,6 +68,19 @@ def test_duplicates_are_dropped_across_runs_and_other_groups_are_left(address):
     assert queue.take(4) == ["a", "a", "recreated", "z"]
 
 
+def test_a_dead_letter_without_a_copy_is_not_read_from_a_recreated_topic(address):
+    queue = Queue(address, "reborn").create(HEADERS_ONLY)
+    queue.shell.run("produce reborn old old")
+    queue.reject(2)
+    queue.expect(dead=2)
+    for line in ("topics delete reborn", "topics create reborn --partitions 1", "produce reborn failed accepted"):
+        queue.shell.run(line)
+    queue.reject(1)
+    queue.expect(dead=1)
+    assert "earlier topic named reborn" in queue.shell.run("queues redrive reborn", 1).stderr
+    assert [record["value"] for record in queue.records()] == ["failed", "accepted", "failed"]
+
+
 def test_what_cannot_be_sent_is_named(address):
     queue = Queue(address, "gone").create()
     queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),

@@ -95,6 +95,10 @@ def test_the_performance_test(compare, twins):
         queue.expect(lag=0)
     out = queues[1].tools.run(f"{line.format(me=RUST)} --num-records 1 --timeout 500 --threads 2 --show-consumer-stats")
     assert "WARNING: Exiting before" in out.stdout and "perf-share-consumer-client-2 " in out.stdout
+    queues[1].produce([{"value": "abc"}] * 2)
+    out = queues[1].tools.run(f"{line.format(me=RUST)} --num-records 2 --timeout 60000 --print-metrics").stdout
+    metrics = {row.split(":")[1]: float(row.split()[-1]) for row in out.splitlines() if "{client-id=" in row}
+    assert (metrics["records-consumed-total"], metrics["bytes-consumed-total"]) == (2, 6)
 
 
 @pytest.mark.parametrize("line", [

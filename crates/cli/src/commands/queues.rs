@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use vltava_client::Admin;
 use vltava_client::admin::{Partition, ShareOffsets};
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_types::ErrorCode;
 
 use super::probe::Probe;
 use super::report::Report;
@@ -150,8 +151,7 @@ async fn reset(Reset { queue, topics, to, execute }: Reset, console: &mut Consol
         report.push(vec![json!(partition.0), json!(partition.1), json!(old.start_offset), json!(offset)]);
     }
     if pending > 0 {
-        console
-            .complain(format_args!("warning: a reset forgets the dead letters that are not written yet: {pending}"))?;
+        console.complain(pending_warning(&queue.name, pending))?;
     }
     match execute {
         true => set_offsets(&mut admin, &queue.name, &new).await?,
@@ -164,13 +164,30 @@ async fn delete(common: &Common, queues: &[String], console: &mut Console<'_>) -
     let (mut admin, mut failures) = (common.admin(console).await?, Failures::to("delete"));
     for queue in queues {
         // DeleteGroups would delete a consumer group just as well.
-        if failures.check(queue, admin.describe_share_group(queue).await).is_some()
-            && failures.check(queue, admin.delete_group(queue).await).is_some()
+        if failures.check(queue, admin.describe_share_group(queue).await).is_none() {
+            continue;
+        }
+        let deleted = admin.delete_group(queue).await;
+        // The response has no message that could name this cause.
+        if matches!(deleted, Err(AdminError::Api(ApiError { code: ErrorCode::NonEmptyGroup, .. })))
+            && let Ok(offsets) = admin.share_offsets(queue).await
+            && let pending @ 1.. =
+                offsets.partitions.values().flat_map(|it| &it.details).map(|it| it.pending_dead_letters).sum::<i64>()
         {
+            console.complain(pending_warning(queue, pending))?;
+        }
+        if failures.check(queue, deleted).is_some() {
             console.complain(format_args!("deleted {queue}"))?;
         }
     }
     failures.finish()
+}
+
+fn pending_warning(queue: &str, count: i64) -> String {
+    format!(
+        "warning: {queue} cannot be reset or deleted while dead letters are not written yet: {count}. `vltava queues \
+         describe` says why, and `vltava queues configure --no-dead-letters` discards them"
+    )
 }
 
 async fn offsets_at(

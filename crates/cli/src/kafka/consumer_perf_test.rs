@@ -64,6 +64,9 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
     options.require(&["bootstrap-server"])?;
     deprecated(&options, console, "messages", "num-records")?;
     deprecated(&options, console, "consumer.config", "command-config")?;
+    if options.has("print-metrics") {
+        return Err(options.usage("--print-metrics is not supported"));
+    }
     let limits @ Limits { wanted, timeout, interval } = Limits::parse(&options)?;
     let (config, protocol, security) = config(&options, console)?;
     let wait = if options.has("timeout") { timeout } else { bootstrap::DEFAULT_TIMEOUT };
@@ -124,9 +127,6 @@ pub(super) struct Limits {
 
 impl Limits {
     pub fn parse(options: &Options) -> Result<Self, Failure> {
-        if options.has("print-metrics") {
-            return Err(options.usage("--print-metrics is not supported"));
-        }
         if options.value("date-format")?.is_some_and(|format| format != DATE_FORMAT) {
             return Err(options.usage(&format!("only {DATE_FORMAT} is supported as --date-format")));
         }

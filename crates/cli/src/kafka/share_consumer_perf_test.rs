@@ -36,11 +36,13 @@ const OPTIONS: &[OptionSpec] = &[
     flag("show-detailed-stats", "A line for each consumer and reporting interval."),
     flag("show-consumer-stats", "A line for each consumer at the end."),
     flag("hide-header", "Leave out the line with the names of the columns."),
-    flag("print-metrics", "Not supported."),
+    flag("print-metrics", "Print each consumer's totals and rates of bytes and records."),
 ];
 
 const HEADER: &str =
     "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms";
+
+const METRIC_GROUP: &str = "consumer-share-fetch-manager-metrics";
 
 /// The highest `group.share.max.size`.
 const MAX_CONSUMERS: usize = 1000;
@@ -93,10 +95,11 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             console.line(line)?;
         }
     }
-    let mut total = start;
+    let (mut total, mut metrics) = (start, Vec::new());
     for ((number, client_id), outcome) in (1..).zip(client_ids).zip(tasks.await) {
         let (sample, warning) = outcome.map_err(failed)??;
         warning.map(|warning| console.complain(warning)).transpose()?;
+        metrics.extend(options.has("print-metrics").then(|| sample.metrics_since(start, &client_id)));
         if options.has("show-consumer-stats") {
             let row = sample.row_since(start);
             console.line(format_args!(
@@ -109,6 +112,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         console.line(limits.timeout_warning())?;
     }
     console.line(total.row_since(start))?;
+    metrics.iter().try_for_each(|table| console.line(table))?;
     Ok(0)
 }
 
@@ -146,6 +150,20 @@ impl Sample {
     fn plus(self, other: Self) -> Self {
         let time_ms = self.time_ms.max(other.time_ms);
         Self { time_ms, records: self.records + other.records, bytes: self.bytes + other.bytes }
+    }
+
+    /// A table with the names and the layout of the Java tool's.
+    fn metrics_since(self, start: Self, client_id: &str) -> String {
+        let seconds = (self.time_ms - start.time_ms).max(1) as f64 / 1000.0;
+        let name = |unit: &str, kind: &str| format!("{METRIC_GROUP}:{unit}-consumed-{kind}:{{client-id={client_id}}}");
+        let width = name("records", "total").chars().count();
+        let mut table = format!("\n{:width$}   Value", "Metric Name");
+        for (unit, total) in [("bytes", self.bytes as f64), ("records", self.records as f64)] {
+            for (kind, value) in [("rate", total / seconds), ("total", total)] {
+                table += &format!("\n{:width$} : {value:.3}", name(unit, kind));
+            }
+        }
+        table
     }
 
     fn row_since(self, before: Self) -> String {

@@ -9,8 +9,9 @@ use serde_json::json;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_protocol::make;
+use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, TopicId};
 
 use crate::commands::report::Report;
 use crate::commands::{Outcome, pair};
@@ -138,16 +139,17 @@ pub async fn create_topic(admin: &mut Admin, name: &str, configs: &[(&str, &str)
 }
 
 pub async fn topic_exists(admin: &mut Admin, name: &str) -> anyhow::Result<bool> {
-    Ok(partition_count(admin, name).await? > 0)
+    Ok(find_topic(admin, name).await?.is_some())
 }
 
-/// 0 if the topic does not exist.
-pub async fn partition_count(admin: &mut Admin, name: &str) -> anyhow::Result<usize> {
+/// The topic's id and its number of partitions.
+pub async fn find_topic(admin: &mut Admin, name: &str) -> anyhow::Result<Option<(TopicId, usize)>> {
     let what = || cannot(format!("look up {name}"));
     let topic = admin.topics(Some(&[name.to_owned()])).await.map_err(what())?.pop().ok_or(ClientError::Incomplete)?;
     match ApiError::check(topic.error_code, None) {
-        Err(ApiError { code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException, .. }) => Ok(0),
-        outcome => outcome.map(|()| topic.partitions.len()).map_err(|error| what()(error.into())),
+        Err(ApiError { code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException, .. }) => Ok(None),
+        Err(error) => Err(what()(error.into())),
+        Ok(()) => Ok(Some((TopicId::from_wire(topic.topic_id), topic.partitions.len()))),
     }
 }
 

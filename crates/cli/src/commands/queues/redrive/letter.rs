@@ -15,6 +15,8 @@ pub struct Letter<'a> {
     pub record: &'a ConsumerRecord,
     /// `None` if the headers are malformed.
     pub source: Option<(Partition, Offset)>,
+    /// The id of the source topic. Apache Kafka does not write it.
+    pub topic_id: Option<&'a str>,
     /// The headers of the source record, which may itself be a dead letter.
     pub own_headers: &'a [RecordHeader],
     /// Whether it is known to have the whole record. Apache Kafka does not say.
@@ -31,8 +33,8 @@ impl<'a> Letter<'a> {
             let partition = (text(header::TOPIC)?.to_owned(), text(header::PARTITION)?.parse().ok()?);
             Some((partition, Offset(text(header::OFFSET)?.parse().ok()?)))
         };
-        let is_copy = text(header::COPIED) == Some("true");
-        (text(header::GROUP)? == group).then(|| Self { record, source: source(), own_headers, is_copy })
+        let (topic_id, is_copy) = (text(header::TOPIC_ID), text(header::COPIED) == Some("true"));
+        (text(header::GROUP)? == group).then(|| Self { record, source: source(), topic_id, own_headers, is_copy })
     }
 }
 
@@ -54,7 +56,7 @@ impl Duplicates {
             self.known.remove(&old);
         }
         let mut hasher = DefaultHasher::new();
-        (partition, &record.key, &record.value).hash(&mut hasher);
+        (partition, letter.topic_id, &record.key, &record.value).hash(&mut hasher);
         letter.own_headers.iter().for_each(|own| (&own.key, &own.value).hash(&mut hasher));
         let identity = (source_offset.0, hasher.finish());
         let is_new = self.known.insert(identity);

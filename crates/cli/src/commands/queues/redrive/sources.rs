@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, ClientError, Fetched, Offset, ProducerRecord, RecordHeader};
 use vltava_protocol::batch::Record;
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, TopicId};
 
 use super::letter::Letter;
-use crate::commands::queues::settings::partition_count;
+use crate::commands::queues::settings::find_topic;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub struct Sources {
-    partition_counts: BTreeMap<String, usize>,
+    topics: BTreeMap<String, Option<(TopicId, usize)>>,
     /// The last fetch and its first offset. Dead letters often come in runs.
     cached: Option<(Partition, Offset, Fetched)>,
 }
@@ -34,11 +34,15 @@ impl Sources {
             return Ok(Err("its headers do not name a record".to_owned()));
         };
         admin.restart_time_limit();
-        if !self.partition_counts.contains_key(topic) {
-            self.partition_counts.insert(topic.clone(), partition_count(admin, topic).await?);
+        if !self.topics.contains_key(topic) {
+            self.topics.insert(topic.clone(), find_topic(admin, topic).await?);
         }
-        if !usize::try_from(*index).is_ok_and(|index| index < self.partition_counts[topic]) {
+        let found = self.topics[topic].filter(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < *count));
+        let Some((topic_id, _)) = found else {
             return Ok(Err(format!("{}-{index} does not exist", topic.escape_debug())));
+        };
+        if !letter.is_copy && letter.topic_id.is_some_and(|id| id != topic_id.0.to_string()) {
+            return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
         let source = if letter.is_copy { None } else { self.read(admin, partition, *offset).await? };
         let (key, value, headers) = match (source, letter.record) {
@@ -66,6 +70,12 @@ impl Sources {
         };
         if !self.cached.as_ref().is_some_and(covers) {
             self.cached = fetch(admin, partition, offset).await?.map(|fetched| (partition.clone(), offset, fetched));
+            // The fetch named the topic, not its id.
+            let (topic, _) = partition;
+            ensure!(
+                find_topic(admin, topic).await? == self.topics[topic],
+                "{topic} has changed; run the command again"
+            );
         }
         let records = self.cached.as_ref().map_or(&[][..], |(_, _, fetched)| &fetched.records);
         Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index]))
