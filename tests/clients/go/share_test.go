@@ -17,7 +17,7 @@ func TestShareGroupMembersAcknowledgeRecordsOfOnePartition(t *testing.T) {
 	admin := kadm.NewClient(producer)
 	var start kadm.Offsets
 	start.AddOffset(topic, 0, 0, -1)
-	// franz-go does not repeat this request while the coordinator starts.
+	// franz-go does not repeat this request after an error.
 	eventually(t, "the group's offsets", func() bool {
 		altered, err := admin.AlterShareGroupOffsets(deadline(t), group, start)
 		return err == nil && altered.Ok()
