@@ -100,6 +100,16 @@ impl Client {
         })
     }
 
+    /// The subject's mode, or else the registry's, such as `READWRITE`.
+    pub async fn mode(&self, subject: &str) -> Result<String, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            mode: String,
+        }
+        let path = format!("/mode/{}?defaultToGlobal=true", segment(subject)?);
+        Ok(self.get::<Response>(path).await?.mode)
+    }
+
     /// The subject's level, or else the registry's.
     pub async fn compatibility(&self, subject: &str) -> Result<Level, Error> {
         let path = format!("/config/{}?defaultToGlobal=true", segment(subject)?);
@@ -128,9 +138,11 @@ impl Client {
                 return self.transport().send(Method::DELETE, &path, Bytes::new()).await;
             }
             Some(Version::Number(number)) => number,
-            // A repeated request for the latest version would delete a second one.
-            Some(Version::Latest) if permanent => self.any_version(subject, Version::Latest).await?.version,
-            Some(Version::Latest) => self.version(subject, Version::Latest).await?.version,
+            // A repeated request for `latest` would delete a second version. The list is never stale, unlike `latest`.
+            Some(Version::Latest) => match self.versions(subject, permanent).await?.into_iter().max() {
+                Some(number) => number,
+                None => return Ok(Vec::new()),
+            },
         };
         let path = format!("{}/versions/{number}?permanent={permanent}", path(subject)?);
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])

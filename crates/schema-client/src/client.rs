@@ -11,7 +11,7 @@ use crate::cache::Cache;
 use crate::transport::Transport;
 use crate::{Config, Definition, Error, Version};
 
-/// Clones share one cache of at most 1,000 schemas.
+/// Clones share their connections, and one cache of at most 16,384 schemas with 8 MiB of text.
 #[derive(Clone)]
 pub struct Client(Arc<Shared>);
 

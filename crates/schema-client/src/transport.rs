@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use vltava_schema::wire::WAIT_HEADER;
-use vltava_security::http_client::HttpClient;
+use vltava_security::http_client::{HttpClient, HttpPool};
 use vltava_security::tls::Connector;
 
 use crate::config::Credentials;
@@ -22,6 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) struct Transport {
     config: Config,
+    /// One for each URL.
+    pools: Vec<HttpPool>,
     /// The server that answered last.
     preferred: AtomicUsize,
 }
@@ -37,7 +39,15 @@ impl Transport {
         if config.uses_tls() && config.tls.is_none() {
             config.tls = Some(Connector::new(&|_| None).map_err(|error| Error::Config(error.to_string()))?);
         }
-        Ok(Self { config, preferred: AtomicUsize::new(0) })
+        let pool = |url: &String| {
+            let client = HttpClient::new(config.timeout, MAX_RESPONSE_BYTES);
+            HttpPool::new(match &config.tls {
+                Some(tls) if url.starts_with("https:") => client.with_tls(tls.clone()),
+                _ => client,
+            })
+        };
+        let pools = config.urls.iter().map(pool).collect();
+        Ok(Self { config, pools, preferred: AtomicUsize::new(0) })
     }
 
     /// Tries each server once. While one says that it is busy or unavailable, it tries again until the timeout.
@@ -48,7 +58,7 @@ impl Transport {
             let first = self.preferred.load(Ordering::Relaxed);
             let mut failure: Option<Error> = None;
             for index in (first..urls.len()).chain(0..first) {
-                match self.send_to(&urls[index], &method, path, &body).await {
+                match self.send_to(index, &method, path, &body).await {
                     Err(error) if error.is_retriable() => {
                         failure = failure.filter(|kept| kept.status().is_some()).or(Some(error))
                     }
@@ -75,7 +85,8 @@ impl Transport {
         self.config.timeout / 5 * 4
     }
 
-    async fn send_to(&self, url: &str, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, Error> {
+    async fn send_to(&self, index: usize, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, Error> {
+        let (url, pool) = (&self.config.urls[index], &self.pools[index]);
         let request = Request::builder().method(method).uri(format!("{url}{path}"));
         let request = request.header(ACCEPT, MEDIA_TYPE).header(CONTENT_TYPE, MEDIA_TYPE);
         let request = request.header(WAIT_HEADER, self.wait().as_millis().to_string());
@@ -87,11 +98,7 @@ impl Transport {
             }
         };
         let request = request.body(body.clone()).map_err(|error| Error::Config(format!("invalid request: {error}")))?;
-        let mut client = HttpClient::new(self.config.timeout, MAX_RESPONSE_BYTES);
-        if let Some(tls) = self.config.tls.as_ref().filter(|_| url.starts_with("https:")) {
-            client = client.with_tls(tls.clone());
-        }
-        let (head, body) = client.send(request).await.map_err(|error| unreachable(url, error))?.into_parts();
+        let (head, body) = pool.send(request).await.map_err(|error| unreachable(url, error))?.into_parts();
         if head.status.is_success() {
             return Ok(body);
         }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use vltava_host::{net, task};
 use vltava_schema_client::schema::wire::SchemaId;
 use vltava_schema_client::{Client, Config, Error, Version};
@@ -14,23 +14,38 @@ type Requests = Arc<Mutex<Vec<String>>>;
 
 /// Answers requests without a body by their path. Returns the URL, and the heads of the requests.
 async fn serve(respond: fn(&str) -> (u16, String)) -> (String, Requests) {
+    serve_limited(respond, usize::MAX, usize::MAX).await
+}
+
+/// Accepts so many connections. After so many responses on one, it reads a further request and closes it.
+async fn serve_limited(respond: fn(&str) -> (u16, String), connections: usize, responses: usize) -> (String, Requests) {
     let listener = net::bind("127.0.0.1", 0).await.unwrap();
     let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
     let seen = Arc::clone(&requests);
     task::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                head.push(stream.read_u8().await.unwrap().into());
-            }
-            let (status, body) = respond(head.split(' ').nth(1).unwrap());
-            seen.lock().push(head);
-            let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-            stream.write_all(response.as_bytes()).await.unwrap();
-            let _ = stream.read_to_end(&mut Vec::new()).await;
+        for _ in 0..connections {
+            let (mut stream, seen) = (BufReader::new(listener.accept().await.unwrap().0), Arc::clone(&seen));
+            task::spawn(async move {
+                for _ in 0..responses {
+                    let Some(head) = read_head(&mut stream).await else { return };
+                    let (status, body) = respond(head.split(' ').nth(1).unwrap());
+                    seen.lock().push(head);
+                    let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                    stream.write_all(response.as_bytes()).await.unwrap();
+                }
+                read_head(&mut stream).await;
+            });
         }
     });
     (url, requests)
+}
+
+async fn read_head(stream: &mut BufReader<net::TcpStream>) -> Option<String> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.ok()?.into());
+    }
+    Some(head)
 }
 
 fn client(settings: &str) -> Result<Client, Error> {
@@ -62,7 +77,28 @@ async fn the_cache_is_bounded() {
     for id in 1..=9 {
         client.schema(SchemaId::Id(id)).await.unwrap();
     }
-    assert_eq!([1, 2, 9].map(|id| client.cached(SchemaId::Id(id)).is_some()), [false, true, true]);
+    let cached: Vec<_> = (1..=9).filter(|id| client.cached(SchemaId::Id(*id)).is_some()).collect();
+    assert_eq!((cached.len(), cached.last()), (8, Some(&9)));
+}
+
+#[tokio::test]
+async fn thousands_of_schemas_come_once_over_one_connection() {
+    let (url, requests) = serve_limited(long, 1, usize::MAX).await;
+    let client = client(&url).unwrap();
+    for id in (1..=3000).chain(1..=3000) {
+        client.schema(SchemaId::Id(id)).await.unwrap();
+    }
+    assert_eq!(requests.lock().len(), 3000);
+}
+
+#[tokio::test]
+async fn a_connection_that_the_server_closes_is_replaced() {
+    let (url, requests) = serve_limited(long, 3, 2).await;
+    let client = client(&url).unwrap();
+    for id in 1..=6 {
+        client.schema(SchemaId::Id(id)).await.unwrap();
+    }
+    assert_eq!(requests.lock().len(), 6);
 }
 
 #[tokio::test]
@@ -87,7 +123,7 @@ async fn an_endless_chain_of_references_ends() {
 
 #[tokio::test]
 async fn the_latest_version_is_deleted_by_its_number() {
-    let (url, requests) = serve(|path| if path.ends_with("latest") { long(path) } else { (200, "3".into()) }).await;
+    let (url, requests) = serve(|path| (200, if path.contains("versions/") { "3" } else { "[1,3]" }.into())).await;
     assert_eq!(client(&url).unwrap().delete("a/b c", Some(Version::Latest), false).await.unwrap(), [3]);
     assert!(requests.lock()[1].starts_with("DELETE /subjects/a%2Fb%20c/versions/3?"));
 }

@@ -2,6 +2,9 @@
 //!
 //! Each request has its own connection, a timeout and a limit on the size of the response. The client follows no
 //! redirect, uses no proxy and never retries, so a request goes only to the host in its URL, and at most once.
+//! [`HttpPool`] reuses connections instead.
+
+mod pool;
 
 use std::time::Duration;
 
@@ -10,11 +13,13 @@ use http::header::HOST;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use vltava_host::net;
 
 use crate::tls::Connector;
+pub use pool::HttpPool;
 
 /// The limits and the TLS settings of requests.
 #[derive(Clone, Debug)]
@@ -123,11 +128,13 @@ async fn round_trip(
 ) -> Result<Response<Bytes>, Cause> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // The connection ends when this future drops `sender`. Its errors also reach the response.
-    let response = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok(Response::from_parts(head, Limited::new(body, max_body_bytes).collect().await?.to_bytes()))
-    };
+    let response = async move { read_body(sender.send_request(request).await?, max_body_bytes).await };
     tokio::join!(response, connection).0
+}
+
+async fn read_body(response: Response<Incoming>, max_bytes: usize) -> Result<Response<Bytes>, Cause> {
+    let (head, body) = response.into_parts();
+    Ok(Response::from_parts(head, Limited::new(body, max_bytes).collect().await?.to_bytes()))
 }
 
 #[cfg(test)]
