@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from decimal import Decimal
 
 import pytest
@@ -161,3 +162,54 @@ def test_json_within_strings_overflows_no_stack_of_connect_or_the_console(worker
         assert status == 400 and "is reserved" in answer["message"]
     for path in ("/api/login", "/api/records", "/api/produce", "/api/connector/change"):
         assert request(broker, path, body)[0] == 422
+
+
+def test_avro_decimals_have_the_precision_of_their_columns(cluster, broker, registry, database, worker):
+    database.sql("CREATE TABLE digits (id int PRIMARY KEY, a numeric(10, 2) NOT NULL, b numeric(2, -3) NOT NULL);"
+                 "INSERT INTO digits VALUES (1, 99999999.99, 99000)")
+    vltava(cluster, "topics", "create", "digits", "--partitions", 1)
+    worker.create(source(database, "digits") | converter(broker.registry_url)
+                  | {"key.converter": "JsonConverter", "key.converter.schemas.enable": "true",
+                     "transforms": "key", "transforms.key.type": "ValueToKey", "transforms.key.fields": "a"})
+    rows = wait_for("the record", lambda: decoded(cluster, "digits"), TIMEOUT, 0.3)
+    assert rows == [{"id": 1, "a": "99999999.99", "b": "99000"}]
+    fields = registry.get("/subjects/digits-value/versions/1/schema")["fields"]
+    assert [field["type"]["precision"] for field in fields[1:]] == [10, 5]
+    assert json.loads(topics.read(cluster, "digits")[0].key())["schema"]["fields"][0]["parameters"] == {"scale": "2"}
+    database.sql("ALTER TABLE digits ALTER a TYPE numeric(12, 2); INSERT INTO digits VALUES (2, 1e9, 0)")
+    wider = {"id": 2, "a": "1000000000.00", "b": "0"}
+    wait_for("the wider record", lambda: wider in decoded(cluster, "digits"), TIMEOUT, 0.3)
+
+
+def test_a_source_takes_the_new_latest_version_only_after_its_ttl(cluster, broker, registry, database, worker):
+    def insert(table, number):
+        database.sql(f"INSERT INTO {table} VALUES ({number})")
+        return wait_for("the record", lambda: decoded(cluster, table)[number - 1:], TIMEOUT, 0.3)[0]
+
+    lifetimes = {"ttl_none": -1, "ttl_long": 1000, "ttl_short": 1}
+    for table, seconds in lifetimes.items():
+        database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY)")
+        vltava(cluster, "topics", "create", table, "--partitions", 1)
+        registry.register(f"{table}-value", record(table, id="int"))
+        worker.create(source(database, table) | converter(
+            broker.registry_url, auto_register_schemas="false", use_latest_version="true",
+            latest_cache_ttl_sec=seconds))
+        assert insert(table, 1) == {"id": 1}
+        registry.register(f"{table}-value", record(table, "added", id="int"))
+    time.sleep(lifetimes["ttl_short"])
+    assert [table for table in lifetimes if "added" in insert(table, 2)] == ["ttl_short"]
+
+
+def test_a_record_that_would_lose_data_stops_its_sink_or_is_a_dead_letter(cluster, broker, registry, worker, tmp_path):
+    registry.register("lossy-value", {"schemaType": "JSON", "schema": '{"properties": {"a": {"type": "integer"}}}'})
+    vltava(cluster, "topics", "create", "lossy", "lossy-dead", "--partitions", 1)
+    vltava(cluster, "produce", "lossy", '{"a": 1, "b": 2}', '{"a": 3}', "--schema")
+    file = tmp_path / "out"
+    sink = {"name": "lossy", "connector.class": "FileStreamSink", "topics": "lossy", "file": str(file),
+            **converter(broker.registry_url, "json")}
+    worker.create(sink)
+    assert "vltava.allow.lossy.conversion" in str(worker.wait_for_failure("lossy"))
+    tolerant = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "lossy-dead"}
+    assert worker.call("PUT", "/connectors/lossy/config", sink | tolerant)[0] == 200
+    wait_for("the intact record", lambda: file.exists() and file.read_text() == "Struct{a=3}\n", TIMEOUT)
+    assert wait_for("the dead letter", lambda: decoded(cluster, "lossy-dead"), TIMEOUT, 0.3) == [{"a": 1, "b": 2}]

@@ -142,6 +142,8 @@ impl Value {
 impl Schema {
     /// The parameter with a decimal's digits, and what Confluent assumes without it.
     pub(crate) const PRECISION: &str = "connect.decimal.precision";
+    /// The precision of a source's column. It is never written as a parameter, which would change the bytes of JSON keys.
+    pub(crate) const COLUMN_PRECISION: &str = "vltava.column.precision";
     pub(crate) const DEFAULT_PRECISION: i32 = 64;
     /// The parameters of an `int64` that is a timestamp, or one without a zone. They hold the nanoseconds of its unit.
     pub(crate) const TIMESTAMP_UNIT: &str = "vltava.timestamp.unit.nanos";
@@ -214,6 +216,11 @@ impl Schema {
     pub(crate) fn with_parameter(mut self, name: &str, value: impl ToString) -> Self {
         self.parameters.insert(name.to_owned(), value.to_string());
         self
+    }
+
+    /// The parameters that converters write.
+    pub(crate) fn written_parameters(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.parameters.iter().filter(|(name, _)| *name != Self::COLUMN_PRECISION)
     }
 
     /// The nanoseconds of a timestamp's unit, and whether it lacks a zone.

@@ -152,11 +152,7 @@ impl Mapping {
             1.. if may_round || (is_short && self.numerics == Numerics::BestFit) => {
                 (Decoder::NumericAsDouble { may_round }, Schema::new(Type::Float64))
             }
-            // The parameter is part of JsonConverter's output, so it is set only where it is needed.
-            _ if i64::from(precision) > Schema::DEFAULT_PRECISION.into() => {
-                (Decoder::Decimal, Schema::decimal(scale).with_parameter(Schema::PRECISION, precision))
-            }
-            _ => (Decoder::Decimal, Schema::decimal(scale)),
+            _ => (Decoder::Decimal, Schema::decimal(scale).with_parameter(Schema::COLUMN_PRECISION, precision)),
         }
     }
 }

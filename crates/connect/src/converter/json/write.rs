@@ -124,8 +124,8 @@ fn schema(out: &mut BytesMut, of: &Schema, field: Option<&str>, options: Options
     if let Some(doc) = &of.doc {
         string(next_key(out, "doc"), doc);
     }
-    if !of.parameters.is_empty() {
-        list(next_key(out, "parameters"), *b"{}", &of.parameters, |out, (name, parameter)| {
+    if of.written_parameters().next().is_some() {
+        list(next_key(out, "parameters"), *b"{}", of.written_parameters(), |out, (name, parameter)| {
             key(out, name);
             string(out, parameter);
             Ok(())

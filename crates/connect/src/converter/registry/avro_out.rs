@@ -103,17 +103,17 @@ impl Writer<'_> {
     fn annotate(&self, members: &mut Members, schema: &Schema) -> anyhow::Result<()> {
         if schema.is_named(Schema::DECIMAL) {
             let scale = metadata::scale(schema)?;
-            // Avro has no negative scale. The same numbers fit the scale 0.
+            let precision: Option<i32> = [Schema::PRECISION, Schema::COLUMN_PRECISION]
+                .into_iter()
+                .find_map(|name| schema.parameters.get(name)?.parse().ok());
+            // Avro has no negative scale. The same numbers fit the scale 0, with more digits.
             if scale < 0 {
-                return self.annotate(members, &Schema::decimal(0));
+                let digits = precision.map_or(Schema::DEFAULT_PRECISION, |digits| digits.saturating_sub(scale));
+                return self.annotate(members, &Schema::decimal(0).with_parameter(Schema::COLUMN_PRECISION, digits));
             }
-            let precision = schema.parameters.get(Schema::PRECISION).and_then(|precision| precision.parse().ok());
+            let precision = precision.unwrap_or(Schema::DEFAULT_PRECISION).max(scale).max(1);
             set(members, "scale", Some(Json::integer(scale)));
-            set(
-                members,
-                "precision",
-                Some(Json::integer(precision.unwrap_or(Schema::DEFAULT_PRECISION).max(scale).max(1))),
-            );
+            set(members, "precision", Some(Json::integer(precision)));
         }
         if self.mapping.keeps_metadata {
             set(members, "connect.doc", schema.doc.as_deref());

@@ -1,5 +1,6 @@
 //! JSON Schemas and their values as Connect's. What has no single type in Connect becomes a string of JSON.
 
+use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
@@ -150,6 +151,9 @@ impl SchemaReader<'_> {
     }
 }
 
+/// The longest exact decimal expansion of a double.
+const MAX_FLOAT_DIGITS: usize = 767;
+
 struct ValueReader<'a> {
     mapping: &'a Mapping,
     budget: Budget,
@@ -173,14 +177,8 @@ impl ValueReader<'_> {
             (Json::Number(_), Type::Bytes) => {
                 Value::Decimal(json.to_decimal()?.with_scale(metadata::scale(schema)?)?.to_string())
             }
-            (_, Type::Float32) => Value::Float(json.to_float::<f32>()?.into()),
-            (_, Type::Float64) => {
-                let number: f64 = json.to_float()?;
-                if Json::float(number).to_decimal().ok() != json.to_decimal().ok() {
-                    self.mapping.report_loss(field, "has more digits than a double holds, and is rounded");
-                }
-                Value::Float(number)
-            }
+            (_, Type::Float32) => self.float(json.to_float::<f32>()?, json, field)?,
+            (_, Type::Float64) => self.float(json.to_float::<f64>()?, json, field)?,
             (_, kind @ (Type::Int8 | Type::Int16 | Type::Int32 | Type::Int64)) => {
                 let number = json.to_integer()?;
                 ensure!(holds(kind, number), "the number is outside the range of its connect.type");
@@ -205,7 +203,7 @@ impl ValueReader<'_> {
                     .map(|Field { name, schema }| Ok((Arc::clone(name), self.member(json, name, schema)?)));
                 let values = values.collect::<anyhow::Result<Fields>>()?;
                 for extra in members.keys().filter(|name| !values.contains_key(name.as_str())) {
-                    self.mapping.report_loss(extra, "is not among the schema's properties, and is left out");
+                    self.mapping.check_loss(extra, "is not among the schema's properties, and is left out")?;
                 }
                 Value::Object(values.into())
             }
@@ -217,6 +215,21 @@ impl ValueReader<'_> {
         Ok(value)
     }
 
+    /// A writer may print a float with its shortest digits, or correctly rounded to any number of them.
+    fn float(&self, number: impl Into<f64> + fmt::LowerExp + Copy, json: &Json, field: &str) -> anyhow::Result<Value> {
+        let wide: f64 = number.into();
+        if let Json::Number(text) = json {
+            let written = significant_digits(text);
+            let precision = written.len().clamp(1, MAX_FLOAT_DIGITS) - 1;
+            if significant_digits(&format!("{number:e}")) != written
+                && significant_digits(&format!("{wide:.precision$e}")) != written
+            {
+                self.mapping.check_loss(field, "has more digits than its floating-point type holds, and is rounded")?;
+            }
+        }
+        Ok(Value::Float(wide))
+    }
+
     fn member(&mut self, object: &Json, name: &str, schema: &Schema) -> anyhow::Result<Value> {
         if let (None, Some(default)) = (object.get(name), &schema.default) {
             // The length of the debug text stands for the memory of the copy.
@@ -225,4 +238,9 @@ impl ValueReader<'_> {
         }
         self.value(object.get(name).unwrap_or(&Json::Null), schema, name).with_context(|| format!("field {name:?}"))
     }
+}
+
+fn significant_digits(number: &str) -> String {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or(number);
+    mantissa.trim_matches(['-', '0', '.']).replace('.', "")
 }

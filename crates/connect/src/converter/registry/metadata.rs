@@ -50,8 +50,8 @@ pub(super) fn set(members: &mut Members, name: &str, value: Option<impl Into<Jso
 
 pub(super) fn write(members: &mut Members, schema: &Schema) {
     set(members, "connect.version", schema.version.map(Json::integer));
-    let parameters = schema.parameters.iter().map(|(name, value)| (name, value.as_str().into()));
-    set(members, "connect.parameters", (parameters.len() > 0).then(|| Json::object(parameters)));
+    let mut parameters = schema.written_parameters().map(|(name, value)| (name, value.as_str().into())).peekable();
+    set(members, "connect.parameters", parameters.peek().is_some().then(|| Json::object(parameters)));
 }
 
 pub(super) fn read(members: &Members, schema: &mut Schema) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use vltava_schema::Format;
 use vltava_schema::wire::Part;
@@ -38,6 +38,7 @@ pub(in crate::converter) const SETTINGS: &[Setting] = &[
     Setting::optional("value.subject.name.strategy", Kind::String, STRATEGIES),
     flag("connect.meta.data", "true", "Whether schemas keep Connect's names, versions and parameters."),
     flag("ignore.default.for.nullables", "false", "Whether null stays null in a field that has a default."),
+    flag("vltava.allow.lossy.conversion", "false", "Whether a value that cannot be converted intact is only logged."),
     flag("scrub.invalid.names", "false", "Avro and Protobuf: whether invalid characters in names are replaced."),
     flag("enhanced.avro.schema.support", "false", "Avro: whether the branches of a union have their full names."),
     flag("enhanced.protobuf.schema.support", "false", "Protobuf: whether structs have their messages' full names."),
@@ -99,6 +100,7 @@ pub(super) struct Mapping {
     pub(super) optional_unless_required: bool,
     pub(super) validates: bool,
     pub(super) numeric_decimals: bool,
+    allows_loss: bool,
     reported_losses: Mutex<BTreeMap<&'static str, BTreeSet<String>>>,
 }
 
@@ -181,17 +183,20 @@ impl Mapping {
             optional_unless_required: config.flag("use.optional.for.nonrequired")?,
             validates: config.flag("json.fail.invalid.schema")?,
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
+            allows_loss: config.flag("vltava.allow.lossy.conversion")?,
             reported_losses: Mutex::default(),
         })
     }
 
-    /// Logs, once for each field, kind and task, that Connect's type or the format holds less than the value.
-    pub(super) fn report_loss(&self, field: &str, loss: &'static str) {
+    /// Connect's type or the format holds less than the value. If that is allowed, it is logged once for each field and kind.
+    pub(super) fn check_loss(&self, field: &str, loss: &'static str) -> anyhow::Result<()> {
         let (mut reported, field) = (self.reported_losses.lock(), format!("{field:.100}"));
+        ensure!(self.allows_loss, "field {field:?} {loss}; to accept that, set vltava.allow.lossy.conversion=true");
         let fields = reported.entry(loss).or_default();
         if fields.len() < MAX_REPORTED_FIELDS && !fields.contains(&field) {
             tracing::warn!("field {field:?} {loss}");
             fields.insert(field);
         }
+        Ok(())
     }
 }

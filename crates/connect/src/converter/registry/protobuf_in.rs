@@ -132,7 +132,7 @@ impl ValueReader<'_> {
         if schema.is_struct() {
             if message.unknown_fields().next().is_some() || message.extensions().next().is_some() {
                 self.mapping
-                    .report_loss(descriptor.full_name(), "has extensions or undeclared fields, which are left out");
+                    .check_loss(descriptor.full_name(), "has extensions or undeclared fields, which are left out")?;
             }
             return Ok(Value::Object(self.fields(message, schema.fields())?.into()));
         }
@@ -142,8 +142,7 @@ impl ValueReader<'_> {
         };
         let millis = |seconds: i64, nanos: i64| {
             if nanos % 1_000_000 != 0 {
-                self.mapping
-                    .report_loss(field, "loses its microseconds; to keep them, set vltava.timestamps.as.strings=true");
+                self.mapping.check_loss(field, "loses its microseconds without vltava.timestamps.as.strings=true")?;
             }
             let millis = seconds.checked_mul(1000).and_then(|millis| millis.checked_add(nanos / 1_000_000));
             millis.filter(|millis| holds(&schema.kind, *millis)).map(Value::Int).context("the time is out of range")

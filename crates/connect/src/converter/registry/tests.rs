@@ -22,6 +22,8 @@ const EVERY_TYPE: &str = r#"{"schema":{"type":"struct","name":"shop.Order","fiel
 "payload":{"tiny":-128,"big":9223372036854775807,"real":0.1,"zero":0,"bytes":"AP8=","price":-12345678901234567890.120,
   "round":1200,"day":2932896,"time":86399999,"at":-1,"by_name":{"x":1e300},"by_id":[[7,true]],"items":[{"a":"ž"}],"after":{"b":1}}}"#;
 
+const LOSSY: &str = "vltava.allow.lossy.conversion=true";
+
 fn converter(format: Format, settings: &str) -> RegistryConverter {
     let config = Config::parse(&format!("schema.registry.url=http://127.0.0.1:1 {settings}"));
     RegistryConverter::new(format, Part::Value, &config.with_defaults(SETTINGS).unwrap()).unwrap()
@@ -95,7 +97,10 @@ fn types_that_connect_lacks_keep_their_values() {
     let message = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
         message M { uint64 u = 1; google.protobuf.Timestamp t = 2; oneof o { string a = 3; bool b = 4; } }";
     let json = r#"{"u":18446744073709551615,"t":"1970-01-01T00:00:01.000000001Z","b":false}"#;
-    assert_eq!(shown(Format::Protobuf, "", message, json), "Struct{u=18446744073709551615,t=1000,o_0=Struct{b=false}}");
+    assert_eq!(
+        shown(Format::Protobuf, LOSSY, message, json),
+        "Struct{u=18446744073709551615,t=1000,o_0=Struct{b=false}}"
+    );
     assert_eq!(
         shown(Format::Protobuf, "flatten.unions=true vltava.timestamps.as.strings=true", message, json),
         "Struct{u=18446744073709551615,t=1970-01-01T00:00:01.000000001Z,b=false}"
@@ -121,4 +126,38 @@ fn every_declared_property_of_a_json_schema_is_read() {
         let data = read(Format::Json, "use.optional.for.nonrequired=true", &expand(schema), &expand(record));
         assert_eq!(data.unwrap().to_string(), expected, "{schema}");
     }
+}
+
+#[test]
+fn a_loss_is_an_error_unless_it_is_allowed() {
+    let (double, float) = (r#"{"type":"number"}"#, r#"{"type":"number","connect.type":"float32"}"#);
+    let time = "import 'google/protobuf/timestamp.proto'; message M { optional google.protobuf.Timestamp t = 1; }";
+    for (format, schema, json) in [
+        (Format::Json, double, "9007199254740993"),
+        (Format::Json, float, "16777217"),
+        (Format::Json, r#"{"properties":{"a":{"type":"string"}}}"#, r#"{"b":1}"#),
+        (Format::Protobuf, time, r#"{"t":"1970-01-01T00:00:00.000001Z"}"#),
+    ] {
+        let error = read(format, "", schema, json).map(drop).unwrap_err();
+        assert!(!error.is::<RegistryFailure>() && format!("{error:#}").ends_with(LOSSY), "{error:#}");
+        read(format, LOSSY, schema, json).unwrap();
+    }
+    for exact in ["0", "-0.0", "100", "1.50", "1E+30", "0.1", "0.10000000149011612"] {
+        assert!(
+            read(Format::Json, "", double, exact).is_ok() && read(Format::Json, "", float, exact).is_ok(),
+            "{exact}"
+        );
+    }
+    read(Format::Json, "", double, "0.10000000000000001").unwrap();
+
+    let empty = vltava_schema::Schema::parse(Format::Protobuf, "message M {}", &[]).unwrap();
+    let undeclared =
+        |settings| converter(Format::Protobuf, settings).convert(SchemaId::Id(1), empty.model(), &[0, 8, 1]);
+    assert!(undeclared("").is_err() && undeclared(LOSSY).is_ok());
+
+    let null_array = data(
+        r#"{"schema":{"type":"struct","fields":[{"field":"a","type":"array","optional":true,"items":{"type":"int32"}}]},"payload":{}}"#,
+    );
+    assert!(copy(Format::Protobuf, "", &null_array).is_err_and(|error| error.is::<RegistryFailure>()));
+    copy(Format::Protobuf, LOSSY, &null_array).unwrap();
 }

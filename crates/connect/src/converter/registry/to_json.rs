@@ -9,7 +9,7 @@ use vltava_schema::avro::{self, Kind, TypeId};
 use vltava_schema::time::format_instant;
 use vltava_schema::{Decimal, Format, Json, Members, Model};
 
-use super::{Mapping, metadata, names};
+use super::{Mapping, RegistryFailure, metadata, names};
 use crate::{Fields, Schema, Type, Value};
 
 const MILLIS_PER_DAY: i64 = 86_400_000;
@@ -89,7 +89,10 @@ impl Writer<'_> {
             if self.mapping.format == Format::Protobuf
                 && matches!((&json, &schema.kind), (Json::Null, Type::Array(_) | Type::Map { .. }))
             {
-                self.mapping.report_loss(name, "is null, and Protobuf writes a null array or map as an empty one");
+                // A source has no dead-letter topic, so skipping the record would lose all of it.
+                self.mapping
+                    .check_loss(name, "is null, and Protobuf writes a null array or map as an empty one")
+                    .map_err(|error| RegistryFailure(error.to_string()))?;
             }
             members.insert(encoded_name.into_owned(), json);
         }
