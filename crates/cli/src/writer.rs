@@ -1,7 +1,7 @@
 //! The producer of a command that writes with or without transactions.
 
 use vltava_client::{
-    ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig,
+    ApiError, ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig,
     TransactionError, TransactionalProducer,
 };
 
@@ -51,6 +51,13 @@ impl Writer {
         }
     }
 
+    pub fn take_refusal(&self) -> Option<ApiError> {
+        match self {
+            Self::Plain(producer) => producer.take_refusal(),
+            Self::Transactional(producer) => producer.take_refusal(),
+        }
+    }
+
     /// Waits for the outcome of every record, and commits the open transaction, if any.
     pub async fn commit(&mut self) -> Result<(), TransactionError> {
         match self {
@@ -61,11 +68,11 @@ impl Writer {
     }
 
     /// Delivers plain records. Aborts an uncommitted transaction, so that consumers need not wait for its timeout.
-    pub async fn close(self) {
+    pub async fn close(&mut self) {
         match self {
             Self::Plain(producer) => producer.flush().await,
             // The caller reports the failure that left the transaction open.
-            Self::Transactional(mut producer) => _ = producer.abort().await,
+            Self::Transactional(producer) => _ = producer.abort().await,
         }
     }
 }

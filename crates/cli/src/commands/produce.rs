@@ -10,9 +10,8 @@ use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use vltava_client::{ProduceError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
+use vltava_client::{ApiError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
 use vltava_protocol::batch::RecordHeader;
-use vltava_types::ErrorCode;
 
 use super::report::Report;
 use super::stall::{CLOSE_LIMIT, Transfer};
@@ -118,7 +117,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
             let taken = producer.produce(record, move |outcome| {
                 drop(pending);
                 // Bounded by the producer's buffer.
-                let _ = outcomes.send(outcome.map_err(explain).with_context(place));
+                let _ = outcomes.send(outcome.with_context(place));
             });
             taken
                 .await
@@ -140,8 +139,9 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     };
     // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
     let closed = transfer.watch(&watchdog, Duration::ZERO, watchdog.pending(producer.close())).await;
+    let explanation = producer.take_refusal().and_then(explain).unwrap_or_default();
     if let (true, Err(error)) = (is_transactional, &sent) {
-        bail!("the transaction failed: {error:#}");
+        bail!("the transaction failed: {error:#}{explanation}");
     }
     if let Err(stalled) = closed {
         return together([Err(transfer.timed_out(stalled).await), sent]);
@@ -151,7 +151,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     if let (Err(_), Err(error)) = (&sent, &acknowledged) {
         console.complain(format_args!("vltava: {error:#}"))?;
     }
-    sent.and(acknowledged)?;
+    sent.and(acknowledged).map_err(|error| anyhow::anyhow!("{error:#}{explanation}"))?;
     let mut report = Report::new(&["topic", "partition", "records", "first_offset", "last_offset"]);
     for (partition, written) in written {
         let Written { records, first_offset, last_offset } = written;
@@ -166,14 +166,12 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     arguments.common.show(&report, console)
 }
 
-/// The producer's error has only the broker's code.
-fn explain(error: ProduceError) -> anyhow::Error {
-    if error != ProduceError::Refused(ErrorCode::InvalidRecord) {
-        return error.into();
-    }
-    anyhow::anyhow!(
-        "{error}: a compacted topic needs a key, and one with schema validation needs --schema or --key-schema with its subject"
-    )
+/// A further line with the broker's message, because a record's error has only the code.
+fn explain(refusal: ApiError) -> Option<String> {
+    let message = refusal.message.filter(|message| !message.is_empty())?.replace(char::is_control, " ");
+    let is_validated = message.contains("schema validation");
+    let advice = if is_validated { " The topic needs --schema or --key-schema with its subject." } else { "" };
+    Some(format!("\nthe broker's reason: {message}{advice}"))
 }
 
 fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {

@@ -18,14 +18,14 @@ use super::decode::{Aborted, Decoder};
 use super::group::Joined;
 use super::positions::{LogEnds, PartitionError, PartitionRequest};
 use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
-use crate::ClientError;
 use crate::network::{Network, Purpose};
+use crate::{ClientError, ClusterView};
 
 /// The newest versions that identify topics by name.
 const FETCH_VERSION: i16 = 12;
 const LIST_OFFSETS_VERSION: i16 = 7;
 
-/// If a fetch is this much later than `fetch.max.wait.ms`, the consumer checks whether the leader has changed.
+/// If a lookup, or a fetch after `fetch.max.wait.ms`, is this late, the consumer checks whether the leader has changed.
 const LEADER_CHECK_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) type InFlightRequest = Pin<Box<dyn Future<Output = Completion> + Send>>;
@@ -408,7 +408,11 @@ pub(super) async fn list_offsets(
     }
     let request =
         make!(ListOffsetsRequest { replica_id: -1, isolation_level: isolation_code(isolation_level), topics });
-    let response = network.call(leader, Purpose::Data, LIST_OFFSETS_VERSION, &request).await?;
+    let response = tokio::select! {
+        biased;
+        response = network.call(leader, Purpose::Data, LIST_OFFSETS_VERSION, &request) => response?,
+        () = Box::pin(leader_change(network, leader, &request)) => return Err(ClientError::TimedOut),
+    };
     let mut listed = Vec::new();
     for (requested, _) in requested {
         let TopicPartition { topic, partition } = &requested.partition;
@@ -422,6 +426,24 @@ pub(super) async fn list_offsets(
         listed.push((requested.clone(), result));
     }
     Ok(listed)
+}
+
+/// Ends once a requested partition has another leader. A hung leader would hold the request for `request.timeout.ms`.
+async fn leader_change(network: &Network, leader: i32, request: &ListOffsetsRequest) {
+    let topics: Vec<String> = request.topics.iter().map(|topic| topic.name.to_string()).collect();
+    loop {
+        tokio::time::sleep(LEADER_CHECK_AFTER).await;
+        let Ok(response) = network.metadata(Some(&topics), false).await else { continue };
+        let mut view = ClusterView::default();
+        view.update(&response);
+        let has_moved = |topic: &ListOffsetsTopic| {
+            let partitions = topic.partitions.iter();
+            partitions.filter_map(|each| view.leader(topic.name.as_str(), each.partition_index)).any(|id| id != leader)
+        };
+        if request.topics.iter().any(has_moved) {
+            return;
+        }
+    }
 }
 
 const fn isolation_code(level: IsolationLevel) -> i8 {

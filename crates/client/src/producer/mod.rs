@@ -26,7 +26,7 @@ use vltava_protocol::compression::Compression;
 use vltava_types::{ErrorCode, Offset, TimestampMs};
 
 use crate::network::Network;
-use crate::{ClusterView, Security, SettingError, Settings};
+use crate::{ApiError, ClusterView, Security, SettingError, Settings};
 use accumulator::Accumulator;
 use partitioner::{StickyPartitions, partition_of_key};
 use queue::{Completed, Millis, RecordFields};
@@ -182,6 +182,8 @@ struct Pending {
     accumulator: Accumulator<PendingRecord>,
     generations: Generations,
     is_closed: bool,
+    /// See [`Producer::take_refusal`].
+    refusal: Option<ApiError>,
 }
 
 /// Counts the records without an outcome by generation. Each flush starts a new generation and waits for earlier ones.
@@ -254,6 +256,7 @@ impl Producer {
                 accumulator: Accumulator::new(Rules::new(&config)),
                 generations: Generations::default(),
                 is_closed: false,
+                refusal: None,
             }),
             topics: Mutex::default(),
             metadata_updates: watch::Sender::new(0),
@@ -353,6 +356,13 @@ impl Producer {
             let completed = self.shared.pending.lock().accumulator.abort(&ProduceError::Closed);
             self.shared.report(completed);
         }
+    }
+
+    /// The broker's code and message for the first batch that has failed with [`ProduceError::Refused`] since the last
+    /// call. It is available before the batch's records report their outcome.
+    #[must_use]
+    pub fn take_refusal(&self) -> Option<ApiError> {
+        self.shared.pending.lock().refusal.take()
     }
 
     /// The number of the topic's partitions. Waits up to `max.block.ms` for the metadata if it is not cached.

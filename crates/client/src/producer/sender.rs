@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_protocol::make;
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use vltava_protocol::messages::produce_response::PartitionProduceResponse;
 use vltava_protocol::messages::{
     InitProducerIdRequest, InitProducerIdResponse, MetadataResponse, ProduceRequest, ProduceResponse,
 };
@@ -21,9 +22,9 @@ use super::accumulator::{Request, TopicPartition, Work};
 use super::queue::{Attempt, ProducerIdAndEpoch};
 use super::step::{Outcome, Written};
 use super::{ProduceError, Shared, TransactionVersion};
-use crate::ClientError;
 use crate::error::check;
 use crate::network::Purpose;
+use crate::{ApiError, ClientError};
 
 /// The newest versions that identify topics by name.
 const PRODUCE_VERSION: i16 = 9;
@@ -287,7 +288,16 @@ impl Sender {
                     Err(_) => Outcome::NoResponse,
                 };
                 is_refused |= !matches!(outcome, Outcome::Written(_));
-                completed.extend(pending.accumulator.on_outcome(&partition, attempt, outcome, now));
+                let ended = pending.accumulator.on_outcome(&partition, attempt, outcome, now);
+                if pending.refusal.is_none()
+                    && ended.iter().any(|batch| matches!(batch.result, Err(ProduceError::Refused(_))))
+                    && let Some(entry) = response.as_ref().ok().and_then(|response| entry_of(response, &partition))
+                {
+                    let of_record = entry.record_errors.iter().find_map(|each| each.batch_index_error_message.as_ref());
+                    let message = of_record.or(entry.error_message.as_ref());
+                    pending.refusal = ApiError::check(entry.error_code, message).err();
+                }
+                completed.extend(ended);
             }
         }
         if let Err(ClientError::Authentication(cause)) = response {
@@ -343,10 +353,13 @@ impl Sender {
     }
 }
 
-fn outcome_of(response: &ProduceResponse, partition: &TopicPartition) -> Outcome {
+fn entry_of<'a>(response: &'a ProduceResponse, partition: &TopicPartition) -> Option<&'a PartitionProduceResponse> {
     let of_topic = response.responses.iter().filter(|topic| topic.name.as_str() == partition.0);
-    let entry = of_topic.flat_map(|topic| &topic.partition_responses).find(|entry| entry.index == partition.1);
-    let Some(entry) = entry else { return Outcome::NoResponse };
+    of_topic.flat_map(|topic| &topic.partition_responses).find(|entry| entry.index == partition.1)
+}
+
+fn outcome_of(response: &ProduceResponse, partition: &TopicPartition) -> Outcome {
+    let Some(entry) = entry_of(response, partition) else { return Outcome::NoResponse };
     match ErrorCode::from_code(entry.error_code) {
         Some(ErrorCode::None) => Outcome::Written(Written {
             base_offset: (entry.base_offset >= 0).then_some(Offset(entry.base_offset)),

@@ -11,7 +11,7 @@ use vltava_types::ErrorCode;
 
 use super::{ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 use crate::network::Network;
-use crate::{ClientError, GroupMetadata, OffsetAndMetadata, Security, TopicPartition};
+use crate::{ApiError, ClientError, GroupMetadata, OffsetAndMetadata, Security, TopicPartition};
 use coordinators::Coordinators;
 use state::{Call, State};
 
@@ -162,6 +162,12 @@ impl TransactionalProducer {
         }
         self.become_ready();
         Ok(())
+    }
+
+    /// See [`Producer::take_refusal`].
+    #[must_use]
+    pub fn take_refusal(&self) -> Option<ApiError> {
+        self.producer.take_refusal()
     }
 
     /// See [`Producer::partition_count`].
