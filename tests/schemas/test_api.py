@@ -2,6 +2,7 @@
 
 import json
 import socket
+from importlib.resources import files
 
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
@@ -191,3 +192,9 @@ def test_what_javas_json_library_tolerates_is_accepted(registry):
     assert registry.get(f"/schemas/ids/{schema_id}")["references"][0]["version"] == 1
     assert registry.call("PUT", "/config/quoted", {"compatibility": "FULL", "alias": ""}) == {"compatibility": "FULL"}
     assert registry.get("/v1/metadata/version")["version"].count(".") == 2
+
+
+def test_the_descriptor_file_that_comes_with_protoc_is_accepted(registry):
+    text = (files("grpc_tools") / "_proto/google/protobuf/descriptor.proto").read_text()
+    schema_id = registry.register("descriptor.proto", {"schemaType": "PROTOBUF", "schema": text})
+    assert "message FileDescriptorSet" in registry.get(f"/schemas/ids/{schema_id}")["schema"]

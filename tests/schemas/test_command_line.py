@@ -146,7 +146,14 @@ def test_only_global_changes_the_level_of_all_subjects(make_cluster):
 def test_usual_mistakes_get_advice(cluster, registry):
     registry.register("advised-value", {"schemaType": "JSON", "schema": "{}"})
     vltava(cluster, "topics", "create", "advised", "--config", "vltava.value.schema.validation=true")
-    assert "needs --schema" in failure(cluster, "produce", "advised", "{}")
+    for options in ([], ["--transactional-id", "advised"]):
+        error = failure(cluster, "produce", "advised", "{}", *options)
+        assert "its value has no schema id" in error and "needs --schema" in error
+    vltava(cluster, "topics", "create", "keyed", "--config", "cleanup.policy=compact")
+    error = failure(cluster, "produce", "keyed", "v")
+    assert "without key" in error and "--schema" not in error
+    for text in ('{"type": "int",\n}', '["int",\n]'):
+        assert "trailing comma before line 2 column 1" in failure(cluster, "schemas", "register", "s", "-", lines=text)
     assert "schemas register" in failure(cluster, "produce", "advised", "--schema", '{"type": "object"}')
     assert "did you mean advised-value" in failure(cluster, "schemas", "get", "advised")
     vltava(cluster, "produce", "advised", "--schema", '{"type": "click"}')
@@ -160,3 +167,14 @@ def test_binary_keys_cause_few_lookups_and_no_failure(make_cluster):
     produce(cluster, "longs", [{"key": (number << 24).to_bytes(8), "value": "v"} for number in range(1, 301)])
     assert len(consumed(cluster, "longs", "--decode")) == 300
     assert 'registry_request_duration_seconds_count{status="404"} 99\n' in cluster.brokers[0].get("/metrics", 60)[1]
+
+
+@pytest.mark.parametrize("mode", ["READONLY", "IMPORT"])
+def test_check_agrees_with_register_in_a_mode_that_refuses_new_schemas(cluster, registry, mode):
+    registry.register(mode, record("R"))
+    for subject in (mode, f"{mode}-empty"):
+        registry.call("PUT", f"/mode/{subject}?force=true", {"mode": mode})
+        for command in ("check", "register"):
+            assert "mode" in failure(cluster, "schemas", command, subject, "-", lines=record("R", "a")["schema"])
+    for command in ("check", "register"):
+        vltava(cluster, "schemas", command, mode, "-", lines=record("R")["schema"])

@@ -172,8 +172,21 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(make_c
     assert "first" in vltava(cluster, "schemas", "get", "s")
     follower.resume()
 
+    latest = persist(lambda: Registry(follower).get("/subjects/s/versions/latest"))
     for broker in cluster.others(follower):
         broker.kill()
+    assert Registry(follower).get("/subjects/s/versions/latest") == latest
     impatient = Registry(follower, **{"vltava-wait-ms": "200"})
+    assert impatient.refusal("GET", "/subjects/unknown/versions/latest").code == 50301
     wait_for("the cause", lambda: re.search(r"(broker \d|_schemas).* may still take effect",
                                             impatient.refusal("DELETE", "/subjects/s").message), PATIENCE)
+
+
+def test_consume_leaves_a_hung_leader_without_waiting_for_its_request(make_cluster):
+    cluster = make_cluster(3, broker_session_timeout_ms="6000").start()
+    vltava(cluster, "topics", "create", "t", "--partitions=1", "--replication-factor=3")
+    vltava(cluster, "produce", "t", "v")
+    cluster.wait_in_sync("t")
+    cluster.leader("t").pause()
+    patient = [f"--set={name}.timeout.ms=600000" for name in ("request", "socket.connection.setup")]
+    assert vltava(cluster, "consume", "t", "--values", *patient) == "v\n"

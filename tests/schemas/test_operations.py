@@ -51,6 +51,13 @@ def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
     name = r"(vltava_schema_registry_\w+)"
     assert set(re.findall(f"# TYPE {name}", metrics)) == set(re.findall(name, manual))
 
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
+        admin.delete_topics(["_schemas"])["_schemas"].result(60)
+    tool = [binary(), "kafka-topics", "--bootstrap-server", cluster.bootstrap, "--delete", "--topic", "_schemas"]
+    done = subprocess.run(tool, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 1 and "vltava.schema.registry.deletable=true" in done.stdout + done.stderr
+    assert registry.get("/subjects") == ["s"] and "has lost" not in attempt(cluster, "doctor").stdout
     assert "--delete-schemas" in failure(cluster, "topics", "delete", "_schemas")
     vltava(cluster, "topics", "delete", "_schemas", "--delete-schemas")
     wait_for("the error", lambda: "_schemas was deleted with the ids up to 100002" in registry.broker.log_text())
@@ -101,6 +108,7 @@ def test_an_older_topic_that_lost_records_is_reported_and_their_ids_stay_taken(m
     assert "cleanup.policy=compact" in registry.refusal("POST", "/subjects/s/versions", record("R")).message
     configure(cluster, "_schemas", {"cleanup.policy": "compact"})
     assert registry.register("s", record("R")) == 4
+    assert "lost its first 3 records" in attempt(cluster, "doctor").stdout
     wait_for("the error", lambda: "lost its first 3 records" in registry.broker.log_text())
 
 
@@ -115,7 +123,8 @@ def test_an_upgraded_cluster_writes_nothing_new_until_it_is_finalized(tmp_path):
         cluster.start()
         registry, validation = Registry(broker), {"vltava.value.schema.validation": "true"}
         assert "vltava features upgrade" in registry.refusal("POST", "/subjects/s/versions", record("R")).message
-        for configs in (validation, {"confluent.key.schema.validation": "true"}):
+        for configs in (validation, {"confluent.key.schema.validation": "true"},
+                        {"vltava.schema.registry.deletable": "true"}):
             with pytest.raises(KafkaException, match="vltava features upgrade"):
                 configure(cluster, "events", configs)
         command(broker, "features", "upgrade")

@@ -26,8 +26,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// An idle registry catches up this often, so that it has the schemas when an outage begins.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A shorter outage is an ordinary change of leader, and is not logged.
-const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// A shorter outage is an ordinary change of leader, which is not logged and which [`Reader::find_latest`] waits for.
+const FAILOVER_TIME: Duration = Duration::from_secs(5);
 
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
@@ -109,6 +109,20 @@ impl Reader {
         query(&current.state).map(|found| (current, found))
     }
 
+    /// For queries whose answer any change may alter. Runs on [`Reader::current`], but once an outage has outlasted a change of
+    /// leader, a positive answer may come from the last snapshot.
+    pub async fn find_latest<T>(&self, query: impl Fn(&State) -> Result<T>) -> Result<(Arc<Snapshot>, T)> {
+        let waiting_since = self.progress.borrow().waiting_since.unwrap_or_else(Instant::now);
+        let mut current = std::pin::pin!(self.current());
+        let snapshot = if let Ok(outcome) = timeout_at(waiting_since + FAILOVER_TIME, &mut current).await {
+            outcome?
+        } else {
+            let last = self.last();
+            if query(&last.state).is_ok() { last } else { current.await? }
+        };
+        query(&snapshot.state).map(|found| (snapshot, found))
+    }
+
     /// Catches up in the background.
     pub fn refresh(&self) {
         self.demand.notify_one();
@@ -175,7 +189,7 @@ async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progr
             }
             Err(error) => {
                 tracing::debug!(?error, "the schema registry cannot read its topic");
-                if !is_reported && progress.borrow().waiting_since.is_some_and(|since| since.elapsed() >= REPORT_AFTER)
+                if !is_reported && progress.borrow().waiting_since.is_some_and(|since| since.elapsed() >= FAILOVER_TIME)
                 {
                     is_reported = true;
                     tracing::warn!("the schema registry cannot read _schemas: {}", error.cause());

@@ -29,7 +29,8 @@ pub enum Json {
 
 impl Json {
     pub fn parse(text: &str) -> Result<Self, DataError> {
-        let raw = serde_json::from_str(text).map_err(syntax)?;
+        let raw = serde_json::from_str(text)
+            .map_err(|error| trailing_comma(text, &error).unwrap_or_else(|| syntax(error)))?;
         read(raw, &mut Budget::default(), 0)
     }
 
@@ -205,6 +206,15 @@ fn write_string(out: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     }
     out.write_str(&text[written..])?;
     out.write_char('"')
+}
+
+/// For a raw value, the parser reports a trailing comma as a bad key or a missing value.
+fn trailing_comma(text: &str, error: &serde_json::Error) -> Option<DataError> {
+    let (line, column) = (error.line(), error.column());
+    let start: usize = text.split_inclusive('\n').take(line.checked_sub(1)?).map(str::len).sum();
+    let before = text.get(..start + column)?.strip_suffix(['}', ']'])?;
+    (error.is_syntax() && before.trim_end().ends_with(','))
+        .then(|| DataError::new(format_args!("invalid JSON: trailing comma before line {line} column {column}")))
 }
 
 fn syntax(error: serde_json::Error) -> DataError {

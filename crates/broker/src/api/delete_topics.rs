@@ -19,6 +19,7 @@ use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::schemas::protection;
 
 pub const ACCESS: Access<DeleteTopicsRequest> = Access::per_resource(&[
     (Operation::Delete, ResourceType::Cluster),
@@ -141,6 +142,7 @@ fn select(
         }
         (None, false) => authorize_by_id(context, topic_id).map(|()| topic_id)?,
     };
+    protection::check_deletion(context.broker, &context.image, topic_id)?;
     selected.insert(topic_id, name.map(str::to_owned));
     Ok(TopicSelector::Id(topic_id))
 }

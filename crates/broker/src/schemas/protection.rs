@@ -2,13 +2,15 @@
 
 use vltava_metadata::configs::split_list;
 use vltava_metadata::controller::{ConfigOperation, ControllerError, CreateTopic};
+use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_metadata::{ClusterImage, ConfigResource};
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, TopicId};
 
 use crate::Broker;
 use crate::topic_creation::{SCHEMAS_TOPIC, default_topic};
 
 const POLICY: &str = "cleanup.policy";
+const DELETABLE: &str = "vltava.schema.registry.deletable";
 
 pub(crate) fn applies_to(broker: &Broker, topic: &str) -> bool {
     topic == SCHEMAS_TOPIC && matches!(broker.config.schema_registry(), Ok(Some(_)))
@@ -30,6 +32,21 @@ pub(crate) fn for_creation(broker: &Broker, mut topic: CreateTopic) -> Result<Cr
 
 pub(crate) fn check_expansion(broker: &Broker, topic: &str) -> Result<(), ControllerError> {
     require(!applies_to(broker, topic))
+}
+
+/// An empty registry gives out the ids again, and old records would be decoded with the wrong schemas.
+pub(crate) fn check_deletion(broker: &Broker, image: &ClusterImage, topic_id: TopicId) -> Result<(), ControllerError> {
+    let is_registry = image.topic_name(topic_id).is_some_and(|name| applies_to(broker, name));
+    let setting = image.configs.get(&ConfigResource::Topic(topic_id)).and_then(|configs| configs.get(DELETABLE));
+    let is_allowed = setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    if !is_registry || is_allowed || SCHEMA_VERSION.level(image) < 1 {
+        return Ok(());
+    }
+    let message = format!(
+        "_schemas holds the schema registry. Without it, ids are reused and old records are misread. \
+         To delete it anyway, first set {DELETABLE}=true on the topic."
+    );
+    Err(ControllerError { code: ErrorCode::PolicyViolation, message })
 }
 
 pub(crate) fn check_configs(

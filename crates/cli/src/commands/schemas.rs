@@ -229,13 +229,15 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
             console.complain(format_args!(
                 "warning: the subject {subject} does not exist, so it accepts any valid schema"
             ))?;
-            Vec::new()
+            mode_problems(&client, &subject).await?
         }
         Err(error) => return Err(error.into()),
         // Registering it again would change nothing.
         Ok(_) if client.lookup(&subject, &definition, normalize).await.is_ok() => Vec::new(),
         Ok(_) => {
-            client.check(&subject, &definition, normalize).await.with_context(|| format!("cannot check {file}"))?
+            let conflicts = client.check(&subject, &definition, normalize).await;
+            [conflicts.with_context(|| format!("cannot check {file}"))?, mode_problems(&client, &subject).await?]
+                .concat()
         }
     };
     if problems.is_empty() || connection.common.output != Format::Table {
@@ -246,6 +248,17 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
         bail!("{file} is not compatible with {subject}:\n{}", problems.join("\n"));
     }
     Ok(())
+}
+
+async fn mode_problems(client: &Client, subject: &str) -> Result<Vec<String>, Error> {
+    match client.mode(subject).await {
+        Ok(mode) if mode.starts_with("READONLY") || mode == "IMPORT" => {
+            Ok(vec![format!("the subject's mode is {mode}, so a new schema cannot be registered")])
+        }
+        Err(error) if error.is_retriable() => Err(error),
+        // Another registry may have no modes, or hide them from this user.
+        _ => Ok(Vec::new()),
+    }
 }
 
 async fn compatibility(

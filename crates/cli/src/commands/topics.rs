@@ -1,11 +1,16 @@
 //! `vltava topics`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use vltava_client::admin::{ConfigChange, ConfigResourceType};
+use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_types::ErrorCode;
 
 use super::report::Report;
 use super::{Common, Outcome, pair, registry};
@@ -101,7 +106,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                     "_schemas holds the schema registry, and without it records cannot be decoded; to delete it anyway, add --delete-schemas"
                 );
             }
-            let outcomes = common.admin(console).await?.delete_each_topic(&topics).await;
+            let outcomes = delete(&mut common.admin(console).await?, &topics, delete_schemas).await;
             let mut failures = Failures::to("delete");
             for (topic, outcome) in outcomes.map_err(cannot(format!("delete {}", topics.join(", "))))? {
                 if failures.check(&topic, outcome).is_some() {
@@ -111,6 +116,28 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             failures.finish()
         }
     }
+}
+
+/// Lifts the protection of `_schemas` only after a refusal, because other brokers do not know its config.
+async fn delete(
+    admin: &mut Admin,
+    topics: &[String],
+    delete_schemas: bool,
+) -> Result<BTreeMap<String, Result<(), ApiError>>, AdminError> {
+    let mut outcomes = admin.delete_each_topic(topics).await?;
+    if delete_schemas
+        && let Some(Err(refusal)) = outcomes.get_mut(registry::TOPIC)
+        && refusal.code == ErrorCode::PolicyViolation
+    {
+        let change =
+            ConfigChange { name: "vltava.schema.registry.deletable".to_owned(), value: Some("true".to_owned()) };
+        match admin.alter_configs(None, ConfigResourceType::Topic, registry::TOPIC, &[change]).await {
+            Ok(()) => outcomes.extend(admin.delete_each_topic(&[registry::TOPIC.to_owned()]).await?),
+            Err(AdminError::Api(error)) => *refusal = error,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(outcomes)
 }
 
 async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {

@@ -216,6 +216,9 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .one_of(STRATEGIES)
         .honoured()
         .doc("How schema validation derives the subject of a key."),
+    boolean("vltava.schema.registry.deletable", "false", Low)
+        .honoured()
+        .doc("Whether a broker that serves the schema registry allows deleting _schemas. Other topics ignore it."),
     int("vltava.target.replication.factor", "-1", Low).at_least(-1).honoured().doc(
         "The controller adds replicas as brokers join, up to this many, and then removes this config; -1 for off.",
     ),

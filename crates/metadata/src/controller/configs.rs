@@ -57,10 +57,10 @@ pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<
     Ok(())
 }
 
-/// An older broker would ignore the configs of schema validation, and an older controller would refuse every further change
+/// An older broker would ignore the configs of the registry, and an older controller would refuse every further change
 /// of the topic's configs.
 pub(super) fn check_topic_features(image: &ClusterImage, configs: &ConfigImage) -> Result<(), ControllerError> {
-    let prefixes = ["vltava.key.", "vltava.value.", "confluent.key.", "confluent.value."];
+    let prefixes = ["vltava.key.", "vltava.value.", "vltava.schema.", "confluent.key.", "confluent.value."];
     match configs.keys().find(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))) {
         Some(name) if SCHEMA_VERSION.level(image) < 1 => Err(error(
             ErrorCode::InvalidConfig,

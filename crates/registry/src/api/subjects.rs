@@ -63,13 +63,17 @@ pub async fn referenced_by(call: Call, Path((subject, version)): VersionPath) ->
 /// The latest version whose metadata has the properties that the pairs of `key` and `value` give.
 pub async fn with_metadata(call: Call, Path(subject): Path<String>) -> Reply {
     let subject = call.subject(&subject, Operation::Describe)?;
-    let snapshot = call.reader().current().await?;
-    let found = snapshot.state.versions(&subject, call.query.visible()?).rfind(|version| {
-        let properties = version.schema.definition.metadata.as_ref().and_then(|metadata| metadata.get("properties"));
-        let mut wanted = call.query.all("key").zip(call.query.all("value"));
-        properties.is_some_and(|properties| wanted.all(|(key, value)| properties[key] == value))
-    });
-    describe(&call, &snapshot, found.ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))?).await
+    let query = |state: &State| {
+        let found = state.versions(&subject, call.query.visible()?).rfind(|version| {
+            let properties =
+                version.schema.definition.metadata.as_ref().and_then(|metadata| metadata.get("properties"));
+            let mut wanted = call.query.all("key").zip(call.query.all("value"));
+            properties.is_some_and(|properties| wanted.all(|(key, value)| properties[key] == value))
+        });
+        found.cloned().ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))
+    };
+    let (snapshot, version) = call.reader().find_latest(query).await?;
+    describe(&call, &snapshot, &version).await
 }
 
 pub async fn look_up(call: Call, Path(subject): Path<String>) -> Reply {
@@ -126,11 +130,7 @@ async fn find(call: &Call, Path((subject, version)): VersionPath) -> Result<(Arc
     let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
     let visible = call.query.visible()?;
     let query = |state: &State| state.version(&subject, which, visible).cloned();
-    if which == Which::Latest {
-        let snapshot = call.reader().current().await?;
-        return query(&snapshot.state).map(|version| (snapshot, version));
-    }
-    call.reader().find(query).await
+    if which == Which::Latest { call.reader().find_latest(query).await } else { call.reader().find(query).await }
 }
 
 async fn search(

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use vltava_client::admin::{ConfigResourceType, QuorumState, silent_voters};
+use vltava_client::admin::{ConfigResourceType, EARLIEST, QuorumState, silent_voters};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_host::clock;
 use vltava_mirror_admin::status::MirrorStatus;
@@ -20,6 +20,7 @@ use vltava_types::{ErrorCode, Uuid};
 use super::facts::{Broker, Cause, Check, Facts, PartitionState, Quorum, TopicConfig, Voter};
 use crate::bootstrap::Target;
 use crate::commands::common::GRACE_PERIOD;
+use crate::commands::registry;
 use crate::kafka::reassign_partitions::throttles::{
     DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS,
 };
@@ -67,6 +68,7 @@ pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age
     let (visits, mirrors, ()) = tokio::join!(visits, mirrors, async {
         reassignments(admin, &mut facts).await;
         configs(admin, &mut facts).await;
+        schemas(admin, &mut facts).await;
     });
     match mirrors {
         Ok(mirrors) => facts.mirrors = mirrors,
@@ -176,6 +178,22 @@ async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
             Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
         }
         listed => listed.map_err(|failure| Cause::Failed(failure.message)),
+    }
+}
+
+async fn schemas(admin: &mut Admin, facts: &mut Facts) {
+    let partition = (registry::TOPIC.to_owned(), 0);
+    if facts.partitions.get(&partition).is_none_or(|state| state.leader.is_none()) {
+        return;
+    }
+    let limit = admin.time_left() / 4;
+    let lookup = async {
+        let mut listed = admin.list_offsets(&[(partition.clone(), EARLIEST)].into()).await?;
+        Ok::<_, AdminError>(listed.remove(&partition).ok_or(ClientError::Incomplete)??)
+    };
+    match tokio::time::timeout(limit, lookup).await.unwrap_or(Err(ClientError::TimedOut.into())) {
+        Ok(log_start) => facts.lost_schema_records = log_start,
+        Err(error) => facts.add_gap(Check::Partitions, "the log start of _schemas", cause(error, DESCRIBE_TOPICS)),
     }
 }
 

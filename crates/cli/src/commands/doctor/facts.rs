@@ -23,6 +23,8 @@ pub struct Facts {
     pub transactions: Vec<Transaction>,
     pub client_certificates: Vec<CertificateInfo>,
     pub mirrors: Vec<MirrorStatus>,
+    /// The log start offset of `_schemas`, or 0.
+    pub lost_schema_records: i64,
     pub gaps: Vec<Gap>,
 }
 

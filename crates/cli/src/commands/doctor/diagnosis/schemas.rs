@@ -29,5 +29,12 @@ pub fn topic(facts: &Facts) -> Vec<Finding> {
             fix,
         ));
     }
+    if facts.lost_schema_records > 0 {
+        findings.push(Finding::warning(
+            Check::Partitions,
+            format!("_schemas has lost its first {} records", facts.lost_schema_records),
+            "Import the missing schemas with their ids. This warning stays until the topic is restored from a copy.",
+        ));
+    }
     findings
 }
