@@ -111,6 +111,8 @@ struct State {
     role: Role,
     /// On a leader: the first of its consecutive leader epochs. The log has not been truncated since.
     leader_since_epoch: LeaderEpoch,
+    /// The leaders that this replica has followed lately, each with the latest end of its lease from that time.
+    former_leaders: Vec<(BrokerId, i64)>,
     config: Arc<PartitionConfig>,
     /// The log start offset in the checkpoint file.
     checkpointed_log_start: Offset,
@@ -191,6 +193,7 @@ impl Partition {
             log: Some(log),
             role,
             leader_since_epoch: LeaderEpoch::NONE,
+            former_leaders: Vec::new(),
             config,
             checkpointed_log_start,
             waiters: BTreeMap::new(),

@@ -10,7 +10,7 @@ use vltava_host::clock;
 use vltava_metadata::ConfigResource;
 use vltava_metadata::configs::ShareOffsetReset;
 use vltava_types::share::StateWrite;
-use vltava_types::{ErrorCode, Offset, TimestampMs};
+use vltava_types::{ErrorCode, Offset, TimestampMs, mutation};
 
 use super::delivery::isolation;
 use super::hosted::HostedPartition;
@@ -86,6 +86,11 @@ async fn try_load(
         Some(offset) => offset,
         None => *initial.insert(initial_offset(broker, hosted).await?),
     };
+    // A delivery writes nothing, so fencing would not stop that leader from delivering records that are accepted here.
+    let image = broker.image();
+    if log.may_former_leader_serve(|id| image.is_live(id)) && !mutation::is_off("share-former-leader") {
+        return Err(ErrorCode::OffsetNotAvailable);
+    }
     let stored = write(broker, hosted, 0, Snapshot::starting_at(initial, hosted.leader_epoch)).await?;
     let snapshot = Snapshot::decode(&stored).map_err(|_| ErrorCode::CorruptMessage)?;
     // This fails until the high watermark covers all that an earlier leader may have delivered (KIP-207).

@@ -184,6 +184,16 @@ impl Partition {
         }
     }
 
+    /// On a leader: whether an earlier one may still serve clients, because it has not learned of an election.
+    ///
+    /// That ends when it subscribes as a follower, is fenced, or its lease expires. It cannot extend the lease without
+    /// applying the election.
+    pub fn may_former_leader_serve(&self, is_live: impl Fn(BrokerId) -> bool) -> bool {
+        let (state, now_ms) = (self.state.lock(), self.context.now_ms());
+        let mut leased = state.former_leaders.iter().filter(|(_, end_ms)| now_ms < *end_ms);
+        leased.any(|(id, _)| is_live(*id) && !state.streams.contains_key(id))
+    }
+
     /// The maximal ISR, or nothing on a follower.
     #[must_use]
     pub(crate) fn maximal_isr(&self) -> Vec<BrokerId> {
@@ -203,6 +213,14 @@ impl Partition {
     }
 
     pub(super) fn change_role(&self, state: &mut MutexGuard<'_, State>, role: Role) {
+        if let Role::Follower(follower) = &state.role
+            && let Some(leader) = follower.leader()
+        {
+            let now_ms = self.context.now_ms();
+            let lease_end_ms = now_ms.saturating_add(state.config.replication.session_timeout_ms);
+            state.former_leaders.retain(|(id, end_ms)| *id != leader && now_ms < *end_ms);
+            state.former_leaders.push((leader, lease_end_ms));
+        }
         state.role = role;
         self.transition(Event::RoleChanged(current_epoch(state)));
         self.wake_all(state);
