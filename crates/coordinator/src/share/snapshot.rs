@@ -131,14 +131,17 @@ impl Summary {
         let deliverable = undelivered + self.unfinished - self.pending_dead_letters;
         let in_flight = report.in_flight.min(deliverable);
         let delayed = report.delayed.min(deliverable - in_flight);
+        let available = deliverable - in_flight - delayed;
+        // Released records that the log has lost stay in the state until the next fetch.
+        let waiting = available.min(undelivered + length(&(report.log_start_offset..self.end_offset)));
         make!(ShareDetails {
-            waiting: deliverable - in_flight - delayed,
+            waiting,
             in_flight,
             delayed,
             pending_dead_letters: self.pending_dead_letters,
             dead_lettered: self.totals.dead_lettered,
             discarded: self.totals.discarded,
-            deleted: self.totals.deleted + length(&(self.end_offset..report.log_start_offset)),
+            deleted: self.totals.deleted + length(&(self.end_offset..report.log_start_offset)) + available - waiting,
             oldest_timestamp: report.timestamp.filter(|_| undelivered + self.unfinished > 0),
             problem: report.problem,
         })
