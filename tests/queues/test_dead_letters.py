@@ -2,6 +2,7 @@
 
 import base64
 import random
+from pathlib import Path
 
 import pytest
 
@@ -173,6 +174,31 @@ def test_an_oversized_record_holds_back_no_other(group):
     configure(group.cluster, TOPIC, group.target, {"max.message.bytes": "10000"})
     group.await_details(dead_lettered=4)
     assert [letter["value"] for letter in group.dead_letters()] == [b"before", compressible, b"after", oversized]
+
+
+def test_a_retry_does_not_read_oversized_records_again(make_cluster):
+    group = ShareGroup(make_cluster())
+    group.create_target(max_message_bytes="2000")
+    group.copy_dead_letters()
+    group.produce(*[random.Random(1).randbytes(10_000)] * 90)
+    group.produce(b"small")
+    # After a restart the records come from the file.
+    group.cluster.stop()
+    group.cluster.start()
+    member = group.member().process(*[REJECT] * 90)
+    group.await_details("offset 0", pending_dead_letters=90, waiting=1)
+
+    def bytes_read():
+        return int(Path(f"/proc/{group.cluster.brokers[0].pid}/io").read_text().split()[1])
+
+    before = bytes_read()
+    member.process(REJECT)
+    group.await_details("offset 0", pending_dead_letters=90, dead_lettered=1)
+    assert bytes_read() - before < 900_000
+    group.delete_records(before=1)
+    group.await_details("offset 1", pending_dead_letters=89, dead_lettered=2)
+    group.configure({"errors.deadletterqueue.copy.record.enable": "false"})
+    group.await_details(dead_lettered=91)
 
 
 def test_the_dead_letter_of_a_deleted_record_says_that_it_is_no_copy(group):

@@ -46,16 +46,19 @@ struct Built {
     batch: Result<(Bytes, Vec<Offset>), String>,
 }
 
+/// The sizes of the pending copies that did not fit their topic, so that a retry does not read and compress them again.
+type Oversized = BTreeMap<Offset, usize>;
+
 pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) -> Job {
-    let mut pause = Duration::ZERO;
+    let (mut pause, mut oversized) = (Duration::ZERO, Oversized::new());
     loop {
         let pending = hosted.wait_for(|machine| {
             let letters: Vec<_> = machine.pending_dead_letters().collect();
-            (!letters.is_empty()).then(|| (letters.into(), machine.version()))
+            (!letters.is_empty()).then(|| (letters, machine.version()))
         });
         let (letters, version) = pending.await;
         hosted.stored(version).await?;
-        let problem = Box::pin(write_all(&upgrade(broker)?, hosted, letters)).await.err();
+        let problem = Box::pin(write_all(&upgrade(broker)?, hosted, letters, &mut oversized)).await.err();
         let previous = std::mem::replace(&mut *hosted.problem.lock(), problem.clone());
         let Some(problem) = problem else {
             pause = Duration::ZERO;
@@ -76,21 +79,28 @@ pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) ->
 async fn write_all(
     broker: &Arc<Broker>,
     hosted: &Arc<HostedPartition>,
-    letters: Arc<[DeadLetter]>,
+    mut letters: Vec<DeadLetter>,
+    oversized: &mut Oversized,
 ) -> Result<(), String> {
     let config = broker.groups.share_config(&hosted.group_id);
     let Some(topic) = &config.dead_letter_topic else {
         hosted.update(|machine, _| machine.discard_dead_letters());
+        oversized.clear();
         return Ok(());
     };
     let target = find_target(broker, hosted, topic).await?;
     let (mut first, mut outcome, copies_records) = (0, Ok(()), config.copies_dead_letters);
+    let log_start_offset = hosted.log.log_start_offset();
+    oversized.retain(|offset, size| copies_records && *size > target.max_bytes && log_start_offset <= *offset);
+    letters.retain(|letter| !oversized.contains_key(&letter.offset));
+    let letters: Arc<[DeadLetter]> = letters.into();
     while first < letters.len() {
         let (source, letters) = (Arc::clone(hosted), Arc::clone(&letters));
         let built =
             hosted.log.disk().cold_reads.run(move || build(&source, &letters[first..], target, copies_records)).await;
         first += built.count;
         match built.batch {
+            Ok((batch, offsets)) if batch.len() > target.max_bytes => _ = oversized.insert(offsets[0], batch.len()),
             Ok((batch, offsets)) => {
                 let sent = send(broker, target.id, batch).await;
                 if !mutation::is_off("share-durable-dead-letter") {
@@ -101,7 +111,10 @@ async fn write_all(
             Err(problem) => outcome = outcome.and(Err(problem)),
         }
     }
-    outcome
+    let Some((offset, size)) = oversized.first_key_value() else { return outcome };
+    Err(format!(
+        "the dead letter of offset {offset} has {size} bytes; raise max.message.bytes of the dead-letter topic"
+    ))
 }
 
 async fn find_target(broker: &Broker, hosted: &HostedPartition, name: &str) -> Result<Target, String> {
@@ -155,7 +168,7 @@ async fn create_topic(broker: &Broker, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Blocks on the disk.
+/// Blocks on the disk. Only a batch of one dead letter can exceed the limit of the target.
 fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copies_records: bool) -> Built {
     let (group_id, TopicPartition { topic_id, partition }) = (hosted.group_id.to_string(), hosted.log.id());
     let source = Source { group_id, topic: hosted.log.name().topic.clone(), topic_id, partition, copies_records };
@@ -174,16 +187,8 @@ fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copie
             break;
         }
     }
-    match batch.build() {
-        (bytes, offsets) if bytes.len() <= target.max_bytes => {
-            Built { count: offsets.len(), batch: Ok((bytes, offsets)) }
-        }
-        (bytes, offsets) => failed(format!(
-            "the dead letter of offset {} has {} bytes; raise max.message.bytes of the dead-letter topic",
-            offsets[0],
-            bytes.len()
-        )),
-    }
+    let (bytes, offsets) = batch.build();
+    Built { count: offsets.len(), batch: Ok((bytes, offsets)) }
 }
 
 /// Reads the batch of the first letter. Returns the letters' records in it, and the offset below which the log has no others.
