@@ -2,7 +2,7 @@
 
 import re
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from confluent_kafka import Consumer, TopicPartition
@@ -172,6 +172,12 @@ class Member:
     def fetch(self, count: int = 500, **fields: Any) -> Message:
         limits = {"MaxRecords": count, "ShareAcquireMode": RECORD_LIMIT, "MaxWaitMs": 200}
         return self._send("ShareFetch", [], limits | fields)
+
+    def begin_fetch(self, **fields: Any) -> Callable[[], Message]:
+        """Sends a fetch that waits longer than any test. The result receives its response."""
+        request = {"GroupId": self.group.name, "MemberId": self.id, "ShareSessionEpoch": self.epoch}
+        self.epoch += 1
+        return self.endpoint.begin("ShareFetch", 2, request | {"MaxWaitMs": 600_000, "MaxRecords": 1} | fields)
 
     def take(self, count: int = 500) -> dict[int, int]:
         """Waits for records. Returns the delivery count of each offset."""

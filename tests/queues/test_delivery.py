@@ -2,6 +2,7 @@
 
 import json
 import re
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -74,13 +75,11 @@ def test_waiting_members_take_turns(group):
     assert min(counts) >= 12, counts
 
 
-def test_a_fetch_that_waits_for_more_bytes_holds_back_no_other(group):
+@pytest.mark.parametrize("limits", [{"MinBytes": 10_000}, {"MaxRecords": 0}])
+def test_a_fetch_that_cannot_take_a_record_holds_back_no_other(group, limits):
     members = [group.member(), group.member()]
     assert all(member.finds_nothing() for member in members)
-    _, receive = (member.endpoint.begin("ShareFetch", 2, {
-        "GroupId": group.name, "MemberId": member.id, "ShareSessionEpoch": member.epoch, "MaxWaitMs": 600_000,
-        "MaxRecords": 1, "MinBytes": min_bytes,
-    }) for member, min_bytes in zip(members, [10_000, 1], strict=True))
+    _, receive = members[0].begin_fetch(**limits), members[1].begin_fetch(MinBytes=1)
     group.produce(b"a")
     assert acquired(receive()) == {0: 1}
 
@@ -135,17 +134,38 @@ def test_a_record_that_crashes_its_consumers_reaches_the_limit_alone(group):
     group.await_details(discarded=1, waiting=3)
 
 
-def test_a_disconnect_during_a_fetch_releases_the_records_when_its_wait_ends(group):
+def test_a_disconnect_during_a_fetch_releases_the_records(group):
     group.produce(b"a")
     member = group.member()
     member.take()
     (connection,) = member.endpoint.idle
-    member.endpoint.begin("ShareFetch", 2, {
-        "GroupId": group.name, "MemberId": member.id, "ShareSessionEpoch": member.epoch, "MaxWaitMs": 500,
-        "MaxRecords": 1,
-    })
+    member.begin_fetch()
     connection.socket.close()
     assert group.member().take() == {0: 2}
+
+
+def test_the_fetches_of_disconnected_members_cost_no_delivery(group):
+    for member in [group.member() for _ in range(5)]:
+        assert member.finds_nothing()
+        (connection,) = member.endpoint.idle
+        receive = member.begin_fetch()
+        connection.socket.shutdown(socket.SHUT_WR)
+        assert receive()["Responses"] == []
+    group.produce(b"a")
+    assert group.member().take() == {0: 1}
+
+
+def test_an_acknowledgement_between_a_fetch_and_a_disconnect_is_applied(group):
+    group.produce(b"a", b"b")
+    member = group.member()
+    member.take()
+    (connection,) = member.endpoint.idle
+    member.begin_fetch()
+    member.endpoint.idle.append(connection)
+    partition = {"AcknowledgementBatches": [{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [ACCEPT]}]}
+    member.begin_fetch(Topics=[{"TopicId": group.topic_id, "Partitions": [partition]}])
+    connection.socket.shutdown(socket.SHUT_WR)
+    assert group.member().take() == {1: 2}
 
 
 def test_the_old_connection_does_not_end_a_replaced_session(group):
@@ -207,6 +227,13 @@ def test_a_deleted_topic_leaves_no_state_for_its_successor(group):
     group.produce(b"c")
     assert group.heartbeat(response["MemberEpoch"])["Assignment"]["TopicPartitions"][0]["TopicId"] == group.topic_id
     assert member.take() == {0: 1}
+
+
+def test_released_records_count_as_deleted_without_another_fetch(group):
+    group.produce(b"a", b"b", b"c")
+    group.member().process(RELEASE, RELEASE, RELEASE).close()
+    group.delete_records(before=2)
+    group.await_details(deleted=2, waiting=1)
 
 
 def test_deleted_records_are_counted_and_held_ones_can_still_be_accepted(group):

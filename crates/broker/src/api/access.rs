@@ -19,7 +19,7 @@ use crate::api::audit::{self, Change, PendingChange};
 use crate::api::grants::Grants;
 use crate::api::{Caller, RequestContext};
 use crate::quotas::Meter;
-use crate::shares::sessions::ConnectionId;
+use crate::shares::sessions::ShareConnection;
 use crate::topic_creation::SCHEMAS_TOPIC;
 
 /// Decides whether a request may be served at all.
@@ -81,14 +81,14 @@ impl<R: RequestResponsePair + Clone> Access<R> {
         api: ApiKey,
         caller: &Caller<'a>,
     ) -> AccessContext<'a> {
-        let Caller { principal, budget, meter, connection_id, .. } = *caller;
+        let Caller { principal, budget, meter, share_connection, .. } = *caller;
         AccessContext {
             request,
             api,
             principal,
             budget,
             meter,
-            connection_id,
+            share_connection,
             grants: None,
             declared: Some(self.per_resource),
         }
@@ -137,7 +137,7 @@ pub struct AccessContext<'a> {
     pub principal: &'a Principal,
     pub budget: &'a Budget<'a>,
     pub(super) meter: &'a Meter<'a>,
-    pub(super) connection_id: ConnectionId,
+    pub(super) share_connection: &'a ShareConnection,
     grants: Option<&'a Grants>,
     /// The permissions that the handler may check. `None` during the check of the whole request.
     declared: Option<Permissions>,

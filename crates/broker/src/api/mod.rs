@@ -114,7 +114,7 @@ use crate::api::throttle_time::ThrottleTime as _;
 #[allow(deprecated, reason = "keeps the alias at its released path")]
 pub use crate::compat::Patience;
 use crate::quotas::Meter;
-use crate::shares::sessions::ConnectionId;
+use crate::shares::sessions::ShareConnection;
 pub(crate) use grants::Grants;
 
 /// What every handler is given besides its request.
@@ -143,7 +143,7 @@ pub(crate) struct Caller<'a> {
     pub grants: &'a Grants,
     pub meter: &'a Meter<'a>,
     pub budget: &'a Budget<'a>,
-    pub connection_id: ConnectionId,
+    pub share_connection: &'a ShareConnection,
 }
 
 /// What the connection writes for a request.
@@ -316,7 +316,7 @@ pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes
         grants: &Grants::default(),
         meter: &Meter::default(),
         budget: &budget,
-        connection_id: ConnectionId::default(),
+        share_connection: &ShareConnection::default(),
     };
     let answer = admission::serve(&caller, context, header, body).await?;
     answer.ok_or(FrameError::TooLarge { api, size, limit: budget.limit() }.into())

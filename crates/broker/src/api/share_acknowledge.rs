@@ -38,8 +38,13 @@ async fn serve(context: &AccessContext<'_>, request: &ShareAcknowledgeRequest) -
         return Err(refuse(ErrorCode::InvalidShareSessionEpoch, "Only ShareFetch opens a share session."));
     }
     let config = broker.groups.share_config(&member.group_id);
-    let change =
-        SessionRequest { member, connection: context.connection_id, epoch, added: &BTreeSet::new(), forgotten: &[] };
+    let change = SessionRequest {
+        member,
+        connection: context.share_connection.id,
+        epoch,
+        added: &BTreeSet::new(),
+        forgotten: &[],
+    };
     let session = broker.shares.sessions.begin(change).map_err(|error| refuse(error, ""))?;
     let batches = batches_of!(request);
     let mut outcomes = acknowledge(context, &session.member, &batches, request.is_renew_ack, &config).await;

@@ -59,7 +59,7 @@ async fn serve(context: &AccessContext<'_>, request: &ShareFetchRequest) -> Outc
     let (added, forgotten) = (&batches.keys().copied().collect(), &forgotten(request));
     let session = match broker.shares.sessions.begin(SessionRequest {
         member,
-        connection: context.connection_id,
+        connection: context.share_connection.id,
         epoch,
         added,
         forgotten,

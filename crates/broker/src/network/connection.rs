@@ -16,6 +16,7 @@ mod login;
 mod reader;
 mod writer;
 
+use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use tracing::{debug, error, warn};
 use vltava_host::task;
 use vltava_peer::transport::Transport;
 use vltava_protocol::frame::{self, Header, Incoming};
+use vltava_protocol::versions::ApiKey;
 use vltava_security::{Principal, sasl};
 
 use crate::Broker;
@@ -239,11 +241,14 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     grants: &grants,
                     meter: &meter,
                     budget: &budget,
-                    connection_id: share_sessions.id,
+                    share_connection: &share_sessions.connection,
                 };
-                let answer = begin(&caller, &context, &header, body)
-                    .await
-                    .map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
+                let answer = tokio::select! {
+                    biased;
+                    never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
+                    answer = begin(&caller, &context, &header, body) => answer,
+                };
+                let answer = answer.map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
                 let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
                 if let Some(lease) = lease {
                     responses.add_lease(lease);
@@ -280,6 +285,14 @@ async fn next_frame<R: AsyncRead + Unpin>(
             Err(_) => return Err(Ended::Idle),
         }
     }
+}
+
+/// A ShareFetch must acquire nothing for a client that has gone, because that would count towards the delivery limit.
+async fn report_disconnect<R: AsyncRead + Unpin>(frames: &mut FrameReader<R>, caller: &Caller<'_>) -> Infallible {
+    frames.closed().await;
+    // An earlier request may have set it.
+    let _ = caller.share_connection.closed.set(());
+    std::future::pending().await
 }
 
 /// Starts a request, and records its duration when the response is ready.

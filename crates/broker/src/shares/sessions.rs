@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SetOnce};
 use vltava_protocol::share::{CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, next_session_epoch};
 use vltava_types::{ErrorCode, TopicPartition};
 
@@ -32,9 +32,17 @@ pub(crate) struct Member {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConnectionId(u64);
 
+/// What share requests know of their connection.
+#[derive(Default)]
+pub(crate) struct ShareConnection {
+    pub id: ConnectionId,
+    /// Set if the client disconnects during a ShareFetch. The requests that it has sent are still served.
+    pub closed: SetOnce<()>,
+}
+
 /// Closes the sessions of a connection when dropped.
 pub(crate) struct ConnectionGuard<'a> {
-    pub id: ConnectionId,
+    pub connection: ShareConnection,
     broker: &'a Broker,
 }
 
@@ -209,14 +217,15 @@ impl Session {
 
 impl<'a> ConnectionGuard<'a> {
     pub fn new(broker: &'a Broker) -> Self {
-        Self { id: ConnectionId(broker.shares.sessions.last_connection.fetch_add(1, Ordering::Relaxed) + 1), broker }
+        let id = ConnectionId(broker.shares.sessions.last_connection.fetch_add(1, Ordering::Relaxed) + 1);
+        Self { connection: ShareConnection { id, closed: SetOnce::new() }, broker }
     }
 }
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         let mut table = self.broker.shares.sessions.table.lock();
-        for member in table.by_connection.remove(&self.id).unwrap_or_default() {
+        for member in table.by_connection.remove(&self.connection.id).unwrap_or_default() {
             table.close(self.broker, &member);
         }
     }

@@ -62,11 +62,12 @@ impl<'a> Poll<'a> {
         Self { context, session, config, partitions, demand, min_bytes, max_bytes, fetched, waiters: BTreeMap::new() }
     }
 
-    /// Ends at the deadline, or earlier if another request needs the memory.
+    /// Ends at the deadline, or earlier if the client disconnects or another request needs the memory.
     pub async fn run(mut self, deadline: Instant) -> Fetched {
         let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, self.context.budget.contended()));
         let mut is_last = Instant::now() >= deadline;
-        while self.session.is_open() && !self.have_acls_changed() {
+        let closed = &self.context.share_connection.closed;
+        while self.session.is_open() && !closed.initialized() && !self.have_acls_changed() {
             let mut ready = self.ready_partitions();
             ready.retain(|hosted| is_last || self.waiters.get(&hosted.owner).is_none_or(Waiter::is_first));
             if is_last || self.has_min_bytes(&ready).await {
@@ -75,14 +76,15 @@ impl<'a> Poll<'a> {
             if is_last || self.is_complete() {
                 break;
             }
-            // A fetch that waits for more bytes must not hold back those that would take fewer.
-            if self.min_bytes <= 1 {
+            // A fetch that waits for more bytes, or takes no records, must not hold back the others.
+            if self.min_bytes <= 1 && self.demand.max_records > 0 {
                 for hosted in ready {
                     self.waiters.entry(hosted.owner).or_insert_with(|| hosted.waiters.push(&self.session.changed));
                 }
             }
             tokio::select! {
                 biased;
+                _ = closed.wait() => {}
                 _ = &mut ended => is_last = true,
                 () = self.session.changed.notified() => {}
             }

@@ -169,6 +169,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Waits until the stream ends or fails, and keeps what arrives for [`Self::next`]. It does not see an end that follows
+    /// more than [`MAX_READ_AHEAD_BYTES`]. Cancel-safe.
+    pub(super) async fn closed(&mut self) {
+        while self.buffer.len() < MAX_READ_AHEAD_BYTES {
+            if let Ok(0) | Err(_) = self.stream.read_buf(&mut (&mut self.buffer).limit(READ_AHEAD_BYTES)).await {
+                return;
+            }
+            self.has_grown |= self.buffer.len() > READ_AHEAD_BYTES;
+        }
+        std::future::pending().await
+    }
+
     /// Makes space for some of the next `wanted` bytes, and for all of them if the buffer is large enough already.
     fn make_space(&mut self, wanted: usize) {
         let (received, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());

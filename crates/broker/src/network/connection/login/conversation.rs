@@ -130,7 +130,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                         grants: &grants,
                         meter: &no_quotas,
                         budget: &budget,
-                        connection_id: Default::default(),
+                        share_connection: &Default::default(),
                     };
                     let answer = begin(&caller, &context, &header, body).await;
                     let answer =
