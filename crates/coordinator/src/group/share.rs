@@ -201,7 +201,9 @@ impl ShareGroups {
             ShareGroupRecord::Member(id, Some(metadata)) => self.member_mut(group_id, id).metadata = metadata,
             ShareGroupRecord::Assignment(id, Some(assignment)) => self.member_mut(group_id, id).assignment = assignment,
             ShareGroupRecord::Member(id, None) | ShareGroupRecord::Assignment(id, None) => {
-                self.targets.remove(&group_id);
+                if self.targets.get(&group_id).is_some_and(|target| target.members.contains_key(&id)) {
+                    self.targets.remove(&group_id);
+                }
                 self.groups.get_mut(&group_id).and_then(|group| group.members.remove(&id));
             }
             ShareGroupRecord::Partition(id, stored) => self.put_partition((group_id, id), stored),

@@ -19,7 +19,7 @@ pub(super) struct Target {
     pub members: BTreeMap<String, Partitions>,
     /// When the assignment interval ends.
     pub next_run_ms: u64,
-    /// Members have joined since the assignor ran.
+    /// Members have joined or left since the assignor ran.
     pub is_provisional: bool,
 }
 
@@ -31,6 +31,13 @@ impl Target {
         let first = (others * count).checked_rem(partitions.len()).unwrap_or(0);
         let shared = partitions.iter().cycle().skip(first).take(count).copied().collect();
         self.members.insert(member_id.to_owned(), shared);
+        self.is_provisional = true;
+    }
+
+    /// Gives a leaving member's partitions to `peer`, which has the same subscription.
+    pub fn hand_over(&mut self, member_id: &str, peer: &str) {
+        let partitions = self.members.remove(member_id).unwrap_or_default();
+        self.members.entry(peer.to_owned()).or_default().extend(partitions);
         self.is_provisional = true;
     }
 }

@@ -11,7 +11,7 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TopicId};
 
 use super::assignor::{self, Target};
-use super::{Member, Records, ShareGroup, decide};
+use super::{Member, Records, ShareGroup, ShareGroups, decide};
 use crate::core::Now;
 use crate::group::consumer::assignors::{Subscriber, hash_of};
 use crate::group::consumer::{EXPIRY_RETRY_MS, GroupError, MAX_RECORD_BYTES};
@@ -38,13 +38,13 @@ impl GroupCoordinator {
         let cluster = (self.consumers.cluster)();
         let config = cluster.share_config(group_id);
         self.check_share_heartbeat(request, config.max_size)?;
-        let (new_group, new_member) = (ShareGroup::default(), Member::default());
-        let group = self.shares.groups.get(group_id).unwrap_or(&new_group);
         if request.member_epoch == LEAVE_EPOCH {
-            records.extend(group.removal(member_id));
+            records.extend(self.shares.remove_member(group_id, member_id, now));
             return Ok(make!(Response { member_id: Some(member_id.into()), member_epoch: LEAVE_EPOCH }));
         }
 
+        let (new_group, new_member) = (ShareGroup::default(), Member::default());
+        let group = self.shares.groups.get(group_id).unwrap_or(&new_group);
         let member = group.members.get(member_id).unwrap_or(&new_member);
         let metadata = updated_metadata(&member.metadata, caller, request);
         let previous = self.shares.targets.remove(group_id).filter(|target| target.is_for(group));
@@ -121,7 +121,8 @@ impl GroupCoordinator {
         match self.shares.groups.get(&group_id) {
             Some(group) if group.members.contains_key(member_id) => {
                 self.timers.schedule(session(&group_id, member_id), now.monotonic_ms + EXPIRY_RETRY_MS);
-                decide(group_id, &group.removal(member_id))
+                let records = self.shares.remove_member(&group_id, member_id, now);
+                decide(group_id, &records)
             }
             Some(_) => Decision::nothing(),
             None => {
@@ -130,6 +131,24 @@ impl GroupCoordinator {
                 Decision::nothing()
             }
         }
+    }
+}
+
+impl ShareGroups {
+    /// The member exists. Until the assignment interval ends, the next member with its subscription takes its partitions.
+    fn remove_member(&mut self, group_id: &str, member_id: &str, now: Now) -> [ShareGroupRecord; 3] {
+        let group = &self.groups[group_id];
+        let topics = &group.members[member_id].metadata.topics;
+        let mut peers = group.members.range(member_id.to_owned()..).chain(&group.members);
+        if let Some(mut target) = self.targets.remove(group_id)
+            && target.is_for(group)
+            && now.monotonic_ms < target.next_run_ms
+            && let Some((peer, _)) = peers.find(|(id, peer)| *id != member_id && peer.metadata.topics == *topics)
+        {
+            target.hand_over(member_id, peer);
+            self.targets.insert(group_id.to_owned(), Target { metadata: group.next_epoch(), ..target });
+        }
+        group.removal(member_id)
     }
 }
 

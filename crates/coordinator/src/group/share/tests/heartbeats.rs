@@ -22,6 +22,25 @@ fn newcomers_share_partitions_until_the_assignment_interval_ends() {
 }
 
 #[test]
+fn one_member_takes_a_leavers_partitions_until_the_assignment_interval_ends() {
+    let mut world = World::new();
+    world.set_topic('t', 6);
+    for member in ["a", "b", "c"] {
+        world.heartbeat(member, "t");
+    }
+    let loads = |world: &mut World| ["a", "b"].map(|member| world.heartbeat(member, "").len());
+    world.advance(1000);
+    assert_eq!(loads(&mut world), [2, 2]);
+    world.leave("c");
+    assert_eq!(loads(&mut world), [4, 2], "the assignor has not run");
+    world.advance(1000);
+    assert_eq!(loads(&mut world), [3, 3]);
+    world.leave("a");
+    world.leave("b");
+    assert!(world.coordinator.shares.targets.is_empty());
+}
+
+#[test]
 fn an_assignment_is_repeated_until_it_arrives() {
     let mut world = World::new();
     for member in ["a", "b", "a"] {
