@@ -83,6 +83,14 @@ def test_a_record_that_cannot_be_printed_is_not_accepted(cluster):
     assert queue.take(2) == ["a", "b"]
 
 
+def test_an_existing_topic_that_can_delete_dead_letters_gets_a_warning(cluster):
+    shell = Queue(cluster.bootstrap, "lossy").create().shell
+    shell.run("topics create dlq.compacted --config cleanup.policy=compact --config retention.ms=60000")
+    warnings = shell.run("queues configure lossy --dead-letter-topic dlq.compacted").stderr
+    assert "cleanup.policy=compact" in warnings and "retention.ms=60000" in warnings
+    assert "warning" not in shell.run("queues configure lossy --dead-letter-topic dlq.lossy").stderr
+
+
 def test_the_doctor_reports_blocked_dead_letters(cluster):
     queue = Queue(cluster.bootstrap, "blocked").create()
     shell = queue.shell

@@ -25,6 +25,8 @@ const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
 const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
 const NAME_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+const KEEP_EVERY_RECORD: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
 /// Room for the headers that a dead letter adds to its record.
 const HEADER_BYTES: i32 = 64 * 1024;
@@ -180,17 +182,19 @@ async fn prepare_dead_letter_topic(
         largest = largest.max(configs.get(MAX_MESSAGE_BYTES).and_then(|bytes| bytes.parse().ok()).unwrap_or(0));
     }
     let max_bytes = largest.saturating_add(HEADER_BYTES).to_string();
-    let configs = [
-        (GROUP_ENABLE, "true"),
-        (MAX_MESSAGE_BYTES, &max_bytes),
-        ("cleanup.policy", "delete"),
-        ("retention.ms", "-1"),
-        ("retention.bytes", "-1"),
-    ];
-    match create_topic(admin, name, &configs).await? {
-        true => Ok(console.complain(format_args!("created dead-letter topic {name}"))?),
-        false => alter(admin, ConfigResourceType::Topic, name, [(GROUP_ENABLE, Some("true".to_owned()))]).await,
+    let configs = [&[(GROUP_ENABLE, "true"), (MAX_MESSAGE_BYTES, &max_bytes)][..], &KEEP_EVERY_RECORD].concat();
+    if create_topic(admin, name, &configs).await? {
+        return Ok(console.complain(format_args!("created dead-letter topic {name}"))?);
     }
+    let existing = describe(admin, ConfigResourceType::Topic, name).await?;
+    for (config, safe) in KEEP_EVERY_RECORD {
+        if let Some(value) = existing.get(config).filter(|value| *value != safe) {
+            console.complain(format_args!(
+                "warning: {name} can delete dead letters, because it has {config}={value}; {config}={safe} prevents that"
+            ))?;
+        }
+    }
+    alter(admin, ConfigResourceType::Topic, name, [(GROUP_ENABLE, Some("true".to_owned()))]).await
 }
 
 async fn alter<'a>(
