@@ -28,6 +28,7 @@ pub use groups as coordinator;
 pub use groups::lag as group_lag;
 pub use network::{controller_listener, server};
 pub use vltava_config as config;
+pub use vltava_remote as remote;
 pub use vltava_replica::{controller, disk, partition, replica_manager};
 
 use std::sync::{Arc, OnceLock};
@@ -72,6 +73,7 @@ pub struct Broker {
     pub groups: Arc<GroupCoordinators>,
     pub group_lags: GroupLags,
     pub mirrors: Mirrors,
+    pub remote: remote::RemoteStorage,
     pub shares: shares::Shares,
     pub topic_creation: TopicCreation,
     pub quotas: Quotas,
@@ -116,6 +118,7 @@ impl Broker {
                 Arc::clone(&replicas),
                 Box::new(MirrorGroups(broker.clone())),
             ),
+            remote: remote::RemoteStorage::start(Arc::clone(&config), Arc::clone(&controller), Arc::clone(&replicas)),
             images: controller.images(),
             recently_fenced: RecentlyFenced::start(controller.images()),
             quotas: Quotas::new(&config),

@@ -12,6 +12,7 @@
 //! Decoding checks every length against the remaining bytes before it allocates, and never panics.
 
 mod mirrors;
+mod remote;
 mod security;
 mod wire;
 
@@ -128,6 +129,7 @@ wire_frames! {
         19 => ClientQuotas { entity, values },
         20 => Voters { voters },
         21 => Mirror { 0: record },
+        22 => Remote { 0: record },
     }
 }
 
@@ -152,6 +154,7 @@ wire_frames! {
         17 => ChangeVoter { 0: change },
         18 => ReportFullReplicas { 0: report },
         19 => ChangeMirror { name, change },
+        20 => ChangeRemote { 0: change },
     }
 }
 
@@ -176,6 +179,7 @@ wire_frames! {
         17 => ChangeVoter { 0: result },
         18 => ReportFullReplicas { 0: result },
         19 => ChangeMirror { 0: result },
+        20 => ChangeRemote { 0: result },
     }
 }
 

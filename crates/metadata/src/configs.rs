@@ -17,6 +17,7 @@ pub(crate) mod operation;
 mod resolve;
 mod share_group;
 mod source;
+mod tiering;
 mod topic;
 mod topic_config;
 mod value;
@@ -32,6 +33,7 @@ pub use describe::{ConfigEntry, ConfigSynonym};
 pub use resolve::{Configs, Resolved};
 pub use share_group::ShareOffsetReset;
 pub use source::ConfigSource;
+pub use tiering::TieringConfig;
 pub use topic_config::{CompressionType, TimestampType, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, split_list};
 pub use values::Values;
@@ -115,7 +117,6 @@ pub fn validate_topic_overrides<'a>(
         match (name, value) {
             ("min.compaction.lag.ms", ConfigValue::Number(lag)) => min_compaction_lag_ms = Some(lag),
             ("max.compaction.lag.ms", ConfigValue::Number(lag)) => max_compaction_lag_ms = Some(lag),
-            ("remote.storage.enable", ConfigValue::Boolean(true)) => return Err(InvalidConfig::NoTieredStorage),
             _ => {}
         }
     }

@@ -23,6 +23,7 @@ mod partition_update;
 mod placement;
 mod producer_ids;
 mod reassignment;
+pub mod remote;
 mod requests;
 pub mod security;
 mod sessions;
@@ -82,6 +83,10 @@ pub struct ControllerConfig {
     pub leader_imbalance_per_broker_percentage: i32,
     /// The largest number of partitions that one request may create.
     pub max_partitions_per_request: usize,
+    /// `remote.log.storage.system.enable`.
+    pub has_remote_storage: bool,
+    /// The node's `log.*` settings, which are the defaults of topic configs.
+    pub log_properties: BTreeMap<String, String>,
 }
 
 impl Default for ControllerConfig {
@@ -97,6 +102,8 @@ impl Default for ControllerConfig {
             leader_imbalance_check_interval_ms: 300_000,
             leader_imbalance_per_broker_percentage: 10,
             max_partitions_per_request: 10_000,
+            has_remote_storage: false,
+            log_properties: BTreeMap::new(),
         }
     }
 }
@@ -196,6 +203,7 @@ impl Controller {
             Request::ChangeMirror { name, change } => {
                 self.change_mirror(image, name, change).map(Response::ChangeMirror)
             }
+            Request::ChangeRemote(change) => self.change_remote(image, change).map(Response::ChangeRemote),
             Request::CreateAcls(acls) => decided(image, Self::create_acls(image, acls)).map(Response::CreateAcls),
             Request::DeleteAcls(filters) => decided(image, Self::delete_acls(image, filters)).map(Response::DeleteAcls),
             Request::AlterScramCredentials(alterations) => {

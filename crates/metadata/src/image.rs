@@ -13,6 +13,7 @@ use crate::map::ImageMap;
 use crate::mirrors::MirrorsImage;
 use crate::quotas::ClientQuotas;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
+use crate::remote::RemoteImage;
 use crate::scram::ScramCredentials;
 
 /// All committed metadata. Clones share their parts, and a change copies only the path to the changed value.
@@ -39,6 +40,7 @@ pub struct ClusterImage {
     /// then.
     pub voters: Arc<BTreeSet<BrokerId>>,
     pub mirrors: Arc<MirrorsImage>,
+    pub remote: Arc<RemoteImage>,
 }
 
 /// A registered node.
@@ -129,6 +131,7 @@ impl ClusterImage {
                 Arc::make_mut(&mut self.client_quotas).set(entity, values);
             }
             MetadataRecord::Mirror(record) => Arc::make_mut(&mut self.mirrors).replay(record),
+            MetadataRecord::Remote(record) => Arc::make_mut(&mut self.remote).replay(record),
         }
     }
 
@@ -191,6 +194,7 @@ impl ClusterImage {
             records.push(MetadataRecord::ClientQuotas { entity: entity.clone(), values: values.clone() });
         }
         records.extend(self.mirrors.to_records().into_iter().map(MetadataRecord::Mirror));
+        records.extend(self.remote.to_records().into_iter().map(MetadataRecord::Remote));
         records
     }
 
@@ -304,6 +308,9 @@ impl ClusterImage {
         let resource = ConfigResource::Topic(topic_id);
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
+        }
+        if self.remote.topics.contains_key(&topic_id) {
+            Arc::make_mut(&mut self.remote).remove_topic(topic_id);
         }
         if self.mirrors.topics.contains_key(&topic_id) {
             Arc::make_mut(&mut self.mirrors).remove_topic(topic_id);

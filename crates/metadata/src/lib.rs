@@ -15,6 +15,7 @@ mod map;
 pub mod mirrors;
 pub mod quotas;
 mod record;
+pub mod remote;
 pub mod scram;
 
 pub use image::{BrokerImage, ClusterImage, ConfigImage, PartitionImage, TopicImage};

@@ -9,6 +9,7 @@ use vltava_types::{
 
 use crate::mirrors::MirrorRecord;
 use crate::quotas::{QuotaEntity, QuotaValues};
+use crate::remote::RemoteRecord;
 use crate::scram::{ScramCredential, ScramMechanism};
 
 /// One change to the cluster's metadata.
@@ -60,6 +61,8 @@ pub enum MetadataRecord {
     ClientQuotas { entity: QuotaEntity, values: QuotaValues },
     /// A change to a mirror or its topics. Needs `mirror.version` 1.
     Mirror(MirrorRecord),
+    /// A change to what is in the object store. Needs `remote.storage.version` 1.
+    Remote(RemoteRecord),
 }
 
 /// A node as it registered with the controller.

@@ -119,6 +119,9 @@ pub enum UpdateKind {
     OutOfRange { log_start_offset: Offset, log_end_offset: Offset },
     /// Ends the subscription with an error, for example because this broker is not the leader in that epoch.
     Refused(ErrorCode),
+    /// Ends the subscription. The records below `offset` are in the object store, so the follower starts an empty log
+    /// there, with this producer snapshot. Needs `remote.storage.version` 1.
+    MovedToRemote { offset: Offset, producers: Bytes },
 }
 
 /// The leader side of replica streams.
@@ -383,6 +386,9 @@ impl From<Update> for messages::Update {
                 };
                 (Bytes::new(), Some(End::OutOfRange(out_of_range)))
             }
+            UpdateKind::MovedToRemote { offset, producers } => {
+                (Bytes::new(), Some(End::MovedToRemote(messages::MovedToRemote { offset: offset.value(), producers })))
+            }
             UpdateKind::Refused(code) => (Bytes::new(), Some(End::Refused(i32::from(code.code())))),
         };
         Self {
@@ -412,6 +418,9 @@ impl TryFrom<messages::Update> for Update {
                 log_start_offset: Offset(range.log_start_offset),
                 log_end_offset: Offset(range.log_end_offset),
             },
+            Some(End::MovedToRemote(moved)) => {
+                UpdateKind::MovedToRemote { offset: Offset(moved.offset), producers: moved.producers }
+            }
             Some(End::Refused(code)) => {
                 let code = i16::try_from(code).ok().and_then(ErrorCode::from_code);
                 UpdateKind::Refused(code.unwrap_or(ErrorCode::UnknownServerError))
@@ -420,6 +429,7 @@ impl TryFrom<messages::Update> for Update {
         // Reject invalid offsets here, or they would trip an assertion later.
         let is_invalid = match &kind {
             UpdateKind::Records(_) | UpdateKind::Refused(_) => false,
+            UpdateKind::MovedToRemote { offset, .. } => *offset < Offset(0),
             UpdateKind::Diverging(end) => end.end_offset < Offset(0),
             UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
                 *log_start_offset < Offset(0) || log_end_offset < log_start_offset

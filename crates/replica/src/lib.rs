@@ -14,7 +14,7 @@ mod isr;
 pub mod metrics;
 pub mod partition;
 mod partition_config;
-mod quota;
+pub mod quota;
 mod replica_fetcher;
 pub mod replica_manager;
 mod replica_stream;

@@ -5,6 +5,7 @@
 //!
 //! - `role` applies leader changes, and `leader` and `follower` hold the two write paths.
 //! - `read` serves fetches and offset queries.
+//! - `tiering` joins the local log to the records in the object store.
 //! - `status` decides whether the replica is online and serves clients.
 //! - `corruption` decides when a corrupt log is reset and when it is kept.
 //! - `maintenance`, `cleaning` and `relocation` do retention, checkpoints and flushes; compaction; and moves between
@@ -25,6 +26,7 @@ mod read;
 mod relocation;
 mod role;
 mod status;
+mod tiering;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -60,6 +62,7 @@ pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
 use status::{Event, Status};
+pub use tiering::{RemoteRead, RemoteReader, Tier, TierPosition};
 pub use transactions::{OpenTransactions, marker_batch};
 
 /// The partition's leader, as far as this replica knows.
@@ -112,6 +115,8 @@ struct State {
     /// On a leader: the first of its consecutive leader epochs. The log has not been truncated since.
     leader_since_epoch: LeaderEpoch,
     config: Arc<PartitionConfig>,
+    /// `None` unless the topic is tiered.
+    tier: Option<Tier>,
     /// The log start offset in the checkpoint file.
     checkpointed_log_start: Offset,
     /// The readers that wait for a change, by subscription id.
@@ -192,6 +197,7 @@ impl Partition {
             role,
             leader_since_epoch: LeaderEpoch::NONE,
             config,
+            tier: None,
             checkpointed_log_start,
             waiters: BTreeMap::new(),
             next_waiter: 0,
@@ -281,8 +287,15 @@ impl Partition {
         self.status().is_online() && !self.has_disk_failed()
     }
 
+    /// The first offset in either tier.
     #[must_use]
     pub fn log_start_offset(&self) -> Offset {
+        self.state.lock().log_start_offset()
+    }
+
+    /// The first offset on this replica's disk.
+    #[must_use]
+    pub fn local_log_start_offset(&self) -> Offset {
         self.state.lock().role.offsets().log_start_offset
     }
 

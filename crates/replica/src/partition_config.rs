@@ -21,20 +21,24 @@ pub struct PartitionConfig {
     pub replication: ReplicationConfig,
     /// `None` unless the topic is mirrored.
     pub mirror_phase: Option<Phase>,
+    /// `follower.fetch.last.tiered.offset.enable` (KIP-1023).
+    pub followers_skip_uploaded: bool,
 }
 
 impl PartitionConfig {
     #[must_use]
-    pub fn new(topic: TopicConfig, broker: &BrokerConfig) -> Self {
+    pub fn new(mut topic: TopicConfig, broker: &BrokerConfig) -> Self {
+        // A change of the brokers' default policy must not compact a tiered topic.
+        topic.is_compacted &= topic.tiering.is_none();
         let log = Arc::new(LogConfig {
             segment_bytes: topic.segment_bytes.unsigned_abs(),
             segment_ms: topic.segment_ms,
             segment_jitter_ms: topic.segment_jitter_ms,
             segment_index_bytes: topic.segment_index_bytes.unsigned_abs(),
             index_interval_bytes: topic.index_interval_bytes.unsigned_abs(),
-            retention_ms: topic.retention_ms,
-            retention_bytes: topic.retention_bytes,
-            delete_by_retention: topic.is_deleted,
+            retention_ms: topic.tiering.map_or(topic.retention_ms, |tiering| tiering.local_retention_ms),
+            retention_bytes: topic.tiering.map_or(topic.retention_bytes, |tiering| tiering.local_retention_bytes),
+            delete_by_retention: topic.is_deleted || topic.tiering.is_some(),
             file_delete_delay_ms: topic.file_delete_delay_ms,
             is_compacted: topic.is_compacted,
             min_cleanable_dirty_ratio: topic.min_cleanable_dirty_ratio,
@@ -48,7 +52,8 @@ impl PartitionConfig {
             lag_time_max_ms: millis(broker.replication.replica_lag_time_max),
             session_timeout_ms: millis(broker.lifecycle.session_timeout),
         };
-        Self { topic, log, replication, mirror_phase: None }
+        let followers_skip_uploaded = broker.values().boolean("follower.fetch.last.tiered.offset.enable");
+        Self { topic, log, replication, mirror_phase: None, followers_skip_uploaded }
     }
 
     /// A mirrored log has no retention of its own. It follows the source's log start offset.

@@ -445,6 +445,9 @@ impl<'a> Stream<'a> {
                 let outcome = partition.on_leader_out_of_range(*leader_epoch, *log_start_offset, *log_end_offset);
                 (outcome, true, Duration::ZERO)
             }
+            UpdateKind::MovedToRemote { offset, producers } => {
+                (partition.on_moved_to_remote(*leader_epoch, *offset, producers), true, Duration::ZERO)
+            }
             UpdateKind::Refused(code) => {
                 tracing::debug!(
                     partition = %partition.name(), leader = %self.leader, %code, "the leader rejected a subscription"

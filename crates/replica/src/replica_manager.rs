@@ -42,8 +42,8 @@ mod shutdown;
 mod tasks;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Duration, Instant};
@@ -83,7 +83,7 @@ use tasks::Tasks;
 
 use crate::controller::Controller;
 use crate::metrics::{FlushDurations, duration_histogram};
-use crate::partition::{Partition, PartitionContext};
+use crate::partition::{Partition, PartitionContext, RemoteReader};
 use crate::replica_fetcher::Fetchers;
 
 /// All partitions that this broker hosts.
@@ -203,6 +203,11 @@ impl ReplicaManager {
     #[must_use]
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.broker.epoch()
+    }
+
+    /// Lets fetches read from the object store. Only the first call has an effect.
+    pub fn set_remote_reader(&self, reader: Weak<dyn RemoteReader>) {
+        self.context.remote_reader.get_or_init(|| reader);
     }
 
     /// The partition, if this broker hosts it.

@@ -253,6 +253,9 @@ impl FollowerStream {
         let Some(partition) = partition(subscribe.partition) else {
             return self.end(id, UpdateKind::Refused(ErrorCode::UnknownTopicOrPartition));
         };
+        if let Some(moved) = partition.moved_to_remote(&subscription) {
+            return self.end(id, moved);
+        }
         // Insert the subscription before the partition can mark it dirty.
         let subscribed = Subscribed {
             partition: Arc::clone(&partition),

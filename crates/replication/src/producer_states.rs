@@ -279,6 +279,18 @@ impl ProducerStates {
         self.producers.iter().flat_map(|(&producer_id, entry)| entry.snapshot(producer_id))
     }
 
+    /// The state for a replica whose log starts at `offset`: the retained batches below it. Replaying the rest of the log
+    /// on it detects the same duplicates as this state does. Open transactions and markers' epochs are left to that replay.
+    #[must_use]
+    pub fn below(&self, offset: Offset) -> Self {
+        let mut states = Self::default();
+        for entry in self.snapshot().filter(|entry| entry.last_sequence != Sequence::NONE && entry.last_offset < offset)
+        {
+            states.load(&ProducerSnapshotEntry { current_txn_first_offset: None, ..entry });
+        }
+        states
+    }
+
     /// Loads one snapshot entry. A producer's entries must be in the order of [`Self::snapshot`].
     pub fn load(&mut self, loaded: &ProducerSnapshotEntry) {
         let entry =

@@ -61,7 +61,8 @@ impl StorageError {
     }
 
     /// Turns a retriable error into a disk failure, for an operation that stopped halfway and cannot be rolled back.
-    pub(crate) fn into_disk_failure(self) -> Self {
+    #[must_use]
+    pub fn into_disk_failure(self) -> Self {
         match self {
             Self::Full { path } => Self::Io { path, source: io::ErrorKind::StorageFull.into() },
             Self::TooManyFiles { path } => Self::Io { path, source: io::Error::other("too many files are open") },

@@ -69,6 +69,7 @@ pub use log_dir::{LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, 
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;
 pub use partition_name::{ParsePartitionNameError, PartitionName};
+pub use producer_snapshot::{decode as decode_producers, encode as encode_producers};
 pub use reader::{LogReader, ReadLimits, TimestampedOffset};
 pub use recovery::RecoveryReport;
 pub use region::{FileRegion, WarmRead};

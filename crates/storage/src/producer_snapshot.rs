@@ -35,7 +35,9 @@ pub(crate) fn read(path: &Path) -> Result<Option<ProducerStates>, StorageError> 
     Ok(decode(&fs::read(path).at(path)?))
 }
 
-fn encode(producers: &ProducerStates) -> Vec<u8> {
+/// The bytes of a snapshot.
+#[must_use]
+pub fn encode(producers: &ProducerStates) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_SIZE];
     let mut count: i32 = 0;
     for entry in producers.snapshot() {
@@ -56,7 +58,9 @@ fn encode(producers: &ProducerStates) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<ProducerStates> {
+/// `None` if the bytes are not a whole snapshot.
+#[must_use]
+pub fn decode(bytes: &[u8]) -> Option<ProducerStates> {
     let (version, rest) = bytes.split_first_chunk::<2>()?;
     let (crc, contents) = rest.split_first_chunk::<4>()?;
     let (count, entries) = contents.split_first_chunk::<4>()?;

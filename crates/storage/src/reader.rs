@@ -95,6 +95,11 @@ impl LogReader {
         self.log_end_offset
     }
 
+    #[must_use]
+    pub fn epochs(&self) -> &EpochCache {
+        &self.epochs
+    }
+
     /// Reads whole batches from one segment, starting with the batch that contains `offset`. That batch may begin below
     /// `offset`. The result is empty at the end of the log, or if the first batch exceeds the limits.
     ///

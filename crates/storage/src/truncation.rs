@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use vltava_host::fs::{self, Directory};
-use vltava_replication::EpochCache;
+use vltava_replication::{EpochCache, ProducerStates};
 use vltava_types::Offset;
 
 use crate::epoch_checkpoint::EpochsVersion;
@@ -41,7 +41,7 @@ use crate::error::AtPath;
 use crate::log::ActiveSegment;
 use crate::recovery::load_producers;
 use crate::segment::{SNAPSHOT_SUFFIX, Segment, Tail, file_path};
-use crate::{Log, StorageError};
+use crate::{Log, StorageError, producer_snapshot};
 
 /// The corruption marker: exists in a corrupt log's directory until the log is reset. Holds the log end offset at the
 /// time.
@@ -140,11 +140,16 @@ impl Log {
     ///
     /// A crash may leave any subset of the segments, so use [`Log::reset`] for a corrupt log.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.start_with_producers(offset, ProducerStates::default())
+    }
+
+    /// Like [`Log::truncate_fully_and_start_at`], with the producer state of the records below `offset`.
+    pub fn start_with_producers(&mut self, offset: Offset, producers: ProducerStates) -> Result<(), StorageError> {
         // A crash may remove only some of the segments, so recovery must scan all of them.
         let first = self.segments[0].base_offset;
         let directory = self.begin_truncation(0, offset.min(first), offset)?;
         self.replace_epochs(EpochCache::default())?;
-        self.restart_at(offset, &directory).map_err(StorageError::into_disk_failure)
+        self.restart_at(offset, producers, &directory).map_err(StorageError::into_disk_failure)
     }
 
     /// Empties a corrupt log so that it can be fetched again. The next record gets offset 0.
@@ -162,12 +167,23 @@ impl Log {
         Ok(())
     }
 
-    fn restart_at(&mut self, offset: Offset, directory: &Directory) -> Result<(), StorageError> {
+    fn restart_at(
+        &mut self,
+        offset: Offset,
+        producers: ProducerStates,
+        directory: &Directory,
+    ) -> Result<(), StorageError> {
         self.remove_segments_from(0)?;
         for snapshot in std::mem::take(&mut self.snapshots) {
             let path = file_path(&self.directory, snapshot, SNAPSHOT_SUFFIX);
             self.unflushed.retain(|unflushed| unflushed.file.path() != path);
             fs::remove_file(&path).at(&path)?;
+        }
+        if !producers.is_empty() {
+            // Durable before the segment exists, so that no crash leaves the new log without it.
+            let path = file_path(&self.directory, offset, SNAPSHOT_SUFFIX);
+            fs::write_atomically(&path, &producer_snapshot::encode(&producers)).at(&path)?;
+            self.snapshots.insert(offset);
         }
         self.segments = Arc::new(vec![Arc::new(Segment::open(&self.directory, offset)?)]);
         directory.sync().at(&self.directory)?;
@@ -176,7 +192,7 @@ impl Log {
         self.missing_from = None;
         self.recovery_point = offset;
         self.log_end_offset = offset;
-        self.producers.clear();
+        self.producers = producers;
         Ok(())
     }
 

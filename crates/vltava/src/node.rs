@@ -109,6 +109,7 @@ impl Node {
             task::blocking(move || (Security::load(&config), preflight::check(&config), config)).await;
         let security = Arc::new(security?);
         let users = initial_users::read(&config)?;
+        vltava_broker::remote::store::open(&config).map_err(anyhow::Error::msg)?;
         security.install();
         security.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let preflight::Layout { metadata_log_dir, has_partitions } = layout?;
@@ -364,6 +365,8 @@ fn controller_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> Co
         auto_leader_rebalance_enable: config.replication.auto_leader_rebalance,
         leader_imbalance_check_interval_ms: millis(config.replication.leader_imbalance_check_interval),
         leader_imbalance_per_broker_percentage: config.replication.leader_imbalance_per_broker_percentage,
+        has_remote_storage: config.values().boolean("remote.log.storage.system.enable"),
+        log_properties: config.properties.clone().into_iter().filter(|(name, _)| name.starts_with("log.")).collect(),
         ..ControllerConfig::default()
     }
 }

@@ -7,7 +7,6 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
-use vltava_host::task;
 use vltava_protocol::make;
 use vltava_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use vltava_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
@@ -76,8 +75,9 @@ async fn delete(
     };
     let id = TopicPartition { topic_id: image.topic_id, partition: index };
     let partition = context.broker.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let deleting = Arc::clone(&partition);
-    let start = task::blocking(move || deleting.delete_records_before(before)).await?;
+    let deleting = Box::pin(context.broker.remote.delete_records_before(&partition, before));
+    let deleted = tokio::time::timeout_at(deadline.max(Instant::now() + MIN_COMMIT_TIMEOUT), deleting).await;
+    let start = deleted.unwrap_or(Err(ErrorCode::RequestTimedOut))?;
     // Retention may have advanced the start further than requested. Wait only for the requested offset.
     let target = before.map_or(start, |before| before.min(start));
     // The timeout bounds the wait for followers, not the leader's own checkpoint.
@@ -92,7 +92,10 @@ async fn wait_for_replicas(partition: &Arc<Partition>, target: Offset) -> Result
     let _subscription = partition.subscribe(&waiter);
     loop {
         match partition.low_watermark()? {
-            Some(low_watermark) if low_watermark >= target => return Ok(low_watermark),
+            // The replicas report their local logs, and a remote log may start earlier.
+            Some(low_watermark) if low_watermark >= target => {
+                return Ok(low_watermark.min(partition.log_start_offset()));
+            }
             Some(_) | None => waiter.notified().await,
         }
     }

@@ -25,6 +25,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Top
 use crate::Broker;
 use crate::api::access::{Access, AccessContext};
 use crate::api::admission::ENTRY_BYTES;
+use crate::api::config_resources::configs;
 use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
@@ -86,7 +87,7 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
     if !is_consumer(context.version, &request) {
         return refuse_replica(context, request).into();
     }
-    let limits = match isolation(request.isolation_level) {
+    let mut limits = match isolation(request.isolation_level) {
         Ok(isolation) => Limits::new(context, &request, isolation, allowance.unwrap_or(0)),
         Err(error) if context.version >= 7 => return make!(FetchResponse { error_code: error.code() }).into(),
         Err(error) => return refuse_partitions(request, error).into(),
@@ -114,6 +115,11 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         targets.iter_mut().for_each(|target| target.choose_replica(context, client_rack));
     }
     read_until(context, &plan, &mut targets, &limits, begun + max_wait).await;
+    if targets.iter().any(|target| target.is_pending) && targets.iter().all(|target| target.record_bytes() == 0) {
+        let wait_ms = configs(context).broker_number("remote.fetch.max.wait.ms").unwrap_or(0).unsigned_abs();
+        limits.min_bytes = 1;
+        read_until(context, &plan, &mut targets, &limits, begun + Duration::from_millis(wait_ms)).await;
+    }
     if context.broker.authorizer.is_some() {
         // The client chooses how long it waits, so a permission may have been revoked since.
         let image = context.broker.image();
@@ -270,6 +276,8 @@ struct Target {
     /// The result of the last read.
     result: Result<ReadResult, ErrorCode>,
     aborted: Vec<AbortedTransaction>,
+    /// The records are being downloaded from the object store.
+    is_pending: bool,
 }
 
 impl Target {
@@ -282,7 +290,15 @@ impl Target {
         let found = topic_id.and_then(|id| hosted_partition(context.broker, &context.image, id, key.partition));
         let id = topic_id.ok().map(|topic_id| TopicPartition { topic_id, partition: PartitionIndex(key.partition) });
         let result = Err(found.as_ref().err().copied().unwrap_or(ErrorCode::UnknownServerError));
-        Self { id, partition: found.ok(), position, preferred_replica: None, result, aborted: vec![] }
+        Self {
+            id,
+            partition: found.ok(),
+            position,
+            preferred_replica: None,
+            result,
+            aborted: vec![],
+            is_pending: false,
+        }
     }
 
     fn choose_replica(&mut self, context: &RequestContext<'_>, client_rack: &str) {
@@ -320,11 +336,20 @@ impl Target {
         result.next_offset().unwrap_or(Offset(self.position.fetch_offset)) < end_offset
     }
 
+    /// Whether the object store has failed. Clients retry at once, so the request waits as if there were no records.
+    fn has_remote_error(&self) -> bool {
+        let is_remote = |partition: &Arc<Partition>| {
+            partition.is_serving() && Offset(self.position.fetch_offset) < partition.local_log_start_offset()
+        };
+        matches!(self.result, Err(ErrorCode::KafkaStorageError)) && self.partition.as_ref().is_some_and(is_remote)
+    }
+
     /// Whether another read could return a different result.
     fn has_changed(&self) -> bool {
         match (&self.partition, &self.result) {
             (Some(partition), Ok(result)) => {
-                partition.high_watermark() != result.high_watermark
+                self.is_pending
+                    || partition.high_watermark() != result.high_watermark
                     || partition.log_start_offset() != result.log_start_offset
                     || partition.leadership().leader_epoch != result.leader_epoch
                     || !partition.is_serving()
@@ -361,6 +386,7 @@ impl Target {
             }
             Err(error) => Err(error),
         };
+        self.is_pending = read.as_ref().is_ok_and(|read| read.is_pending);
         self.result = read.map(|FetchResult { read, aborted, .. }| {
             let aborted = aborted.iter().map(|aborted| {
                 let (producer_id, first_offset) = (aborted.producer_id.value(), aborted.first_offset.value());
@@ -437,7 +463,7 @@ fn is_enough(broker: &Broker, targets: &[Target], limits: &Limits) -> bool {
     let is_gone = |target: &Target| target.result.as_ref().is_err_and(|error| is_unknown_or_denied(*error));
     let must_report = |target: &Target| match &target.result {
         Ok(result) => result.diverging.is_some() || target.preferred_replica.is_some(),
-        Err(_) => !is_gone(target),
+        Err(_) => !is_gone(target) && !target.has_remote_error(),
     };
     let found: usize = targets.iter().map(Target::record_bytes).sum();
     // A batch may have exceeded the remaining memory share, and waiting would not make it fit.

@@ -1,7 +1,10 @@
 //! ListOffsets: offsets by time, or the ends of a partition.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use futures::future::join_all;
+use tokio::time::{Instant, timeout_at};
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -10,6 +13,7 @@ use vltava_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use crate::api::access::{Access, AccessContext};
+use crate::api::config_resources::configs;
 use crate::api::routing::{by_topic, hosted_partition_by_name, isolation, strict_epoch_of_client};
 use crate::api::{RequestContext, catch_up};
 use crate::partition::Isolation;
@@ -21,6 +25,9 @@ const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
 const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
 const LATEST_TIERED: (i64, i16) = (-5, 9);
 const EARLIEST_PENDING_UPLOAD: (i64, i16) = (-6, 11);
+
+/// How many partitions of a tiered topic are looked up at once.
+const CONCURRENT_REMOTE_LOOKUPS: usize = 16;
 
 /// The result for one partition. Unknown fields are -1 on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +47,7 @@ pub const ACCESS: Access<ListOffsetsRequest> = Access::per_resource(&[(Operation
 /// Treats every caller as a consumer. Only replicas may see offsets above the high watermark, and they do not use this
 /// API.
 pub async fn handle(context: &AccessContext<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    let begun = Instant::now();
     let image = catch_up::image_for_list_offsets(context, &request).await;
     let caught_up = RequestContext { image, ..**context };
     let context = &context.with(&caught_up);
@@ -53,17 +61,34 @@ pub async fn handle(context: &AccessContext<'_>, request: ListOffsetsRequest) ->
     for (name, entries) in wanted {
         let allowed = context.authorize(Operation::Describe, Resource::topic(name));
         let mut partitions = Vec::with_capacity(entries.len());
-        for (index, asked) in entries {
-            let found = match allowed.and(isolation(request.isolation_level)) {
-                Ok(_) if repeated.contains(&(name, index)) => Err(ErrorCode::InvalidRequest),
-                Ok(isolation) => find(context, name, asked, isolation).await,
-                Err(error) => Err(error),
+        let is_tiered = context.image.topic_id(name).is_some_and(|id| context.image.remote.topics.contains_key(&id));
+        let deadline = is_tiered.then(|| begun + remote_timeout(context, request.timeout_ms));
+        let answer = async |index: i32, asked: &ListOffsetsPartition| {
+            let found = match (allowed.and(isolation(request.isolation_level)), deadline) {
+                (Err(error), _) => Err(error),
+                _ if repeated.contains(&(name, index)) => Err(ErrorCode::InvalidRequest),
+                (Ok(isolation), None) => find(context, name, asked, isolation).await,
+                (Ok(isolation), Some(deadline)) => timeout_at(deadline, find(context, name, asked, isolation))
+                    .await
+                    .unwrap_or(Err(ErrorCode::RequestTimedOut)),
             };
-            partitions.push(describe(context.version, index, found));
+            describe(context.version, index, found)
+        };
+        let entries = Vec::from_iter(entries);
+        for chunk in entries.chunks(if is_tiered { CONCURRENT_REMOTE_LOOKUPS } else { 1 }) {
+            let answers = Vec::from_iter(chunk.iter().map(|(index, asked)| answer(*index, asked)));
+            partitions.extend(join_all(answers).await);
         }
         topics.push(make!(ListOffsetsTopicResponse { name: name.into(), partitions }));
     }
     make!(ListOffsetsResponse { topics })
+}
+
+/// A request has its own timeout since version 10 (KIP-1075).
+fn remote_timeout(context: &RequestContext<'_>, timeout_ms: i32) -> Duration {
+    let default = configs(context).broker_number("remote.list.offsets.request.timeout.ms").unwrap_or(0);
+    let timeout_ms = if timeout_ms > 0 { timeout_ms.into() } else { default.min(i32::MAX.into()) };
+    Duration::from_millis(timeout_ms.unsigned_abs())
 }
 
 /// A partition asked for twice is refused.
@@ -92,27 +117,32 @@ async fn find(
     let at_end = |(offset, leader_epoch)| Found { offset, timestamp: TimestampMs::NONE, leader_epoch };
     let found = match asked.timestamp {
         LATEST => return partition.latest_offset(isolation, current_leader_epoch).map(at_end),
-        timestamp if timestamp == EARLIEST || timestamp == EARLIEST_LOCAL.0 => {
-            return partition.earliest_offset(current_leader_epoch).map(at_end);
+        EARLIEST => return partition.earliest_offset(current_leader_epoch).map(at_end),
+        timestamp if timestamp == EARLIEST_LOCAL.0 => {
+            return partition.earliest_local_offset(current_leader_epoch).map(at_end);
         }
-        // There is no tiered storage, so no offset is tiered or pending upload.
-        timestamp if timestamp == LATEST_TIERED.0 || timestamp == EARLIEST_PENDING_UPLOAD.0 => {
-            partition.earliest_offset(current_leader_epoch)?;
-            None
+        timestamp if timestamp == LATEST_TIERED.0 => {
+            let remote = partition
+                .tier_position(current_leader_epoch)?
+                .and_then(|position| position.tier.log)
+                .unwrap_or_default();
+            let last = remote.end_offset().plus(-1);
+            return Ok(remote.epoch_of(last).map_or(Found::NOTHING, |epoch| at_end((last, epoch))));
+        }
+        timestamp if timestamp == EARLIEST_PENDING_UPLOAD.0 => {
+            let Some(position) = partition.tier_position(current_leader_epoch)? else { return Ok(Found::NOTHING) };
+            let offset = position.pending_offset();
+            return Ok(at_end((offset, position.reader.epochs().epoch_of(offset).unwrap_or(LeaderEpoch::NONE))));
         }
         // The other lookups use the indexes and the log, and may read a whole segment.
+        timestamp if timestamp == MAX_TIMESTAMP.0 => {
+            let (visible_end, _) = partition.latest_offset(isolation, current_leader_epoch)?;
+            let found = Box::pin(context.broker.remote.max_timestamp(&partition, current_leader_epoch)).await?;
+            found.filter(|found| isolation == Isolation::ReadUncommitted || found.offset < visible_end)
+        }
         timestamp => {
-            let disk = partition.disk();
-            let look_up = move || {
-                if timestamp == MAX_TIMESTAMP.0 {
-                    let (visible_end, _) = partition.latest_offset(isolation, current_leader_epoch)?;
-                    let is_visible = |offset| isolation == Isolation::ReadUncommitted || offset < visible_end;
-                    Ok(partition.max_timestamp(current_leader_epoch)?.filter(|found| is_visible(found.offset)))
-                } else {
-                    partition.offset_for_timestamp(TimestampMs(timestamp), isolation, current_leader_epoch)
-                }
-            };
-            disk.cold_reads.run(look_up).await?
+            let (remote, timestamp) = (&context.broker.remote, TimestampMs(timestamp));
+            Box::pin(remote.offset_for_timestamp(&partition, timestamp, isolation, current_leader_epoch)).await?
         }
     };
     Ok(found.map_or(Found::NOTHING, |found| Found {

@@ -187,9 +187,10 @@ fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copie
 /// Reads the batch of the first letter. Returns the letters' records in it, and the offset below which the log has no others.
 fn read_batch(hosted: &HostedPartition, letters: &[DeadLetter]) -> Result<(BTreeMap<Offset, Record>, Offset), String> {
     let (offset, mut records) = (letters[0].offset, BTreeMap::new());
-    let read = match hosted.log.read(&read_request(hosted, offset, 0, Isolation::ReadUncommitted)) {
+    let read = match hosted.log.fetch(&read_request(hosted, offset, 0, Isolation::ReadUncommitted)) {
         Err(ErrorCode::OffsetOutOfRange) => return Ok((records, hosted.log.log_start_offset())),
-        read => read.map_err(|error| error.to_string())?,
+        Ok(fetched) if fetched.is_pending => return Err("it is being downloaded from the object store".to_owned()),
+        fetched => fetched.map_err(|error| error.to_string())?.read,
     };
     let Some(end) = read.next_offset() else { return Ok((records, offset)) };
     for record in batch::records(&read.records, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch,
-    PartitionIndex, ProducerId, TopicId, Uuid,
+    PartitionIndex, ProducerId, TimestampMs, TopicId, Uuid,
 };
 
 use super::DecodeError;
 use crate::quotas::QuotaValue;
+use crate::remote::{Generation, StoreId};
 
 /// A value with a binary form.
 pub(super) trait Wire: Sized {
@@ -126,7 +127,7 @@ macro_rules! wire_number {
     )*};
 }
 
-wire_number!(u8, u16, u32, i16, i32, i64, f64);
+wire_number!(u8, u16, u32, u64, i16, i32, i64, f64);
 
 macro_rules! wire_newtype {
     ($($name:ident),*) => {$(
@@ -148,7 +149,7 @@ macro_rules! wire_newtype {
 }
 
 wire_newtype!(Offset, BrokerId, BrokerEpoch, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, MetadataOffset);
-wire_newtype!(TopicId, DirectoryId, IncarnationId, QuotaValue);
+wire_newtype!(TopicId, DirectoryId, IncarnationId, QuotaValue, TimestampMs, StoreId, Generation);
 
 impl Wire for Uuid {
     fn write(&self, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@
 //! that Vltava does not act on yet carry no documentation.
 
 mod consumer_groups;
+mod remote_storage;
 mod security;
 mod share_groups;
 mod transactions;
@@ -19,8 +20,15 @@ use super::define::{
 
 /// All broker configs, sorted by name.
 pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
-    let mut table =
-        [GENERAL, consumer_groups::TABLE, security::TABLE, share_groups::TABLE, transactions::TABLE].concat();
+    let mut table = [
+        GENERAL,
+        consumer_groups::TABLE,
+        remote_storage::TABLE,
+        security::TABLE,
+        share_groups::TABLE,
+        transactions::TABLE,
+    ]
+    .concat();
     table.sort_by_key(|config| config.name);
     table
 });
@@ -131,7 +139,6 @@ const GENERAL: &[ConfigDef] = &[
     unset_list("early.start.listeners", High),
     int("fetch.max.bytes", "57671680", Medium).at_least(1024).honoured().doc("The maximum size of a fetch response."),
     int("fetch.purgatory.purge.interval.requests", "1000", Medium),
-    boolean("follower.fetch.last.tiered.offset.enable", "false", Medium),
     long("follower.replication.throttled.rate", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()
@@ -279,8 +286,6 @@ const GENERAL: &[ConfigDef] = &[
         .honoured()
         .doc("The size of an index, which bounds its segment too."),
     long("log.initial.task.delay.ms", "30000", Low).internal(),
-    long("log.local.retention.bytes", "-2", Medium).at_least(-2).cluster_wide(),
-    long("log.local.retention.ms", "-2", Medium).at_least(-2).cluster_wide(),
     long("log.message.timestamp.after.max.ms", "3600000", Medium)
         .at_least(0)
         .cluster_wide()
@@ -297,8 +302,6 @@ const GENERAL: &[ConfigDef] = &[
         .honoured()
         .doc("CreateTime or LogAppendTime."),
     boolean("log.preallocate", "false", Medium).cluster_wide(),
-    long("log.remote.copy.lag.bytes", "-1", Medium).at_least(-1).cluster_wide(),
-    long("log.remote.copy.lag.ms", "0", Medium).at_least(-1).cluster_wide(),
     long("log.retention.bytes", "-1", High)
         .cluster_wide()
         .honoured()
@@ -439,20 +442,15 @@ const GENERAL: &[ConfigDef] = &[
     int("queued.max.requests", "500", High).at_least(1),
     int("quota.window.num", "11", Low).at_least(1).honoured().doc("A client may use one window fewer than this of its quota at once."),
     int("quota.window.size.seconds", "1", Low).at_least(1).honoured().doc("The length of a quota window."),
-    int("remote.fetch.max.wait.ms", "500", Medium).cluster_wide(),
-    long("remote.list.offsets.request.timeout.ms", "30000", Medium).cluster_wide(),
     long("remote.log.index.file.cache.total.size.bytes", "1073741824", Low).cluster_wide(),
     long("remote.log.index.file.cache.ttl.ms", "900000", Low).internal(),
     int("remote.log.manager.copier.thread.pool.size", "10", Medium).cluster_wide(),
-    long("remote.log.manager.copy.max.bytes.per.second", "9223372036854775807", Medium).cluster_wide(),
     int("remote.log.manager.copy.quota.window.num", "11", Medium),
     int("remote.log.manager.copy.quota.window.size.seconds", "1", Medium),
     int("remote.log.manager.expiration.thread.pool.size", "10", Medium).cluster_wide(),
-    long("remote.log.manager.fetch.max.bytes.per.second", "9223372036854775807", Medium).cluster_wide(),
     int("remote.log.manager.fetch.quota.window.num", "11", Medium),
     int("remote.log.manager.fetch.quota.window.size.seconds", "1", Medium),
     int("remote.log.manager.follower.thread.pool.size", "2", Medium).cluster_wide(),
-    long("remote.log.manager.task.interval.ms", "30000", Low),
     long("remote.log.manager.task.retry.backoff.max.ms", "30000", Low).internal(),
     long("remote.log.manager.task.retry.backoff.ms", "500", Low).internal(),
     double("remote.log.manager.task.retry.jitter", "0.2", Low).internal(),
@@ -471,7 +469,6 @@ const GENERAL: &[ConfigDef] = &[
     unset_string("remote.log.storage.manager.class.name", Medium),
     unset_string("remote.log.storage.manager.class.path", Medium),
     string("remote.log.storage.manager.impl.prefix", "rsm.config.", Medium),
-    boolean("remote.log.storage.system.enable", "false", Medium),
     long("replica.alter.log.dirs.io.max.bytes.per.second", "9223372036854775807", Medium)
         .at_least(0)
         .cluster_wide()

@@ -189,7 +189,6 @@ fn validation_errors_match_kafkas() {
         ("preallocate", "perhaps"),
         ("leader.replication.throttled.replicas", "0-1"),
         ("leader.replication.throttled.replicas", "0:1,1:2"),
-        ("remote.storage.enable", "true"),
         ("retention", "1"),
     ]
     .map(|(name, value)| refusal(name, value))
@@ -208,7 +207,6 @@ fn validation_errors_match_kafkas() {
         Invalid value perhaps for configuration preallocate: Expected value to be either true or false
         Invalid value 0-1 for configuration leader.replication.throttled.replicas: must be the literal '*' or a list of replicas in the following format: [partitionId]:[brokerId],[partitionId]:[brokerId],...
         ok
-        Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.
         Unknown topic config name: retention"#]]
     .assert_eq(&output.join("\n"));
 }

@@ -104,10 +104,12 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("local.retention.bytes", "-2", Medium)
         .at_least(-2)
         .synonyms(from![same_unit("log.local.retention.bytes")])
+        .honoured()
         .doc("How much of a tiered partition stays on local disk; -2 is retention.bytes."),
     long("local.retention.ms", "-2", Medium)
         .at_least(-2)
         .synonyms(from![same_unit("log.local.retention.ms")])
+        .honoured()
         .doc("How long a tiered partition's segments stay on local disk; -2 is retention.ms."),
     long("max.compaction.lag.ms", "9223372036854775807", Medium)
         .at_least(1)
@@ -159,14 +161,20 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("remote.copy.lag.bytes", "-1", Medium)
         .at_least(-1)
         .synonyms(from![same_unit("log.remote.copy.lag.bytes")])
+        .honoured()
         .doc("Delays the upload of a tiered partition's segments, by size."),
     long("remote.copy.lag.ms", "0", Medium)
         .at_least(-1)
         .synonyms(from![same_unit("log.remote.copy.lag.ms")])
+        .honoured()
         .doc("Delays the upload of a tiered partition's segments, by time."),
-    boolean("remote.log.copy.disable", "false", Medium).doc("Stops copying a tiered topic."),
-    boolean("remote.log.delete.on.disable", "false", Medium).doc("Deletes remote data when tiering is disabled."),
-    boolean("remote.storage.enable", "false", Medium).doc("Tiered storage, which Vltava does not have."),
+    boolean("remote.log.copy.disable", "false", Medium).honoured().doc("Stops copying a tiered topic."),
+    boolean("remote.log.delete.on.disable", "false", Medium)
+        .honoured()
+        .doc("Deletes remote data when tiering is disabled."),
+    boolean("remote.storage.enable", "false", Medium)
+        .honoured()
+        .doc("Whether the topic's segments are uploaded to the object store."),
     long("retention.bytes", "-1", Medium)
         .synonyms(from![same_unit("log.retention.bytes")])
         .honoured()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use vltava_types::{BrokerId, PartitionIndex};
 
 use super::define::ConfigDef;
+use super::tiering::TieringConfig;
 use super::topic_config as find;
 use super::value::ConfigValue;
 
@@ -48,6 +49,8 @@ pub struct TopicConfig {
     pub leader_throttled_replicas: ThrottledReplicas,
     /// The followers that are limited by `follower.replication.throttled.rate` until they are in sync.
     pub follower_throttled_replicas: ThrottledReplicas,
+    /// `None` unless `remote.storage.enable` is true.
+    pub tiering: Option<TieringConfig>,
 }
 
 /// `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas` (KIP-73).
@@ -164,6 +167,8 @@ impl TopicConfig {
             flushes_before_acknowledging: is_text("vltava.durability", "flush"),
             leader_throttled_replicas: ThrottledReplicas::new(&get("leader.replication.throttled.replicas")),
             follower_throttled_replicas: ThrottledReplicas::new(&get("follower.replication.throttled.replicas")),
+            tiering: boolean(TieringConfig::ENABLE)
+                .then(|| TieringConfig::new(long, boolean("remote.log.copy.disable"))),
         }
     }
 }

@@ -6,7 +6,7 @@ use vltava_types::{ErrorCode, TopicId, TopicPartition};
 
 use super::draft::{Draft, error};
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
-use super::{client_metrics, growth, mirrors};
+use super::{client_metrics, growth, mirrors, remote};
 use crate::configs::{
     ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
     topic_config, validate_topic_overrides,
@@ -87,12 +87,16 @@ pub(super) fn alter_resource(
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let changed: Vec<&String> = names.into_iter().filter(|name| before.get(*name) != after.get(*name)).collect();
     check_configs(resource, &after, &changed)?;
-    if let ConfigResource::Topic(_) = resource {
+    if let ConfigResource::Topic(topic_id) = resource {
         check_topic_features(&draft.image, &after)?;
+        remote::check_configs(draft, *topic_id, &after)?;
     }
     for name in &changed {
         let (resource, value) = (resource.clone(), after.get(*name).cloned());
         draft.push(MetadataRecord::Config { resource, name: (*name).clone(), value });
+    }
+    if let ConfigResource::Topic(topic_id) = resource {
+        remote::on_configs_changed(draft, *topic_id);
     }
     if changed.iter().any(|name| *name == MIN_INSYNC_REPLICAS || *name == UNCLEAN_LEADER_ELECTION) {
         reevaluate_partitions(draft, resource);

@@ -9,6 +9,7 @@ use vltava_types::{
 };
 
 use super::mirrors::{MirrorChange, MirrorChanged};
+use super::remote::RemoteChange;
 use super::security::{QuotaAlteration, ScramAlteration};
 use super::{FullReplicas, VoterChange};
 use crate::configs::operation::ConfigOperation;
@@ -38,6 +39,7 @@ pub enum ControllerRequest {
     ChangeVoter(VoterChange),
     ReportFullReplicas(FullReplicas),
     ChangeMirror { name: String, change: MirrorChange },
+    ChangeRemote(RemoteChange),
 }
 
 /// The response to a [`ControllerRequest`]. An outer error means that no part of the request was decided.
@@ -68,6 +70,8 @@ pub enum ControllerResponse {
     ChangeVoter(Result<(), ControllerError>),
     ReportFullReplicas(Result<(), ControllerError>),
     ChangeMirror(Result<MirrorChanged, ControllerError>),
+    /// The offset of an image that has the change.
+    ChangeRemote(Result<MetadataOffset, ControllerError>),
 }
 
 /// A response with the offset of the image that it was decided on, or the error that failed the whole request. An older

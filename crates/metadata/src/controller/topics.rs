@@ -4,13 +4,13 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIn
 
 use super::configs::{check_topic_configs, check_topic_features};
 use super::draft::{Draft, error};
-use super::growth;
 use super::metric_names::MetricNames;
 use super::placement::{check_manual_assignment, place};
 use super::{
     Controller, ControllerError, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail,
     Decision, DeletedTopics, TopicSelector,
 };
+use super::{growth, remote};
 use crate::image::ClusterImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
 
@@ -87,6 +87,7 @@ pub(super) fn create_topic(
     }
     check_topic_configs(&request.configs)?;
     check_topic_features(&draft.image, &request.configs)?;
+    remote::check_configs(draft, request.topic_id, &request.configs)?;
 
     let assignments = if request.assignments.is_empty() {
         let (count, replication_factor) = check_counts(draft, request)?;
@@ -109,6 +110,7 @@ pub(super) fn create_topic(
         let resource = ConfigResource::Topic(request.topic_id);
         draft.push(MetadataRecord::Config { resource, name: name.clone(), value: Some(value.clone()) });
     }
+    remote::on_configs_changed(draft, request.topic_id);
     if detail.replication_factor < request.replication_factor {
         let (resource, value) = (ConfigResource::Topic(request.topic_id), request.replication_factor.to_string());
         draft.push(MetadataRecord::Config { resource, name: growth::TARGET.to_owned(), value: Some(value) });

@@ -1,7 +1,7 @@
 //! Decides which of a source topic's configs its copy gets.
 
 use vltava_metadata::ConfigImage;
-use vltava_metadata::configs::{ConfigSource, Configs, topic_config};
+use vltava_metadata::configs::{ConfigSource, Configs, TieringConfig, topic_config};
 use vltava_metadata::controller::{ConfigOperation, check_topic_operations};
 use vltava_metadata::mirrors::is_local_config;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -33,6 +33,10 @@ pub fn choose(source: &[DescribeConfigsResourceResult], here: &Configs<'_>) -> (
             || (INHERITED.contains(&name) && value != default())
             || (name == "min.insync.replicas" && value.parse::<i32>().ok() > default().parse().ok());
         if !is_wanted {
+            continue;
+        }
+        if name == TieringConfig::ENABLE && value.trim().eq_ignore_ascii_case("true") {
+            dropped.push((name.to_owned(), "a mirrored topic can be tiered after its promotion".into()));
             continue;
         }
         match check_topic_operations(&[ConfigOperation::Set { name: name.to_owned(), value: value.to_owned() }]) {

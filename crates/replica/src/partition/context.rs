@@ -4,7 +4,7 @@
 //! broker and elect other leaders, so the broker serves no client.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use vltava_replication::IsolatedBroker;
 use vltava_types::{BrokerId, mutation};
 
-use super::Partition;
+use super::{Partition, RemoteReader};
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
@@ -23,6 +23,7 @@ pub struct PartitionContext {
     /// The ISR changes that wait to be sent to the controller.
     pub isr_proposals: IsrProposals,
     pub(super) validator: Validator,
+    pub(crate) remote_reader: OnceLock<Weak<dyn RemoteReader>>,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
     /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
@@ -51,6 +52,7 @@ impl PartitionContext {
             node_id,
             isr_proposals: IsrProposals::default(),
             validator: Validator::default(),
+            remote_reader: OnceLock::new(),
             log_starts_moved: Notify::new(),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),

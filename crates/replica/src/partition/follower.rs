@@ -33,6 +33,8 @@ pub enum LeaderUpdateError {
     /// A batch was corrupted in transit or on the leader's disk, and must not be appended.
     #[error("corrupt batch: {0}")]
     Damaged(#[from] BatchError),
+    #[error("the producer snapshot was corrupted in transit")]
+    CorruptProducers,
     /// The last local records had a corrupt leader epoch, and were truncated.
     #[error("truncated the last local records, whose leader epoch was newer than that of the next batch")]
     Older,
@@ -320,7 +322,7 @@ impl Partition {
 
 /// The follower state, if a subscription is open. Without one, an update refers to the log as it was before a reset or
 /// role change.
-fn following(state: &mut State) -> Result<&mut FollowerState, LeaderUpdateError> {
+pub(super) fn following(state: &mut State) -> Result<&mut FollowerState, LeaderUpdateError> {
     if state.upstream.is_none() {
         return Err(LeaderUpdateError::NotFollowing);
     }

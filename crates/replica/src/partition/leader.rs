@@ -450,7 +450,7 @@ impl Partition {
             base_offset: appended.base_offset,
             last_offset: appended.last_offset,
             log_append_time: log_append_time(&batch.header),
-            log_start_offset: state.role.offsets().log_start_offset,
+            log_start_offset: state.log_start_offset(),
             leader_epoch,
             duplicate: false,
         };
@@ -547,7 +547,7 @@ fn check_sequence(
             base_offset: first.base_offset,
             last_offset: first.last_offset,
             log_append_time: log_append_time(&BatchHeader { max_timestamp: first.timestamp, ..*header }),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: state.log_start_offset(),
             leader_epoch,
             duplicate: true,
         }),

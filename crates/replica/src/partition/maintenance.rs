@@ -29,7 +29,7 @@ impl Partition {
             self.flush_without_lock()?;
         }
         if segments > 0 {
-            let log_start_offset = self.log_start_offset();
+            let log_start_offset = self.local_log_start_offset();
             tracing::info!(partition = %self.name, segments, bytes, %log_start_offset, "deleted old segments");
             // The log's files stay open until it is fully flushed, and no append may follow to trigger a flush.
             self.mark_dirty();
@@ -40,9 +40,10 @@ impl Partition {
     /// Deletes one segment below `end`. The lock is held over disk I/O, so it is released between segments.
     fn delete_oldest_segment(&self, now: TimestampMs, end: Offset) -> Result<Option<u64>, StorageError> {
         let mut state = self.state.lock();
-        let high_watermark = state.role.offsets().high_watermark;
+        self.follow_remote_start(&mut state);
+        let end = state.deletable_end().min(end);
         let Some(log) = &mut state.log else { return Ok(None) };
-        let deleted = log.delete_oldest_segment(now, high_watermark.min(end));
+        let deleted = log.delete_oldest_segment(now, end);
         let log_start_offset = log.log_start_offset();
         let deleted = deleted.inspect_err(|error| self.disk.read().on_error(error))?;
         self.on_log_start_moved(&mut state, log_start_offset);

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use vltava_peer::positions::LagInfo;
 use vltava_protocol::batch::{BatchHeader, batches, without_empty_batches};
 use vltava_replication::{
-    ActiveProducer, EpochEndOffset, FencingError, FetchPosition, OffsetNotAvailable, check_leader_epoch, fetch_position,
+    ActiveProducer, EpochEndOffset, FencingError, FetchPosition, LogOffsets, OffsetNotAvailable, check_leader_epoch,
+    fetch_position,
 };
 use vltava_storage::{
     AbortedTransaction, FileRegion, Log, LogReader, ReadLimits, RecentRecords, StorageError, TimestampedOffset,
@@ -16,7 +17,7 @@ use vltava_storage::{
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TimestampMs, mutation};
 
 use super::role::current_epoch;
-use super::{CorruptionResponse, Partition, Role, State};
+use super::{CorruptionResponse, Partition, Role, State, Tier};
 
 /// Shorter runs of records are copied into the response: a system call of their own would cost more.
 const MIN_REGION_BYTES: usize = 16 << 10;
@@ -26,7 +27,16 @@ const MIN_REGION_BYTES: usize = 16 << 10;
 const MAX_RECENT_BYTES: usize = 64 << 10;
 
 /// The source of a read's records.
+enum Source {
+    /// There is nothing to read.
+    None,
+    Local(Readable),
+    Remote(Tier),
+}
+
 struct Readable {
+    /// Above the requested offset if neither tier has the records between them.
+    offset: Offset,
     reader: LogReader,
     limits: ReadLimits,
     /// The records, if all of them are in memory and within the request's limits.
@@ -100,6 +110,8 @@ pub struct FetchResult {
     pub read: ReadResult,
     /// The aborted transactions that overlap the records. Empty for [`Isolation::ReadUncommitted`].
     pub aborted: Vec<AbortedTransaction>,
+    /// The records are being downloaded. The partition's subscribers are woken when that ends.
+    pub is_pending: bool,
 }
 
 impl Partition {
@@ -116,12 +128,13 @@ impl Partition {
     /// Reads for a client into memory. May wait for the disk.
     pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
         loop {
-            let (read, readable) = self.prepare_read(request)?;
-            let Some(Readable { reader, limits, .. }) = readable else {
-                return Ok(FetchResult { read, aborted: vec![] });
+            let (read, Readable { offset, reader, limits, .. }) = match self.prepare_read(request)? {
+                (read, Source::None) => return Ok(FetchResult { read, aborted: vec![], is_pending: false }),
+                (read, Source::Remote(tier)) => return self.fetch_remote(&tier, request, read),
+                (read, Source::Local(readable)) => (read, readable),
             };
             let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
-            let records = read_past_empty_batches(&reader, request.offset, limits);
+            let records = read_past_empty_batches(&reader, offset, limits);
             match records.and_then(|records| self.finish_read(request, &reader, ReadResult { records, ..read })) {
                 Err(StorageError::Truncated) => {}
                 fetched => return fetched.map_err(|error| self.on_read_error(&error)),
@@ -150,13 +163,14 @@ impl Partition {
         min_region_bytes: usize,
     ) -> Result<Option<FetchResult>, ErrorCode> {
         loop {
-            let (read, readable) = self.prepare_read(request)?;
-            let Some(Readable { reader, limits, recent }) = readable else {
-                return Ok(Some(FetchResult { read, aborted: vec![] }));
+            let (read, Readable { offset, reader, limits, recent }) = match self.prepare_read(request)? {
+                (read, Source::None) => return Ok(Some(FetchResult { read, aborted: vec![], is_pending: false })),
+                (read, Source::Remote(tier)) => return self.fetch_remote(&tier, request, read).map(Some),
+                (read, Source::Local(readable)) => (read, readable),
             };
             let found = match recent {
                 Some(recent) => Ok(WarmRead::Bytes(recent.into_bytes())),
-                None => reader.read_warm(request.offset, limits, min_region_bytes, request.max_copied_bytes),
+                None => reader.read_warm(offset, limits, min_region_bytes, request.max_copied_bytes),
             };
             let read = match found {
                 Ok(WarmRead::Bytes(records)) => {
@@ -191,7 +205,7 @@ impl Partition {
             None => vec![],
         };
         self.traffic.fetched_bytes.fetch_add(read.record_bytes() as u64, Ordering::Relaxed);
-        Ok(FetchResult { read, aborted })
+        Ok(FetchResult { read, aborted, is_pending: false })
     }
 
     /// The followers that can serve a consumer at `offset`, with their log end offsets (KIP-392). Empty on a follower.
@@ -203,10 +217,10 @@ impl Partition {
     }
 
     /// Returns the result without its records, and the source of the records if there are any to read.
-    fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Option<Readable>), ErrorCode> {
+    fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Source), ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, request.current_leader_epoch, request.allow_follower)?;
-        let offsets = state.role.offsets();
+        let offsets = LogOffsets { log_start_offset: state.log_start_offset(), ..state.role.offsets() };
         let last_stable_offset = last_stable_offset(log, offsets.high_watermark);
         let result = ReadResult {
             records: Bytes::new(),
@@ -218,8 +232,9 @@ impl Partition {
             leader_epoch: current_epoch(&state),
         };
         let last_fetched_epoch = request.last_fetched_epoch.unwrap_or(LeaderEpoch::NONE);
-        match fetch_position(log.epochs(), offsets, request.offset, last_fetched_epoch) {
-            FetchPosition::Diverging(end) => return Ok((ReadResult { diverging: Some(end), ..result }, None)),
+        match fetch_position(&state.epochs_since(log, last_fetched_epoch), offsets, request.offset, last_fetched_epoch)
+        {
+            FetchPosition::Diverging(end) => return Ok((ReadResult { diverging: Some(end), ..result }, Source::None)),
             // The leader may have this offset. Return a retriable error, so that the consumer does not reset its
             // position (KIP-392).
             FetchPosition::OutOfRange { log_end_offset, .. }
@@ -240,17 +255,27 @@ impl Partition {
             Isolation::ReadCommitted => last_stable_offset,
         };
         let (max_bytes, at_least_one_batch) = (request.max_bytes, request.at_least_one_batch);
-        let has_any = request.offset < end_offset && (max_bytes > 0 || at_least_one_batch);
+        let has_space = max_bytes > 0 || at_least_one_batch;
+        let offset = request.offset.max(log.log_start_offset());
+        if request.offset < offset && has_space {
+            if let Some(tier) = state.tier.as_ref().filter(|tier| request.offset < tier.end_offset()) {
+                return Ok((result, Source::Remote(tier.clone())));
+            }
+            // A follower may have deleted records whose upload is not in its image yet. A leader knows of every upload.
+            if is_follower(&state) {
+                return Err(ErrorCode::OffsetNotAvailable);
+            }
+        }
+        if end_offset <= offset || !has_space {
+            return Ok((result, Source::None));
+        }
         let limits = ReadLimits { max_bytes, end_offset, at_least_one_batch };
-        let readable = has_any.then(|| {
-            let max_bytes = max_bytes.min(request.max_copied_bytes);
-            let recent = log.read_recent(request.offset, end_offset, max_bytes).filter(|recent| {
-                let is_complete = recent.next_offset() == end_offset && recent.size() <= max_bytes;
-                is_complete && (recent.size() <= MAX_RECENT_BYTES || !recent.is_written())
-            });
-            Readable { reader: log.reader(), limits, recent }
+        let max_bytes = max_bytes.min(request.max_copied_bytes);
+        let recent = log.read_recent(offset, end_offset, max_bytes).filter(|recent| {
+            let is_complete = recent.next_offset() == end_offset && recent.size() <= max_bytes;
+            is_complete && (recent.size() <= MAX_RECENT_BYTES || !recent.is_written())
         });
-        Ok((result, readable))
+        Ok((result, Source::Local(Readable { offset, reader: log.reader(), limits, recent })))
     }
 
     /// The first offset that may be read (ListOffsets with timestamp -2).
@@ -260,9 +285,7 @@ impl Partition {
     ) -> Result<(Offset, LeaderEpoch), ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, current_leader_epoch, false)?;
-        let offset = state.role.offsets().log_start_offset;
-        // Kafka returns the epoch of the record at that offset.
-        Ok((offset, log.epochs().epoch_of(offset).unwrap_or(LeaderEpoch::NONE)))
+        Ok(state.with_epoch(log, state.log_start_offset()))
     }
 
     /// The end of the readable records (ListOffsets with timestamp -1). Fails with OFFSET_NOT_AVAILABLE while a new
@@ -282,7 +305,7 @@ impl Partition {
         Ok((offset, current_epoch(&state)))
     }
 
-    /// The first readable record at or after a time (ListOffsets).
+    /// The first readable local record at or after a time (ListOffsets).
     pub fn offset_for_timestamp(
         &self,
         timestamp: TimestampMs,
@@ -292,7 +315,7 @@ impl Partition {
         self.look_up(isolation, current_leader_epoch, |reader, end| reader.offset_for_timestamp(timestamp, end))
     }
 
-    /// The record with the largest timestamp (ListOffsets with timestamp -3, KIP-734).
+    /// The local record with the largest timestamp (ListOffsets with timestamp -3, KIP-734).
     pub fn max_timestamp(
         &self,
         current_leader_epoch: Option<LeaderEpoch>,
@@ -308,7 +331,7 @@ impl Partition {
     ) -> Result<Option<EpochEndOffset>, ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, current_leader_epoch, false)?;
-        Ok(log.epochs().end_offset_for(requested, log.log_end_offset()))
+        Ok(state.epochs_since(log, requested).end_offset_for(requested, log.log_end_offset()))
     }
 
     /// DeleteRecords: raises the log start offset to `offset`, or to the high watermark if `None`, and returns the new
@@ -358,7 +381,7 @@ impl Partition {
     }
 
     /// Handles a failed read and returns the error code for the reader. Corrupt records are never served.
-    pub(crate) fn on_read_error(&self, error: &StorageError) -> ErrorCode {
+    pub fn on_read_error(&self, error: &StorageError) -> ErrorCode {
         // A read that ran out of descriptors must not stop appends, whose files may already be open.
         if !matches!(error, StorageError::TooManyFiles { .. }) {
             self.disk.read().on_error(error);
@@ -399,7 +422,15 @@ impl Partition {
                 return Ok(LagInfo { high_watermark, timestamp: None });
             }
             let lag_info = self.end_of_data(&reader, epoch, high_watermark).and_then(|end| {
-                let timestamp = if with_timestamp && offset < end { reader.timestamp_at(offset, end)? } else { None };
+                let timestamp = if !with_timestamp || end <= offset {
+                    None
+                } else if offset < reader.log_start_offset()
+                    && let Some(timestamp) = self.remote_timestamp(offset)
+                {
+                    Some(timestamp)
+                } else {
+                    reader.timestamp_at(offset, end)?
+                };
                 Ok(LagInfo { high_watermark: end, timestamp })
             });
             match lag_info {
@@ -448,7 +479,7 @@ impl Partition {
     }
 
     /// Returns the log if this replica may serve the read: checks its health, leader epoch, lease and role.
-    fn readable<'a>(
+    pub(super) fn readable<'a>(
         &self,
         state: &'a State,
         current_leader_epoch: Option<LeaderEpoch>,

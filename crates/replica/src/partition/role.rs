@@ -58,6 +58,9 @@ impl Partition {
                     state.leader_since_epoch = leader_epoch;
                 }
                 self.repair_last_epoch(&mut state, leader_epoch);
+                if self.continue_remote_log(&mut state, leader_epoch).is_err() {
+                    return;
+                }
                 self.accept_log_start(&mut state);
                 let offsets = state.role.offsets();
                 state.sequence_gaps.on_interrupted(offsets.log_end_offset);

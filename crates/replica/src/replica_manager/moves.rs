@@ -100,7 +100,7 @@ impl LogMover {
             target: Arc::clone(target),
             is_cancelled: AtomicBool::new(false),
             size_bytes: AtomicU64::new(0),
-            log_end_offset: AtomicI64::new(partition.log_start_offset().value()),
+            log_end_offset: AtomicI64::new(partition.local_log_start_offset().value()),
         });
         in_progress.insert(id, Arc::clone(&log_move));
         drop(in_progress);

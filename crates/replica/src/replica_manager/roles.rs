@@ -13,7 +13,7 @@ use super::image_diff::{changed_brokers, changed_partitions};
 use super::local_broker::LocalBroker;
 use super::log_ends::LogEndReporter;
 use super::log_remover::{LogRemover, UnwantedLog};
-use crate::partition::Partition;
+use crate::partition::{Partition, Tier};
 use crate::partition_config::PartitionConfig;
 use crate::replica_fetcher::Fetchers;
 
@@ -69,6 +69,7 @@ impl RoleAssigner {
             if let (Some(partition), Some(state)) =
                 (self.partitions.get(id), image.partition(id.topic_id, id.partition))
             {
+                partition.set_tier(Tier::of(image, id));
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
             }
@@ -83,6 +84,7 @@ impl RoleAssigner {
         let configs = self.changed_configs(before, image);
         self.set_roles(&assigned, image, &configs);
         self.apply_broker_changes(before, image, &assigned);
+        self.apply_tiers(before, image);
         self.apply_configs(&configs);
     }
 
@@ -201,6 +203,15 @@ impl RoleAssigner {
             self.partitions.topics_among(configured.chain(mirrored))
         };
         topics.into_iter().map(|id| (id, self.broker.partition_config(image, id))).collect()
+    }
+
+    fn apply_tiers(&self, before: &ClusterImage, image: &ClusterImage) {
+        let topics = image.remote.topics.changes_since(&before.remote.topics);
+        let logs = image.remote.logs.changes_since(&before.remote.logs);
+        let of_topics = topics.flat_map(|change| self.partitions.of_topic(*change.key));
+        for partition in of_topics.chain(logs.filter_map(|change| self.partitions.get(*change.key))) {
+            partition.set_tier(Tier::of(image, partition.id()));
+        }
     }
 
     fn apply_configs(&self, configs: &TopicConfigs) {

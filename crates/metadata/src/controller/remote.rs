@@ -1,0 +1,147 @@
+//! Tiered storage: enables it for topics, and records uploads and deletions from the partitions' current leaders.
+
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, MetadataOffset, Offset, TopicId, TopicPartition, mutation};
+
+use super::draft::{Draft, error};
+use super::{Controller, ControllerError, Decision};
+use crate::configs::{Configs, InvalidConfig, TieringConfig};
+use crate::features::REMOTE_STORAGE_VERSION;
+use crate::image::{ClusterImage, ConfigImage};
+use crate::record::{ConfigResource, MetadataRecord};
+use crate::remote::{Epochs, Generation, RemoteRecord, RemoteSegment, StoreId};
+
+/// Keeps the segments within half of the largest metadata snapshot.
+pub const MAX_REMOTE_SEGMENTS: usize = 8_000_000;
+
+/// Every change may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RemoteChange {
+    /// A compare-and-set of the cluster's directory, which is possible while that has no segments.
+    SetStore { before: Option<StoreId>, after: StoreId },
+    /// Records a verified upload, with the epochs of its records.
+    Append { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment, epochs: Epochs },
+    /// Deletes the records below an offset, in both tiers.
+    Trim { leader: RemoteLeader, start_offset: Offset },
+}
+
+/// What a change of a remote log is fenced by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteLeader {
+    pub partition: TopicPartition,
+    pub generation: Generation,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl Controller {
+    pub(super) fn change_remote(
+        &self,
+        image: &ClusterImage,
+        change: &RemoteChange,
+    ) -> Decision<Result<MetadataOffset, ControllerError>> {
+        let mut draft = Draft::new(image, &self.config, &self.sessions);
+        let response = check_feature(image).and_then(|()| decide(&mut draft, change)).map(|()| draft.decided());
+        draft.decide(response)
+    }
+}
+
+fn decide(draft: &mut Draft<'_>, change: &RemoteChange) -> Result<(), ControllerError> {
+    let remote = &draft.image.remote;
+    let conflict = |message: &str| Err(error(ErrorCode::InvalidUpdateVersion, message));
+    let record = match *change {
+        RemoteChange::SetStore { after, .. } if remote.store_id == Some(after) => return Ok(()),
+        RemoteChange::SetStore { before, .. } if remote.store_id != before || remote.segment_count > 0 => {
+            return conflict("The cluster already has a directory in the object store.");
+        }
+        RemoteChange::SetStore { after, .. } => RemoteRecord::Store { store_id: after },
+        RemoteChange::Append { leader, store_id, segment, ref epochs } => {
+            check_leader(&draft.image, leader)?;
+            let (log, id) = (remote.logs.get(&leader.partition), segment.id);
+            if log.is_some_and(|log| log.contains(id)) {
+                return Ok(());
+            }
+            if remote.store_id != Some(store_id) {
+                return conflict("The cluster has another directory in the object store.");
+            }
+            if id.end_offset <= id.base_offset || log.is_some_and(|log| id.base_offset < log.end_offset()) {
+                return conflict("The segment does not continue the remote log.");
+            }
+            if remote.segment_count >= MAX_REMOTE_SEGMENTS {
+                let message = format!("The cluster has reached its limit of {MAX_REMOTE_SEGMENTS} remote segments.");
+                return Err(error(ErrorCode::PolicyViolation, message));
+            }
+            RemoteRecord::Append { partition: leader.partition, segments: vec![segment], epochs: epochs.clone() }
+        }
+        RemoteChange::Trim { leader, start_offset } => {
+            check_leader(&draft.image, leader)?;
+            if remote.logs.get(&leader.partition).is_some_and(|log| start_offset <= log.start_offset()) {
+                return Ok(());
+            }
+            RemoteRecord::Trim { partition: leader.partition, start_offset }
+        }
+    };
+    draft.push(MetadataRecord::Remote(record));
+    Ok(())
+}
+
+/// A new leader compares its log with the remote log once, and the sweeper deletes what former leaders did not record.
+/// Both rely on this check.
+fn check_leader(image: &ClusterImage, leader: RemoteLeader) -> Result<(), ControllerError> {
+    let TopicPartition { topic_id, partition } = leader.partition;
+    let is_current = image
+        .partition(topic_id, partition)
+        .is_some_and(|partition| partition.leader_epoch == leader.leader_epoch || mutation::is_off("remote-fencing"));
+    if is_current && image.remote.topics.get(&topic_id) == Some(&leader.generation) {
+        return Ok(());
+    }
+    Err(error(ErrorCode::NotLeaderOrFollower, "The partition has another leader, or is no longer tiered."))
+}
+
+fn check_feature(image: &ClusterImage) -> Result<(), ControllerError> {
+    if REMOTE_STORAGE_VERSION.level(image) < 1 {
+        let message = "Tiered storage needs remote.storage.version 1. Run `vltava features upgrade`.";
+        return Err(error(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
+}
+
+/// Checks the configs that a new or existing topic would have.
+pub(super) fn check_configs(
+    draft: &Draft<'_>,
+    topic_id: TopicId,
+    configs: &ConfigImage,
+) -> Result<(), ControllerError> {
+    let refuse = |message: String| error(ErrorCode::InvalidConfig, message);
+    if !is_true(configs, TieringConfig::ENABLE) {
+        if draft.image.remote.topics.contains_key(&topic_id) && !is_true(configs, "remote.log.delete.on.disable") {
+            return Err(refuse(
+                "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \
+                 data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If \
+                 you want to disable remote storage and delete all remote data, please set \
+                 `remote.storage.enable=false,remote.log.delete.on.disable=true`."
+                    .to_owned(),
+            ));
+        }
+        return Ok(());
+    }
+    if !draft.config.has_remote_storage {
+        return Err(refuse(InvalidConfig::NoTieredStorage.to_string()));
+    }
+    check_feature(&draft.image)?;
+    let sources = Configs { image: &draft.image, broker_id: BrokerId::NONE, properties: &draft.config.log_properties };
+    sources.topic_with(configs).check_tiering().map_err(refuse)
+}
+
+/// Begins or ends the topic's generation, in the same entry as the change of its configs.
+pub(super) fn on_configs_changed(draft: &mut Draft<'_>, topic_id: TopicId) {
+    let configs = draft.image.configs.get(&ConfigResource::Topic(topic_id));
+    let is_tiered = configs.is_some_and(|configs| is_true(configs, TieringConfig::ENABLE));
+    if is_tiered != draft.image.remote.topics.contains_key(&topic_id) {
+        let generation = is_tiered.then_some(draft.image.remote.next_generation);
+        draft.push(MetadataRecord::Remote(RemoteRecord::Topic { topic_id, generation }));
+    }
+}
+
+fn is_true(configs: &ConfigImage, name: &str) -> bool {
+    configs.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}

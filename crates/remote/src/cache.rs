@@ -1,0 +1,130 @@
+//! A cache with a size limit that includes the downloads in progress. It reads no clock and starts no download.
+//!
+//! With more readers than space, least-recently-used eviction would drop each entry before its reader returns. An entry
+//! is therefore protected for a short time until it is read to its end, and further downloads wait for space instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const UNREAD_PROTECTION: Duration = Duration::from_secs(3);
+const PARTLY_READ_PROTECTION: Duration = Duration::from_millis(500);
+
+/// An unused entry is dropped after this time.
+pub const MAX_IDLE: Duration = Duration::from_secs(30);
+
+/// An error is returned for this long before the download is tried again.
+const ERROR_LIFETIME: Duration = Duration::from_secs(1);
+
+/// The least that an entry counts for, which bounds their number.
+const MIN_ENTRY_BYTES: usize = 16 << 10;
+
+pub struct Cache<K, V, E> {
+    capacity: usize,
+    entries: BTreeMap<K, Entry<V, E>>,
+    /// The downloaded entries, by the end of their protection.
+    evictable: BTreeSet<(Instant, K)>,
+    used_bytes: usize,
+    unread_bytes: usize,
+}
+
+struct Entry<V, E> {
+    size: usize,
+    is_unread: bool,
+    /// With the end of its protection. `None` during the download.
+    result: Option<(Result<V, E>, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Now,
+    /// A read-ahead, which may fill only half of the cache.
+    Soon,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Found<V, E> {
+    Ready(Result<V, E>),
+    Downloading,
+    /// The caller must download the entry and call [`Cache::complete`].
+    Reserved,
+    NoSpace,
+}
+
+impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
+    pub const fn new(capacity: usize) -> Self {
+        Self { capacity, entries: BTreeMap::new(), evictable: BTreeSet::new(), used_bytes: 0, unread_bytes: 0 }
+    }
+
+    pub const fn used_bytes(&self) -> usize {
+        self.used_bytes
+    }
+
+    pub fn find(&mut self, key: K, size: usize, need: Need, now: Instant) -> Found<V, E> {
+        match self.entries.get(&key).map(|entry| &entry.result) {
+            Some(None) => return Found::Downloading,
+            Some(Some((Err(_), until))) if *until <= now => _ = self.remove(key),
+            Some(Some((result, _))) => return Found::Ready(result.clone()),
+            None => {}
+        }
+        let size = self.charge(size);
+        if need == Need::Soon && self.capacity / 2 < self.unread_bytes + size {
+            return Found::NoSpace;
+        }
+        while self.capacity < self.used_bytes + size {
+            if !self.evict_first(|until| until <= now) {
+                return Found::NoSpace;
+            }
+        }
+        self.insert(key, Entry { size, is_unread: true, result: None });
+        Found::Reserved
+    }
+
+    pub fn complete(&mut self, key: K, result: Result<V, E>, size: usize, now: Instant) {
+        self.remove(key);
+        let until = now + if result.is_ok() { UNREAD_PROTECTION } else { ERROR_LIFETIME };
+        self.insert(key, Entry { size: self.charge(size), is_unread: result.is_ok(), result: Some((result, until)) });
+    }
+
+    /// `is_finished` means that this reader does not need the entry again.
+    pub fn on_read(&mut self, key: K, is_finished: bool, now: Instant) {
+        let Some(mut entry) = self.remove(key) else { return };
+        if let Some((Ok(_), until)) = &mut entry.result {
+            *until = if is_finished { now } else { now + PARTLY_READ_PROTECTION };
+            entry.is_unread = false;
+        }
+        self.insert(key, entry);
+    }
+
+    pub fn drop_idle(&mut self, now: Instant) {
+        while self.evict_first(|until| until + MAX_IDLE <= now) {}
+    }
+
+    /// A batch that is larger than the cache must still be readable.
+    fn charge(&self, size: usize) -> usize {
+        size.max(MIN_ENTRY_BYTES).min(self.capacity / 2)
+    }
+
+    fn evict_first(&mut self, is_due: impl FnOnce(Instant) -> bool) -> bool {
+        let first = self.evictable.first().copied().filter(|(until, _)| is_due(*until));
+        first.and_then(|(_, key)| self.remove(key)).is_some()
+    }
+
+    fn insert(&mut self, key: K, entry: Entry<V, E>) {
+        self.used_bytes += entry.size;
+        self.unread_bytes += if entry.is_unread { entry.size } else { 0 };
+        self.evictable.extend(entry.result.as_ref().map(|(_, until)| (*until, key)));
+        self.entries.insert(key, entry);
+    }
+
+    fn remove(&mut self, key: K) -> Option<Entry<V, E>> {
+        let entry = self.entries.remove(&key)?;
+        self.used_bytes -= entry.size;
+        self.unread_bytes -= if entry.is_unread { entry.size } else { 0 };
+        if let Some((_, until)) = &entry.result {
+            self.evictable.remove(&(*until, key));
+        }
+        Some(entry)
+    }
+}

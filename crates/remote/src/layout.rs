@@ -1,0 +1,92 @@
+//! The names of objects.
+//!
+//! ```text
+//! cluster-<store id>/cluster.json
+//! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>-<end offset>-<leader epoch>-<nonce>.log
+//! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>-<end offset>-<leader epoch>-<nonce>.json
+//! ```
+//!
+//! The parsers accept only names that this module writes, so the sweeper deletes nothing else.
+
+use vltava_metadata::remote::{Generation, SegmentId, StoreId};
+use vltava_storage::PartitionName;
+use vltava_types::{LeaderEpoch, Offset};
+
+/// A file name has at most 255 bytes. The generation alone identifies a topic's directory.
+const MAX_TOPIC_CHARS: usize = 200;
+
+#[must_use]
+pub fn cluster_directory(store_id: StoreId) -> String {
+    format!("cluster-{:016x}", store_id.0)
+}
+
+#[must_use]
+pub fn parse_cluster_directory(name: &str) -> Option<StoreId> {
+    let store_id = StoreId(u64::from_str_radix(name.strip_prefix("cluster-")?, 16).ok()?);
+    (cluster_directory(store_id) == name).then_some(store_id)
+}
+
+#[must_use]
+pub fn marker(store_id: StoreId) -> String {
+    format!("{}/cluster.json", cluster_directory(store_id))
+}
+
+#[must_use]
+pub fn topics_directory(store_id: StoreId) -> String {
+    format!("{}/topics", cluster_directory(store_id))
+}
+
+#[must_use]
+pub fn topic_directory(store_id: StoreId, topic: &str, generation: Generation) -> String {
+    format!("{}/{topic:.MAX_TOPIC_CHARS$}-{}", topics_directory(store_id), generation.0)
+}
+
+#[must_use]
+pub fn parse_topic_directory(name: &str) -> Option<Generation> {
+    let (_, digits) = name.rsplit_once('-')?;
+    digits.parse().ok().map(Generation).filter(|generation| generation.0.to_string() == digits)
+}
+
+#[must_use]
+pub fn partition_directory(store_id: StoreId, partition: &PartitionName, generation: Generation) -> String {
+    format!("{}/{}", topic_directory(store_id, &partition.topic, generation), partition.partition)
+}
+
+/// The keys of one segment's objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentKeys {
+    pub records: String,
+    pub manifest: String,
+}
+
+impl SegmentKeys {
+    #[must_use]
+    pub fn new(partition_directory: &str, id: SegmentId) -> Self {
+        let stem = format!("{partition_directory}/{}", segment_stem(id));
+        Self { records: format!("{stem}.log"), manifest: format!("{stem}.json") }
+    }
+
+    /// The manifest is first, because it promises the records.
+    #[must_use]
+    pub fn for_deletion(self) -> [String; 2] {
+        [self.manifest, self.records]
+    }
+}
+
+/// The segment that an object of a partition's directory belongs to.
+#[must_use]
+pub fn parse_segment_object(name: &str) -> Option<SegmentId> {
+    let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".json"))?;
+    let mut parts = stem.split('-');
+    let id = SegmentId {
+        base_offset: Offset(parts.next()?.parse().ok()?),
+        end_offset: Offset(parts.next()?.parse().ok()?),
+        leader_epoch: LeaderEpoch(parts.next()?.parse().ok()?),
+        nonce: u32::from_str_radix(parts.next()?, 16).ok()?,
+    };
+    (segment_stem(id) == stem).then_some(id)
+}
+
+fn segment_stem(id: SegmentId) -> String {
+    format!("{:020}-{:020}-{}-{:08x}", id.base_offset, id.end_offset, id.leader_epoch, id.nonce)
+}

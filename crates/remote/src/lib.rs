@@ -1,0 +1,86 @@
+//! Tiered storage: keeps the history of partitions in an object store (KIP-405, ADR 18).
+//!
+//! The metadata image lists the uploaded segments, and `vltava_replica` joins them to the local logs. This crate moves
+//! the bytes.
+//! - [`store`] is the object store. [`layout`] names its objects, and [`manifest`] describes a segment.
+//! - `plan` decides what to upload and what retention deletes; `uploader` and `retention` do it on the leaders.
+//! - `reader` serves fetches from `cache`, and `lookup` finds records by time.
+//! - `ownership` checks that the store is this cluster's, and `sweeper` deletes the objects that no image can list.
+
+mod cache;
+mod document;
+pub mod layout;
+mod lookup;
+pub mod manifest;
+mod node;
+mod ownership;
+mod plan;
+mod reader;
+mod retention;
+pub mod status;
+pub mod store;
+mod sweeper;
+mod uploader;
+
+use std::sync::Arc;
+
+use vltava_config::BrokerConfig;
+use vltava_host::task::{self, Isolated};
+use vltava_replica::controller::Controller;
+use vltava_replica::replica_manager::ReplicaManager;
+
+use node::Node;
+use reader::Reader;
+use store::Store;
+
+/// One broker's tiered storage. Dropping it ends its tasks.
+pub struct RemoteStorage {
+    node: Arc<Node>,
+    /// The error says why this broker has no object store.
+    running: Result<Running, String>,
+}
+
+struct Running {
+    reader: Arc<Reader>,
+    _tasks: Isolated,
+}
+
+impl RemoteStorage {
+    /// Starts no task unless `remote.log.storage.system.enable` is true.
+    #[must_use]
+    pub fn start(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Self {
+        let node = Arc::new(Node::new(config, controller, replicas));
+        let running = match store::open(&node.config) {
+            Ok(Some(store)) => run(&node, store),
+            Ok(None) => Err("remote.log.storage.system.enable is not true on this broker".to_owned()),
+            Err(error) => Err(error),
+        };
+        Self { node, running }
+    }
+}
+
+/// The tasks have their own threads, so that checksums and TLS delay no request.
+fn run(node: &Arc<Node>, store: Arc<dyn Store>) -> Result<Running, String> {
+    let store: Arc<dyn Store> = Arc::new(store::Metered::new(store, Arc::clone(&node.counters)));
+    let (reader, downloads) = Reader::new(node, &store);
+    node.replicas.set_remote_reader(Arc::<Reader>::downgrade(&reader));
+    let node = Arc::clone(node);
+    let tasks = async move {
+        // An image from before this broker's registration may be stale.
+        if node.replicas.applied_images().wait_for(|image| !image.brokers.is_empty()).await.is_ok() {
+            let (node, store) = (&node, &*store);
+            futures::join!(
+                downloads,
+                ownership::run(node, store),
+                uploader::run(node, store),
+                retention::run(node),
+                sweeper::run(node, store)
+            );
+        }
+    };
+    let tasks = task::spawn_isolated("remote", 2, task::critical("tiered storage", tasks));
+    Ok(Running {
+        reader,
+        _tasks: tasks.map_err(|error| format!("cannot start the threads of tiered storage: {error}"))?,
+    })
+}

@@ -1,0 +1,238 @@
+//! Serves fetches from the cache, and downloads what they need next. A download outlives the fetch that started it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use vltava_host::task;
+use vltava_metadata::remote::{Generation, SegmentId};
+use vltava_protocol::batch::{batches, without_empty_batches};
+use vltava_replica::partition::{Partition, RemoteRead, RemoteReader, Tier};
+use vltava_replica::quota::Quota;
+use vltava_storage::ReadLimits;
+use vltava_types::{ErrorCode, Offset, PartitionIndex, mutation};
+
+use crate::cache::{self, Cache, Found, Need};
+use crate::layout::{self, SegmentKeys};
+use crate::manifest::{Block, Manifest};
+use crate::node::Node;
+use crate::status::Job;
+use crate::store::{Store, StoreError};
+use crate::{document, sweeper};
+
+const READ_AHEAD_BLOCKS: usize = 4;
+const CONCURRENT_DOWNLOADS: usize = 32;
+
+/// A mismatch may come from the transfer, and clients do not retry CORRUPT_MESSAGE.
+const ATTEMPTS_ON_CORRUPTION: usize = 3;
+
+pub struct Reader {
+    node: Arc<Node>,
+    store: Arc<dyn Store>,
+    cache: Mutex<Cache<Key, Content, ErrorCode>>,
+    /// Bounded by the cache, in which each download has reserved its space.
+    downloads: mpsc::UnboundedSender<(Segment, Option<Block>)>,
+    quota: Quota,
+}
+
+/// A remote segment of a hosted partition.
+#[derive(Clone)]
+pub struct Segment {
+    pub partition: Arc<Partition>,
+    pub generation: Generation,
+    pub id: SegmentId,
+}
+
+/// Ends with a block's position, or `None` for the manifest.
+type Key = (Generation, PartitionIndex, SegmentId, Option<u64>);
+
+#[derive(Clone)]
+enum Content {
+    Manifest(Arc<Manifest>),
+    Block(Bytes),
+}
+
+/// `None` until the download has ended.
+pub type Cached<T> = Result<Option<T>, ErrorCode>;
+
+impl RemoteReader for Reader {
+    fn read(&self, partition: &Arc<Partition>, tier: &Tier, offset: Offset, limits: ReadLimits) -> Cached<RemoteRead> {
+        let mut segments = segments_from(partition, tier, offset);
+        let segment = segments.next().expect("the offset is below the end of the remote log");
+        let Some(manifest) = self.manifest(&segment, Need::Now)? else { return Ok(None) };
+        let (block, later) = manifest.blocks_from(offset).split_first().ok_or(ErrorCode::CorruptMessage)?;
+        let Some(bytes) = self.block(&segment, *block, Need::Now)? else { return Ok(None) };
+        let (records, next_offset) = select(&bytes, offset, limits);
+        if !records.is_empty() {
+            self.on_read(&segment, Some(*block), next_offset.value() == block.end_offset);
+            let local_start = partition.local_log_start_offset();
+            self.read_ahead(&segment, later, segments.take_while(|next| next.id.base_offset < local_start));
+        }
+        Ok(Some(RemoteRead { records, aborted: manifest.aborted_within(offset..next_offset) }))
+    }
+}
+
+impl Reader {
+    /// Also returns the task that downloads.
+    pub fn new(node: &Arc<Node>, store: &Arc<dyn Store>) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
+        let (downloads, mut queue) = mpsc::unbounded_channel();
+        let cache = Mutex::new(Cache::new(node.config.values().size("vltava.remote.storage.cache.bytes")));
+        let reader = Arc::new(Self {
+            node: Arc::clone(node),
+            store: Arc::clone(store),
+            cache,
+            downloads,
+            quota: Quota::default(),
+        });
+        (Arc::clone(&reader), async move {
+            let queue = stream::poll_fn(|context| queue.poll_recv(context));
+            let downloads =
+                queue.for_each_concurrent(CONCURRENT_DOWNLOADS, |(segment, block)| reader.download(segment, block));
+            futures::join!(downloads, reader.drop_idle_entries());
+        })
+    }
+
+    pub fn cached_bytes(&self) -> usize {
+        self.cache.lock().used_bytes()
+    }
+
+    pub fn manifest(&self, segment: &Segment, need: Need) -> Cached<Arc<Manifest>> {
+        let Some(Content::Manifest(manifest)) = self.find(segment, None, need)? else { return Ok(None) };
+        // Protected manifests could leave no space for their blocks.
+        self.on_read(segment, None, true);
+        Ok(Some(manifest))
+    }
+
+    pub fn block(&self, segment: &Segment, block: Block, need: Need) -> Cached<Bytes> {
+        let Some(Content::Block(bytes)) = self.find(segment, Some(block), need)? else { return Ok(None) };
+        Ok(Some(bytes))
+    }
+
+    pub fn on_read(&self, segment: &Segment, block: Option<Block>, is_finished: bool) {
+        self.cache.lock().on_read(segment.key(block), is_finished, Instant::now());
+    }
+
+    fn find(&self, segment: &Segment, block: Option<Block>, need: Need) -> Cached<Content> {
+        let size = block.map_or(0, |block| block.size as usize);
+        match self.cache.lock().find(segment.key(block), size, need, Instant::now()) {
+            Found::Ready(result) => return result.map(Some),
+            Found::Reserved => {
+                self.downloads.send((segment.clone(), block)).map_err(|_| ErrorCode::KafkaStorageError)?
+            }
+            Found::Downloading | Found::NoSpace => {}
+        }
+        Ok(None)
+    }
+
+    /// An error is reported when a fetch needs the block.
+    fn read_ahead(&self, current: &Segment, blocks: &[Block], mut later: impl Iterator<Item = Segment>) {
+        let request = |segment: &Segment, blocks: &[Block], most: usize| {
+            blocks.iter().take(most).for_each(|block| drop(self.block(segment, *block, Need::Soon)));
+            most.saturating_sub(blocks.len())
+        };
+        let mut left = request(current, blocks, READ_AHEAD_BLOCKS);
+        while left > 0
+            && let Some(segment) = later.next()
+        {
+            left = match self.manifest(&segment, Need::Soon) {
+                Ok(Some(manifest)) => request(&segment, &manifest.blocks, left),
+                Ok(None) | Err(_) => left - 1,
+            };
+        }
+    }
+
+    async fn download(&self, segment: Segment, block: Option<Block>) {
+        let mut result = self.get(&segment, block).await;
+        for _ in 1..ATTEMPTS_ON_CORRUPTION {
+            if let Err(StoreError::Corrupt(_)) = result {
+                result = self.get(&segment, block).await;
+            }
+        }
+        let size = match &result {
+            Ok(Content::Manifest(manifest)) => manifest.memory_bytes(),
+            Ok(Content::Block(bytes)) => bytes.len(),
+            Err(_) => 0,
+        };
+        let result = result.map_err(|error| self.on_error(&segment, &error));
+        self.cache.lock().complete(segment.key(block), result, size, Instant::now());
+        // A hung disk may hold the partition's lock.
+        task::blocking(move || segment.partition.wake_readers()).await;
+    }
+
+    async fn get(&self, segment: &Segment, block: Option<Block>) -> Result<Content, StoreError> {
+        let store_id = self.node.image().remote.store_id.expect("a segment is recorded after the cluster's directory");
+        let keys = SegmentKeys::new(
+            &layout::partition_directory(store_id, segment.partition.name(), segment.generation),
+            segment.id,
+        );
+        let Some(block) = block else {
+            return Ok(Content::Manifest(Arc::new(document::read(&*self.store, &keys.manifest).await?)));
+        };
+        self.node.throttle(&self.quota, "remote.log.manager.fetch.max.bytes.per.second", block.size.into()).await;
+        let bytes = self.store.get(&keys.records, Some(block.range())).await?;
+        if block.matches(&bytes) || mutation::is_off("remote-checksum") {
+            Ok(Content::Block(bytes))
+        } else {
+            Err(StoreError::Corrupt(keys.records))
+        }
+    }
+
+    fn on_error(&self, Segment { partition, generation, id }: &Segment, error: &StoreError) -> ErrorCode {
+        // The periodic check reports an outage once, for all partitions.
+        let is_of_object =
+            matches!(error, StoreError::NotFound(_) | StoreError::Corrupt(_)) && self.node.store_id().is_some();
+        if !is_of_object || sweeper::is_obsolete(&self.node.image(), partition.id(), *generation, *id) {
+            tracing::debug!(partition = %partition.name(), %error, "a download failed");
+        } else if self.node.problems.set(Job::Read(partition.id()), error) {
+            tracing::error!(partition = %partition.name(), %error, "cannot read uploaded records");
+        }
+        if let StoreError::Corrupt(_) = error {
+            self.node.counters.corrupt_reads.fetch_add(1, Ordering::Relaxed);
+            return ErrorCode::CorruptMessage;
+        }
+        ErrorCode::KafkaStorageError
+    }
+
+    async fn drop_idle_entries(&self) {
+        loop {
+            sleep(cache::MAX_IDLE / 3).await;
+            self.cache.lock().drop_idle(Instant::now());
+        }
+    }
+}
+
+impl Segment {
+    fn key(&self, block: Option<Block>) -> Key {
+        (self.generation, self.partition.id().partition, self.id, block.map(|block| block.position))
+    }
+}
+
+fn segments_from(partition: &Arc<Partition>, tier: &Tier, offset: Offset) -> impl Iterator<Item = Segment> {
+    let from = move |offset| Some(tier.log.as_ref()?.segment_from(offset)?.id);
+    let ids = std::iter::successors(from(offset), move |id| from(id.end_offset));
+    ids.map(|id| Segment { partition: Arc::clone(partition), generation: tier.generation, id })
+}
+
+/// The block's batches from `offset` on that are within the limits, and the offset after them.
+fn select(block: &Bytes, offset: Offset, limits: ReadLimits) -> (Bytes, Offset) {
+    let (mut start, mut size, mut next_offset) = (0, 0, offset);
+    for batch in batches(block).map_while(Result::ok) {
+        let fits = size + batch.bytes.len() <= limits.max_bytes || (size == 0 && limits.at_least_one_batch);
+        if batch.header.next_offset() <= offset {
+            start += batch.bytes.len();
+        } else if fits && batch.header.next_offset() <= limits.end_offset {
+            size += batch.bytes.len();
+            next_offset = batch.header.next_offset();
+        } else {
+            break;
+        }
+    }
+    let records = block.slice(start..start + size);
+    // A small response must not keep its whole block in memory.
+    let records = if size < block.len() / 4 { Bytes::copy_from_slice(&records) } else { records };
+    (without_empty_batches(records), next_offset)
+}

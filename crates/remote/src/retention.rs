@@ -1,0 +1,70 @@
+//! Raises the log start offsets of tiered partitions. It needs only the controller, so it works without the store.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use vltava_host::{clock, task};
+use vltava_metadata::controller::remote::RemoteChange;
+use vltava_replica::partition::Partition;
+use vltava_types::{ErrorCode, Offset};
+
+use crate::node::Node;
+use crate::{RemoteStorage, plan};
+
+const CONCURRENT_CHANGES: usize = 8;
+
+pub async fn run(node: &Node) {
+    loop {
+        tokio::time::sleep(node.task_interval()).await;
+        let changes = node.survey(|_, position| {
+            let (remote, pending) = (position.tier.log.clone().unwrap_or_default(), plan::pending(position));
+            let start_offset =
+                plan::retention_start(&remote, &pending, &position.config, position.high_watermark, clock::now())?;
+            Some(RemoteChange::Trim { leader: position.leader, start_offset })
+        });
+        let mut results =
+            stream::iter(changes.await).map(|change| node.change(change)).buffer_unordered(CONCURRENT_CHANGES);
+        // After a timeout, the remaining decisions may rest on outdated configs.
+        while results
+            .next()
+            .await
+            .is_some_and(|result| !result.is_err_and(|error| error.code == ErrorCode::RequestTimedOut))
+        {}
+    }
+}
+
+impl RemoteStorage {
+    /// [`Partition::delete_records_before`] for both tiers. Returns the log start offset.
+    pub async fn delete_records_before(
+        &self,
+        partition: &Arc<Partition>,
+        offset: Option<Offset>,
+    ) -> Result<Offset, ErrorCode> {
+        // The remote log is first, or a failure would leave a gap between the tiers.
+        let trimmed = self.trim(partition, offset).await?;
+        let deleting = Arc::clone(partition);
+        let local_start = task::blocking(move || deleting.delete_records_before(trimmed.or(offset))).await?;
+        if trimmed.is_none() {
+            // The topic may have become tiered meanwhile.
+            self.trim(partition, offset.or(Some(local_start))).await?;
+        }
+        Ok(partition.log_start_offset().min(local_start))
+    }
+
+    /// Returns the offset that was meant, if the topic is tiered.
+    async fn trim(&self, partition: &Partition, offset: Option<Offset>) -> Result<Option<Offset>, ErrorCode> {
+        let Some(position) = partition.tier_position(None)? else { return Ok(None) };
+        let start_offset = offset.unwrap_or(position.high_watermark);
+        if position.high_watermark < start_offset {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        if position.log_start_offset() < start_offset || position.tier.log.is_none() {
+            let change = RemoteChange::Trim {
+                leader: position.leader,
+                start_offset: start_offset.max(position.log_start_offset()),
+            };
+            self.node.change(change).await.map_err(|error| error.code)?;
+        }
+        Ok(Some(start_offset))
+    }
+}

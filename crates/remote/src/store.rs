@@ -1,0 +1,63 @@
+//! The object store, as far as tiered storage needs one.
+
+#[cfg(not(vltava_sim))]
+mod backends;
+mod metered;
+#[cfg(vltava_sim)]
+pub mod simulated;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use vltava_config::BrokerConfig;
+
+#[cfg(not(vltava_sim))]
+use backends::connect;
+pub(crate) use metered::Metered;
+#[cfg(vltava_sim)]
+use simulated::connect;
+
+pub type Response<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+/// Keys are relative to `vltava.remote.storage.url`, with `/` between their parts. Every call ends within a bounded time.
+/// A write that fails may still take effect, even later.
+pub trait Store: Send + Sync {
+    /// Stores the concatenated parts as one object, atomically and durably.
+    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Response<'a, ()>;
+
+    /// Reads an object, or the part of it within `range`.
+    fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Response<'a, Bytes>;
+
+    /// Lists one level of a directory. The top one is "". A directory without objects does not exist, and is empty.
+    fn list<'a>(&'a self, directory: &'a str) -> Response<'a, Listing>;
+
+    /// A missing object is not an error.
+    fn delete(&self, keys: Vec<String>) -> Response<'_, ()>;
+}
+
+/// Names within a directory, without any `/`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    pub objects: Vec<String>,
+    pub directories: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    #[error("the object {0} is missing")]
+    NotFound(String),
+    #[error("the object {0} is corrupt")]
+    Corrupt(String),
+    /// The message names the cause, and holds no secret.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Checks the settings and creates the client, without any request. `None` if tiered storage is off.
+pub fn open(config: &BrokerConfig) -> Result<Option<Arc<dyn Store>>, String> {
+    let is_enabled = config.roles.broker && config.values().boolean("remote.log.storage.system.enable");
+    is_enabled.then(|| connect(config)).transpose()
+}

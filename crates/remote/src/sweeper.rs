@@ -1,0 +1,152 @@
+//! Deletes the objects of trimmed segments, deleted topics and failed uploads.
+//!
+//! An object is deleted only if an image shows that no later image can list it. Generations, leader epochs and the ends of
+//! remote logs only grow, so any image is safe to use, however old, and no grace period is needed. The sweeper keeps no
+//! durable state: it follows the images, and lists the whole store when it starts and after each sweep interval.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::time::{Instant, sleep};
+use vltava_metadata::ClusterImage;
+use vltava_metadata::remote::{Generation, SegmentId, StoreId};
+use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
+
+use crate::layout::{self, SegmentKeys};
+use crate::node::Node;
+use crate::status::Job;
+use crate::store::{Store, StoreError};
+
+const CONCURRENT_LISTINGS: usize = 8;
+
+/// Whether the segment is in no remote log, and can never be added to one.
+pub fn is_obsolete(image: &ClusterImage, partition: TopicPartition, generation: Generation, id: SegmentId) -> bool {
+    if image.remote.topics.get(&partition.topic_id) != Some(&generation) {
+        return generation < image.remote.next_generation;
+    }
+    let log = image.remote.logs.get(&partition);
+    let is_deposed = image
+        .partition(partition.topic_id, partition.partition)
+        .is_some_and(|state| id.leader_epoch < state.leader_epoch);
+    let is_passed = log.is_some_and(|log| id.base_offset < log.end_offset());
+    !log.is_some_and(|log| log.contains(id)) && (is_deposed || is_passed || mutation::is_off("remote-sweep-proof"))
+}
+
+pub async fn run(node: &Node, store: &dyn Store) {
+    // The image that was last swept, and the time of the last full listing.
+    let mut last: Option<(Arc<ClusterImage>, Instant)> = None;
+    loop {
+        sleep(node.task_interval()).await;
+        if !node.is_first_broker() || mutation::is_off("remote-sweep") {
+            node.problems.clear(Job::Sweep);
+            last = None;
+            continue;
+        }
+        let Some(store_id) = node.store_id() else { continue };
+        let sweep = Sweep { store, store_id, image: node.image() };
+        let swept = match &last {
+            Some((before, listed_at))
+                if listed_at.elapsed() < node.duration("vltava.remote.storage.sweep.interval.ms") =>
+            {
+                sweep.changes_since(before).await.map(|()| *listed_at)
+            }
+            _ => sweep.topics(Scope::All).await.map(|()| Instant::now()),
+        };
+        match swept {
+            Ok(listed_at) => {
+                node.problems.clear(Job::Sweep);
+                last = Some((sweep.image, listed_at));
+            }
+            Err(error) if node.problems.set(Job::Sweep, &error) => {
+                tracing::warn!(%error, "cannot delete obsolete objects; retrying")
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    /// The topics that were deleted or are no longer tiered.
+    Ended,
+}
+
+struct Sweep<'a> {
+    store: &'a dyn Store,
+    store_id: StoreId,
+    image: Arc<ClusterImage>,
+}
+
+impl Sweep<'_> {
+    async fn changes_since(&self, before: &ClusterImage) -> Result<(), StoreError> {
+        let (old, new) = (&before.remote, &self.image.remote);
+        if old.next_generation != new.next_generation || old.topics.len() != new.topics.len() {
+            self.topics(Scope::Ended).await?;
+        }
+        let mut keys = vec![];
+        let changed = Vec::from_iter(
+            new.logs.changes_since(&old.logs).filter_map(|it| Some((*it.key, it.after?.start_offset()))),
+        );
+        for (id, start_offset) in changed {
+            let (generation, topic) = (new.topics[&id.topic_id], &self.image.topics[&id.topic_id].name);
+            let directory = format!("{}/{}", layout::topic_directory(self.store_id, topic, generation), id.partition);
+            let known = old
+                .logs
+                .get(&id)
+                .filter(|_| old.topics.get(&id.topic_id) == Some(&generation))
+                .cloned()
+                .unwrap_or_default();
+            if known.end_offset() < start_offset {
+                // Segments may have come and gone between the two images.
+                self.partition(&directory, id, generation).await?;
+            } else {
+                let trimmed = known.segments().take_while(|segment| segment.id.end_offset <= start_offset);
+                keys.extend(trimmed.flat_map(|segment| SegmentKeys::new(&directory, segment.id).for_deletion()));
+            }
+        }
+        self.store.delete(keys).await
+    }
+
+    async fn topics(&self, scope: Scope) -> Result<(), StoreError> {
+        let live: BTreeMap<Generation, TopicId> =
+            self.image.remote.topics.iter().map(|(id, generation)| (*generation, *id)).collect();
+        let parent = layout::topics_directory(self.store_id);
+        for name in self.store.list(&parent).await?.directories {
+            if let Some(generation) = layout::parse_topic_directory(&name)
+                && (scope == Scope::All || !live.contains_key(&generation))
+            {
+                let topic_id = live.get(&generation).copied().unwrap_or(TopicId::ZERO);
+                self.topic(&format!("{parent}/{name}"), topic_id, generation).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `topic_id` is zero if no topic has the generation.
+    async fn topic(&self, directory: &str, topic_id: TopicId, generation: Generation) -> Result<(), StoreError> {
+        let names = self.store.list(directory).await?.directories;
+        let indexes = Vec::from_iter(names.iter().filter_map(|name| name.parse().ok().map(PartitionIndex)));
+        let swept =
+            stream::iter(indexes).map(Ok).try_for_each_concurrent(CONCURRENT_LISTINGS, |partition| async move {
+                self.partition(&format!("{directory}/{partition}"), TopicPartition { topic_id, partition }, generation)
+                    .await
+            });
+        swept.await
+    }
+
+    async fn partition(
+        &self,
+        directory: &str,
+        partition: TopicPartition,
+        generation: Generation,
+    ) -> Result<(), StoreError> {
+        let mut names = self.store.list(directory).await?.objects;
+        names.retain(|name| {
+            layout::parse_segment_object(name).is_some_and(|id| is_obsolete(&self.image, partition, generation, id))
+        });
+        let keys = names.iter().map(|name| format!("{directory}/{name}")).collect();
+        self.store.delete(keys).await
+    }
+}

@@ -1,0 +1,260 @@
+//! Uploads the records of the partitions that this broker leads.
+//!
+//! An upload takes these steps. A crash or an election before the last one leaves only objects for the sweeper.
+//! 1. Read the batches that follow the remote log, which checks their CRCs.
+//! 2. Store them as one object, and read it back.
+//! 3. Store the manifest, and read it back.
+//! 4. Have the controller record the segment. Only then may a replica delete its copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, FuturesUnordered};
+use futures::{StreamExt, TryStreamExt};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep};
+use vltava_host::{clock, random, task};
+use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
+use vltava_replica::partition::{Partition, TierPosition};
+use vltava_replica::quota::Quota;
+use vltava_storage::{LogReader, PartitionName, ReadLimits, StorageError};
+use vltava_types::{ErrorCode, Offset, TopicPartition, mutation};
+
+use crate::layout::{self, SegmentKeys};
+use crate::manifest::Manifest;
+use crate::node::Node;
+use crate::status::Job;
+use crate::store::{Store, StoreError};
+use crate::{document, plan, sweeper};
+
+/// A larger local segment becomes several remote ones. Each is a single PUT, so no multipart upload can be abandoned.
+const MAX_SEGMENT_BYTES: u32 = if cfg!(vltava_sim) { 2 << 10 } else { 64 << 20 };
+
+/// A larger batch is a block of its own.
+const BLOCK_BYTES: usize = if cfg!(vltava_sim) { 512 } else { 2 << 20 };
+
+/// The memory of all uploads in progress.
+const MAX_BUFFERED_BYTES: u32 = 2 * MAX_SEGMENT_BYTES;
+const MAX_CONCURRENT_UPLOADS: u32 = 16;
+const CONCURRENT_READ_BACKS: usize = 4;
+const CONTROLLER_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub struct Uploader<'a> {
+    node: &'a Node,
+    store: &'a dyn Store,
+    memory: Semaphore,
+    quota: Quota,
+}
+
+/// A segment in memory.
+pub struct Upload {
+    pub manifest: Manifest,
+    pub blocks: Vec<Bytes>,
+}
+
+/// A partition with records that are not uploaded.
+struct Backlog {
+    partition: Arc<Partition>,
+    leader: RemoteLeader,
+    pending_offset: Offset,
+    end: Option<Offset>,
+    /// Replaces `end` once the records have waited for the upload interval.
+    overdue_end: Option<Offset>,
+}
+
+pub async fn run(node: &Node, store: &dyn Store) {
+    let uploader =
+        Uploader { node, store, memory: Semaphore::new(MAX_BUFFERED_BYTES as usize), quota: Quota::default() };
+    let survey = || async {
+        sleep(node.task_interval()).await;
+        node.survey(Backlog::of).await
+    };
+    let mut next_survey = Box::pin(survey());
+    let (mut uploads, mut uploading) = (FuturesUnordered::new(), BTreeSet::new());
+    // When each partition's pending offset was first seen with records.
+    let mut waiting: BTreeMap<(TopicPartition, Offset), Instant> = BTreeMap::new();
+    loop {
+        let backlogs = tokio::select! {
+            biased;
+            Some(id) = uploads.next() => {
+                uploading.remove(&id);
+                continue;
+            }
+            backlogs = &mut next_survey => backlogs,
+        };
+        next_survey.set(survey());
+        let (before, interval) =
+            (std::mem::take(&mut waiting), node.duration("vltava.remote.storage.upload.interval.ms"));
+        for Backlog { partition, leader, pending_offset, end, overdue_end } in backlogs {
+            let key = (partition.id(), pending_offset);
+            let since = *waiting.entry(key).or_insert_with(|| before.get(&key).copied().unwrap_or_else(Instant::now));
+            let end = if interval <= since.elapsed() { overdue_end } else { end };
+            if let Some(end) = end.filter(|end| pending_offset < *end)
+                && uploading.insert(partition.id())
+            {
+                uploads.push(uploader.upload_until(partition, leader, end));
+            }
+        }
+        node.problems.expire(|id| uploading.contains(&id));
+    }
+}
+
+impl Backlog {
+    fn of(partition: &Arc<Partition>, position: &TierPosition) -> Option<Self> {
+        let (pending, config) = (plan::pending(position), position.config.tiering?);
+        let stable_end = if mutation::is_off("remote-stable-offset") {
+            position.high_watermark
+        } else {
+            position.last_stable_offset
+        };
+        let end = |is_overdue| plan::upload_end(&pending, &config, stable_end, is_overdue, clock::now());
+        (!pending.is_empty()).then(|| Self {
+            partition: Arc::clone(partition),
+            leader: position.leader,
+            pending_offset: position.pending_offset(),
+            end: end(false),
+            overdue_end: end(true),
+        })
+    }
+}
+
+impl Uploader<'_> {
+    async fn upload_until(&self, partition: Arc<Partition>, leader: RemoteLeader, end: Offset) -> TopicPartition {
+        let (job, problems) = (Job::Upload(partition.id()), &self.node.problems);
+        loop {
+            match self.upload_next(&partition, leader, end).await {
+                Ok(true) => _ = problems.clear(job),
+                Ok(false) => return partition.id(),
+                Err(error) => {
+                    if problems.set(job, &error) {
+                        tracing::warn!(partition = %partition.name(), error, "an upload failed; the records stay on disk");
+                    }
+                    return partition.id();
+                }
+            }
+        }
+    }
+
+    /// Returns whether a segment was recorded.
+    async fn upload_next(&self, partition: &Arc<Partition>, leader: RemoteLeader, end: Offset) -> Result<bool, String> {
+        let mut permit = self.reserve(MAX_SEGMENT_BYTES.into()).await;
+        if self.node.store_id().is_none() {
+            return Ok(false);
+        }
+        let source = Arc::clone(partition);
+        let Some(upload) = task::blocking(move || read_next(&source, leader, end)).await? else { return Ok(false) };
+        let _permit = permit.split(charge(upload.manifest.size_bytes()) as usize);
+        drop(permit);
+        self.publish(partition.name(), leader, upload).await
+    }
+
+    /// Waits for the memory of one upload.
+    pub async fn reserve(&self, bytes: u64) -> SemaphorePermit<'_> {
+        self.memory.acquire_many(charge(bytes)).await.expect("the semaphore is never closed")
+    }
+
+    /// Steps 2 to 4. Returns false if the store, the leader or the remote log has changed meanwhile.
+    pub async fn publish(&self, name: &PartitionName, leader: RemoteLeader, upload: Upload) -> Result<bool, String> {
+        let (segment, epochs) =
+            (upload.manifest.segment(leader.leader_epoch, random::u64() as u32), upload.manifest.epochs());
+        self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", segment.size_bytes).await;
+        let Some(store_id) = self.node.store_id() else { return Ok(false) };
+        let keys = SegmentKeys::new(&layout::partition_directory(store_id, name, leader.generation), segment.id);
+        if let Err(error) = self.write(&keys, upload).await {
+            self.discard(keys).await;
+            return Err(error.to_string());
+        }
+        let change = RemoteChange::Append { leader, store_id, segment, epochs };
+        let error = loop {
+            match self.node.change(change.clone()).await {
+                Ok(()) => return Ok(true),
+                Err(error) if error.code != ErrorCode::RequestTimedOut => break error,
+                Err(_) => sleep(CONTROLLER_RETRY_PAUSE).await,
+            }
+        };
+        // An earlier attempt may have been recorded, so only an image can tell.
+        if sweeper::is_obsolete(&self.node.image(), leader.partition, leader.generation, segment.id) {
+            self.discard(keys).await;
+        }
+        match error.code {
+            ErrorCode::NotLeaderOrFollower | ErrorCode::InvalidUpdateVersion => Ok(false),
+            _ => Err(error.message),
+        }
+    }
+
+    async fn write(&self, keys: &SegmentKeys, Upload { manifest, blocks }: Upload) -> Result<(), StoreError> {
+        self.store.put(&keys.records, blocks).await?;
+        let blocks = stream::iter(manifest.blocks.clone()).map(Ok);
+        let verified = blocks.try_for_each_concurrent(CONCURRENT_READ_BACKS, |block| async move {
+            if mutation::is_off("remote-verification")
+                || block.matches(&self.store.get(&keys.records, Some(block.range())).await?)
+            {
+                return Ok(());
+            }
+            Err(StoreError::Corrupt(keys.records.clone()))
+        });
+        verified.await?;
+        document::write(self.store, &keys.manifest, &manifest).await
+    }
+
+    /// If this fails, the sweeper deletes the objects later.
+    async fn discard(&self, keys: SegmentKeys) {
+        let _ = self.store.delete(keys.for_deletion().into()).await;
+    }
+}
+
+fn charge(bytes: u64) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX).clamp(MAX_BUFFERED_BYTES / MAX_CONCURRENT_UPLOADS, MAX_SEGMENT_BYTES)
+}
+
+/// Step 1. Blocks on the disk. `None` if nothing is left below `end`, or uploads have to stop.
+fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result<Option<Upload>, String> {
+    let Ok(Some(position)) = partition.tier_position(None) else { return Ok(None) };
+    if position.leader != leader || position.config.tiering.is_none_or(|config| config.is_copy_disabled) {
+        return Ok(None);
+    }
+    // The rest of a segment has no batch if the topic was once compacted or mirrored.
+    for range in plan::pending(&position) {
+        match read(&position.reader, position.pending_offset(), range.end_offset.min(end)) {
+            Ok(upload) if upload.blocks.is_empty() => {}
+            Ok(upload) => return Ok(Some(upload)),
+            Err(StorageError::Truncated) => break,
+            Err(error) => {
+                partition.on_read_error(&error);
+                return Err(error.to_string());
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn read(reader: &LogReader, base_offset: Offset, end_offset: Offset) -> Result<Upload, StorageError> {
+    let mut manifest =
+        Manifest { base_offset: base_offset.value(), uploaded_at: clock::now().value(), ..Manifest::default() };
+    let mut blocks = vec![];
+    while manifest.size_bytes() < MAX_SEGMENT_BYTES.into() {
+        let block = reader
+            .read(manifest.end_offset(), ReadLimits { max_bytes: BLOCK_BYTES, end_offset, at_least_one_batch: true })?;
+        if block.is_empty() {
+            break;
+        }
+        manifest.add_block(&block);
+        // A short read keeps its whole buffer.
+        blocks.push(if block.len() < BLOCK_BYTES * 3 / 4 { Bytes::copy_from_slice(&block) } else { block });
+    }
+    let offsets = base_offset..manifest.end_offset();
+    let first = reader.epochs().epoch_of(base_offset).map(|epoch| (epoch.value(), base_offset.value()));
+    let later = reader
+        .epochs()
+        .entries()
+        .iter()
+        .filter(|entry| (base_offset.plus(1)..offsets.end).contains(&entry.start_offset));
+    manifest.leader_epochs =
+        first.into_iter().chain(later.map(|entry| (entry.epoch.value(), entry.start_offset.value()))).collect();
+    if !mutation::is_off("remote-aborted-list") {
+        manifest.aborted = reader.aborted_transactions(offsets)?.into_iter().map(Into::into).collect();
+    }
+    Ok(Upload { manifest, blocks })
+}

@@ -1,0 +1,310 @@
+//! Joins a replica's log to its partition's remote log (ADR 18).
+//!
+//! Storage and replication know only the local log, and their log start offset is the local one. Clients see the remote
+//! log's. Nothing here waits for the object store.
+
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::MutexGuard;
+use vltava_host::task::block_in_place;
+use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::TopicConfig;
+use vltava_metadata::controller::remote::RemoteLeader;
+use vltava_metadata::remote::{Generation, RemoteLog};
+use vltava_peer::replica::UpdateKind;
+use vltava_replication::{EpochCache, EpochEntry, FollowerState, FollowerSubscription, ProducerStates};
+use vltava_storage::{
+    AbortedTransaction, Log, LogReader, ReadLimits, SegmentInfo, StorageError, decode_producers, encode_producers,
+};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs, TopicPartition, mutation};
+
+use super::follower::following;
+use super::read::last_stable_offset;
+use super::role::current_epoch;
+use super::{
+    FetchResult, Isolation, LeaderUpdateError, Partition, ReadRequest, ReadResult, ReplicaOffline, Role, State,
+};
+
+/// What an image says about a tiered partition.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Tier {
+    pub generation: Generation,
+    /// `None` before the first upload or deletion.
+    pub log: Option<Arc<RemoteLog>>,
+}
+
+/// A tiered partition on its leader, at one instant.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TierPosition {
+    pub leader: RemoteLeader,
+    pub tier: Tier,
+    pub config: TopicConfig,
+    pub reader: LogReader,
+    /// The local segments, oldest first.
+    pub segments: Vec<SegmentInfo>,
+    pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
+}
+
+/// The cache of downloaded records.
+pub trait RemoteReader: Send + Sync {
+    /// Reads from an offset within the remote log, without waiting. `None` if the records are not downloaded yet. The
+    /// reader then calls [`Partition::wake_readers`] later.
+    fn read(
+        &self,
+        partition: &Arc<Partition>,
+        tier: &Tier,
+        offset: Offset,
+        limits: ReadLimits,
+    ) -> Result<Option<RemoteRead>, ErrorCode>;
+}
+
+/// Whole batches of one remote segment, and the aborted transactions that overlap them.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteRead {
+    pub records: Bytes,
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl Tier {
+    /// `None` unless the topic is tiered.
+    #[must_use]
+    pub fn of(image: &ClusterImage, id: TopicPartition) -> Option<Self> {
+        Some(Self { generation: *image.remote.topics.get(&id.topic_id)?, log: image.remote.logs.get(&id).cloned() })
+    }
+
+    /// Every record below this offset is uploaded or deleted.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.log.as_ref().map_or(Offset(0), |log| log.end_offset())
+    }
+}
+
+impl TierPosition {
+    /// The first offset in either tier.
+    #[must_use]
+    pub fn log_start_offset(&self) -> Offset {
+        self.tier.log.as_ref().map_or(self.reader.log_start_offset(), |log| log.start_offset())
+    }
+
+    /// The first offset that is waiting for its upload.
+    #[must_use]
+    pub fn pending_offset(&self) -> Offset {
+        self.tier.end_offset().max(self.reader.log_start_offset())
+    }
+}
+
+impl State {
+    /// The first offset in either tier.
+    pub(super) fn log_start_offset(&self) -> Offset {
+        self.remote_log().map_or_else(|| self.role.offsets().log_start_offset, RemoteLog::start_offset)
+    }
+
+    /// Local retention may delete the records below this offset.
+    pub(super) fn deletable_end(&self) -> Offset {
+        let offsets = self.role.offsets();
+        // The log gets new configs after the partition does, and the tier changes in a step of its own.
+        let has_other_config = self.log.as_ref().is_some_and(|log| *log.config() != self.config.log);
+        let is_tiered = self.tier.is_some() || self.config.topic.tiering.is_some();
+        if !(is_tiered || has_other_config) || mutation::is_off("remote-upload-before-deletion") {
+            return offsets.high_watermark;
+        }
+        self.tier.as_ref().map_or(Offset(0), Tier::end_offset).clamp(offsets.log_start_offset, offsets.high_watermark)
+    }
+
+    /// The epochs of the local log, or of both tiers if `epoch` precedes the local ones.
+    pub(super) fn epochs_since<'a>(&self, log: &'a Log, epoch: LeaderEpoch) -> Cow<'a, EpochCache> {
+        let local = log.epochs().entries();
+        let is_older = || epoch != LeaderEpoch::NONE && local.first().is_none_or(|first| epoch < first.epoch);
+        let Some(remote) = self.remote_log().filter(|_| is_older()) else { return Cow::Borrowed(log.epochs()) };
+        let floor = remote.epochs().partition_point(|(uploaded, _)| *uploaded <= epoch).saturating_sub(1);
+        // A lookup needs only the epoch and its successor.
+        let older = remote.epochs()[floor..].iter().take(2).filter(|(_, start)| *start < log.log_start_offset());
+        let older = older.map(|&(epoch, start_offset)| EpochEntry { epoch, start_offset });
+        Cow::Owned(EpochCache::from_entries(older.chain(local.first().copied())))
+    }
+
+    /// The offset with the epoch of its record, as ListOffsets returns it.
+    pub(super) fn with_epoch(&self, log: &Log, offset: Offset) -> (Offset, LeaderEpoch) {
+        let epoch = log.epochs().epoch_of(offset).or_else(|| self.remote_log()?.epoch_of(offset));
+        (offset, epoch.unwrap_or(LeaderEpoch::NONE))
+    }
+
+    fn remote_log(&self) -> Option<&RemoteLog> {
+        self.tier.as_ref()?.log.as_deref()
+    }
+}
+
+impl Partition {
+    /// `None` unless the topic is tiered. Fails unless this replica serves as the leader.
+    pub fn tier_position(&self, current_leader_epoch: Option<LeaderEpoch>) -> Result<Option<TierPosition>, ErrorCode> {
+        let state = self.state.lock();
+        let log = self.readable(&state, current_leader_epoch, false)?;
+        let high_watermark = state.role.offsets().high_watermark;
+        Ok(state.tier.clone().map(|tier| TierPosition {
+            leader: RemoteLeader {
+                partition: self.id,
+                generation: tier.generation,
+                leader_epoch: current_epoch(&state),
+            },
+            tier,
+            config: state.config.topic.clone(),
+            reader: log.reader(),
+            segments: log.segments(),
+            high_watermark,
+            last_stable_offset: last_stable_offset(log, high_watermark),
+        }))
+    }
+
+    /// ListOffsets with timestamp -4.
+    pub fn earliest_local_offset(
+        &self,
+        current_leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<(Offset, LeaderEpoch), ErrorCode> {
+        let state = self.state.lock();
+        let log = self.readable(&state, current_leader_epoch, false)?;
+        Ok(state.with_epoch(log, log.log_start_offset().max(state.log_start_offset())))
+    }
+
+    /// Tells the subscribers that a download has ended.
+    pub fn wake_readers(&self) {
+        self.wake_waiters(&self.state.lock());
+    }
+
+    /// Call this before the same image's role is set.
+    pub(crate) fn set_tier(&self, tier: Option<Tier>) {
+        let mut state = self.state.lock();
+        let log_start_offset = state.log_start_offset();
+        state.tier = tier;
+        if state.log_start_offset() != log_start_offset {
+            self.follow_remote_start(&mut state);
+            self.wake_waiters(&state);
+        }
+    }
+
+    /// Lets a leader's log start no earlier than the remote log. Followers learn the offset from their leader.
+    pub(super) fn follow_remote_start(&self, state: &mut MutexGuard<'_, State>) {
+        let offset = state.log_start_offset().min(state.role.offsets().high_watermark);
+        if let State { role: Role::Leader(_), log: Some(log), .. } = &mut **state
+            && let Ok(true) = log.advance_log_start_offset(offset)
+        {
+            self.on_log_start_moved(state, offset);
+            self.checkpoint_log_start_if_moved(state);
+        }
+    }
+
+    /// Prepares a new leader. If an unclean election or a lost disk has left it without the uploaded records, its log
+    /// starts again after them. An uploaded record therefore never changes. After an error the disk is offline.
+    pub(super) fn continue_remote_log(
+        &self,
+        state: &mut MutexGuard<'_, State>,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), ReplicaOffline> {
+        let (Some(log), Some(remote)) = (&state.log, state.remote_log()) else { return Ok(()) };
+        let (offset, log_end_offset) = (remote.end_offset(), log.log_end_offset());
+        let last_epoch = remote.epoch_of(offset.plus(-1));
+        let diverges = last_epoch.is_some_and(|epoch| log.epochs().contradicts(offset.plus(-1), epoch));
+        if (offset <= log_end_offset && !diverges) || mutation::is_off("remote-continue") {
+            return Ok(());
+        }
+        tracing::warn!(partition = %self.name, %log_end_offset, %offset, "the new leader lacks uploaded records, and continues after them");
+        let follower = FollowerState::new(self.context.node_id, None, leader_epoch, state.role.offsets());
+        self.change_role(state, Role::Follower(follower));
+        state.leader_since_epoch = leader_epoch;
+        self.restart_log(state, offset, ProducerStates::default()).map_err(|error| {
+            self.on_write_failed(&error.into_disk_failure());
+            ReplicaOffline
+        })
+    }
+
+    /// The leader's response to a follower that must or may skip uploaded records.
+    pub(crate) fn moved_to_remote(&self, subscription: &FollowerSubscription) -> Option<UpdateKind> {
+        let state = self.state.lock();
+        let (remote, log, Role::Leader(leader)) = (state.remote_log()?, state.log.as_ref()?, &state.role) else {
+            return None;
+        };
+        if leader.leader_epoch() != subscription.leader_epoch || self.is_unusable() {
+            return None;
+        }
+        let FollowerSubscription { fetch_offset, last_fetched_epoch, .. } = *subscription;
+        let local_start = log.log_start_offset();
+        let may_skip = state.config.followers_skip_uploaded
+            && fetch_offset == Offset(0)
+            && remote.end_offset() <= leader.offsets().high_watermark;
+        let offset = if may_skip { remote.end_offset().max(local_start) } else { local_start };
+        // The leader's own epochs cannot show a divergence below its local log. The follower's producer state would keep it.
+        let diverges = fetch_offset == local_start
+            && last_fetched_epoch != LeaderEpoch::NONE
+            && remote.epoch_of(local_start.plus(-1)).is_some_and(|epoch| epoch != last_fetched_epoch)
+            && log.epochs().epoch_of(local_start) != Some(last_fetched_epoch);
+        (fetch_offset < offset || diverges).then(|| {
+            let below = if mutation::is_off("remote-producers") { Offset(0) } else { offset };
+            UpdateKind::MovedToRemote { offset, producers: encode_producers(&log.producers().below(below)).into() }
+        })
+    }
+
+    /// Starts an empty log at `offset`. The caller must then subscribe again.
+    pub(crate) fn on_moved_to_remote(
+        &self,
+        leader_epoch: LeaderEpoch,
+        offset: Offset,
+        producers: &[u8],
+    ) -> Result<(), LeaderUpdateError> {
+        let producers = decode_producers(producers).ok_or(LeaderUpdateError::CorruptProducers)?;
+        let mut state = self.state.lock();
+        if following(&mut state)?.leader_epoch() != leader_epoch {
+            return Err(LeaderUpdateError::NotFollowing);
+        }
+        if state.log.is_none() {
+            return Err(ReplicaOffline.into());
+        }
+        tracing::info!(partition = %self.name, %offset, "skipping the records that are in the object store");
+        Ok(self.restart_log(&mut state, offset, producers).inspect_err(|error| self.on_write_failed(error))?)
+    }
+
+    fn restart_log(&self, state: &mut State, offset: Offset, producers: ProducerStates) -> Result<(), StorageError> {
+        let (Some(log), Role::Follower(follower)) = (&mut state.log, &mut state.role) else {
+            unreachable!("the callers check the log and the role");
+        };
+        self.mark_possibly_incomplete()?;
+        block_in_place(|| log.start_with_producers(offset, producers))?;
+        follower.on_reset(offset);
+        state.checkpointed_log_start = state.checkpointed_log_start.min(offset);
+        self.checkpoint_log_start_if_moved(state);
+        Ok(())
+    }
+
+    pub(super) fn fetch_remote(
+        &self,
+        tier: &Tier,
+        request: &ReadRequest,
+        read: ReadResult,
+    ) -> Result<FetchResult, ErrorCode> {
+        let reader = self.context.remote_reader.get().and_then(Weak::upgrade);
+        let (reader, partition) = reader.zip(self.weak_self.upgrade()).ok_or(ErrorCode::KafkaStorageError)?;
+        let is_filtered = request.isolation == Isolation::ReadCommitted;
+        let limits = ReadLimits {
+            max_bytes: request.max_bytes.min(request.max_copied_bytes),
+            // Uploaded records are stable, but a new leader's offsets may not show that yet.
+            end_offset: if is_filtered { read.last_stable_offset } else { read.high_watermark },
+            at_least_one_batch: request.at_least_one_batch,
+        };
+        let found = reader.read(&partition, tier, request.offset, limits)?;
+        let is_pending = found.is_none();
+        let RemoteRead { records, aborted } = found.unwrap_or_default();
+        self.traffic.fetched_bytes.fetch_add(records.len() as u64, Ordering::Relaxed);
+        let aborted = if is_filtered { aborted } else { vec![] };
+        Ok(FetchResult { read: ReadResult { records, ..read }, aborted, is_pending })
+    }
+
+    /// An estimate of an uploaded record's timestamp that needs no download: the largest of its segment.
+    pub(super) fn remote_timestamp(&self, offset: Offset) -> Option<TimestampMs> {
+        let timestamp = self.state.lock().remote_log()?.segment_from(offset)?.max_timestamp;
+        (timestamp >= TimestampMs(0)).then_some(timestamp)
+    }
+}
