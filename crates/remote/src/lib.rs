@@ -24,6 +24,7 @@ mod uploader;
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use vltava_config::BrokerConfig;
 use vltava_host::task::{self, Isolated};
 use vltava_replica::controller::Controller;
@@ -71,10 +72,10 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>) -> Result<Running, String> {
             let (node, store) = (&node, &*store);
             futures::join!(
                 downloads,
-                ownership::run(node, store),
-                uploader::run(node, store),
-                retention::run(node),
-                sweeper::run(node, store)
+                ownership::run(node, store).boxed(),
+                uploader::run(node, store).boxed(),
+                retention::run(node).boxed(),
+                sweeper::run(node, store).boxed()
             );
         }
     };

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use vltava_host::task;
 use vltava_metadata::remote::{Generation, SegmentId};
 use vltava_protocol::batch::{batches, without_empty_batches};
@@ -79,7 +80,7 @@ impl RemoteReader for Reader {
 impl Reader {
     /// Also returns the task that downloads.
     pub fn new(node: &Arc<Node>, store: &Arc<dyn Store>) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
-        let (downloads, mut queue) = mpsc::unbounded_channel();
+        let (downloads, queue) = mpsc::unbounded_channel();
         let cache = Mutex::new(Cache::new(node.config.values().size("vltava.remote.storage.cache.bytes")));
         let reader = Arc::new(Self {
             node: Arc::clone(node),
@@ -88,12 +89,22 @@ impl Reader {
             downloads,
             quota: Quota::default(),
         });
-        (Arc::clone(&reader), async move {
-            let queue = stream::poll_fn(|context| queue.poll_recv(context));
-            let downloads =
-                queue.for_each_concurrent(CONCURRENT_DOWNLOADS, |(segment, block)| reader.download(segment, block));
-            futures::join!(downloads, reader.drop_idle_entries());
-        })
+        (Arc::clone(&reader), reader.run(queue))
+    }
+
+    async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<(Segment, Option<Block>)>) {
+        let mut downloads = FuturesUnordered::new();
+        let mut idle_checks = tokio::time::interval(cache::MAX_IDLE / 3);
+        loop {
+            tokio::select! {
+                biased;
+                _ = idle_checks.tick() => self.cache.lock().drop_idle(Instant::now()),
+                Some(()) = downloads.next() => {}
+                Some((segment, block)) = queue.recv(), if downloads.len() < CONCURRENT_DOWNLOADS => {
+                    downloads.push(self.download(segment, block));
+                }
+            }
+        }
     }
 
     pub fn cached_bytes(&self) -> usize {
@@ -195,13 +206,6 @@ impl Reader {
             return ErrorCode::CorruptMessage;
         }
         ErrorCode::KafkaStorageError
-    }
-
-    async fn drop_idle_entries(&self) {
-        loop {
-            sleep(cache::MAX_IDLE / 3).await;
-            self.cache.lock().drop_idle(Instant::now());
-        }
     }
 }
 

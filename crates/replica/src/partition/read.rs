@@ -27,6 +27,7 @@ const MIN_REGION_BYTES: usize = 16 << 10;
 const MAX_RECENT_BYTES: usize = 64 << 10;
 
 /// The source of a read's records.
+#[allow(clippy::large_enum_variant, reason = "a box would cost every fetch an allocation")]
 enum Source {
     /// There is nothing to read.
     None,
