@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! cluster-<store id>/cluster.json
-//! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>-<end offset>-<leader epoch>-<nonce>.log
-//! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>-<end offset>-<leader epoch>-<nonce>.json
+//! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.log
+//! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.json
 //! ```
 //!
 //! The parsers accept only names that this module writes, so the sweeper deletes nothing else.
@@ -77,7 +77,7 @@ impl SegmentKeys {
 #[must_use]
 pub fn parse_segment_object(name: &str) -> Option<SegmentId> {
     let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".json"))?;
-    let mut parts = stem.split('-');
+    let mut parts = stem.split(['.', '-']);
     let id = SegmentId {
         base_offset: Offset(parts.next()?.parse().ok()?),
         end_offset: Offset(parts.next()?.parse().ok()?),
@@ -87,6 +87,7 @@ pub fn parse_segment_object(name: &str) -> Option<SegmentId> {
     (segment_stem(id) == stem).then_some(id)
 }
 
+/// Kafka's `kafka-dump-log` takes the name up to its first dot for the base offset.
 fn segment_stem(id: SegmentId) -> String {
-    format!("{:020}-{:020}-{}-{:08x}", id.base_offset, id.end_offset, id.leader_epoch, id.nonce)
+    format!("{:020}.{:020}-{}-{:08x}", id.base_offset, id.end_offset, id.leader_epoch, id.nonce)
 }
