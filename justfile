@@ -60,6 +60,10 @@ bench-transactions *arguments:
 bench-queues *arguments:
     cargo xtask bench-queues {{arguments}}
 
+# Measure tiered storage on SeaweedFS.
+bench-tiered *arguments:
+    cargo xtask bench-tiered {{arguments}}
+
 # Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
 bench-tls *arguments:
     cargo xtask bench-tls {{arguments}}

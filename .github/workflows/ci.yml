@@ -34,6 +34,8 @@ jobs:
         with:
           go-version-file: tests/clients/go/go.mod
           cache-dependency-path: tests/clients/go/go.sum
+      # Installs SeaweedFS, which Debian lacks.
+      - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4
         with:
           path: ~/.cache/vltava-ci

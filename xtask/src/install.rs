@@ -43,6 +43,7 @@ pub const AIOKAFKA: &[&str] = &["pytest==9.2.0", "aiokafka==0.14.0", "cramjam==2
 pub const PYTHON_LINTS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
 
 const ESLINT: &[&str] = &["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.15.1"];
+const SEAWEEDFS: &str = "seaweedfs=4.18";
 const KUSTOMIZE: &str = "sigs.k8s.io/kustomize/kustomize/v5@v5.7.1";
 
 /// A virtual environment with these packages; returns its interpreter.
@@ -106,6 +107,11 @@ pub fn kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/differential/pom.xml", "kafka-broker")
 }
 
+/// Apache Kafka with a plugin for tiered storage; returns a file with its class path.
+pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
+    maven_class_path("tests/tiered/pom.xml", "kafka-tiered")
+}
+
 /// The older releases of Apache Kafka that are mirrored.
 pub fn old_kafka_brokers() -> anyhow::Result<()> {
     for name in ["kafka-3.9", "kafka-2.8"] {
@@ -144,6 +150,21 @@ pub fn kustomize() -> anyhow::Result<PathBuf> {
             .context("Go is needed (on Debian: apt-get install golang-go)")
     })?;
     Ok(directory.join("kustomize"))
+}
+
+/// The S3 server SeaweedFS, unless `WEED` names one; returns the program.
+pub fn seaweedfs() -> anyhow::Result<PathBuf> {
+    if let Some(program) = std::env::var_os("WEED") {
+        return Ok(std::path::absolute(program)?);
+    }
+    let directory = target().join("clients/seaweedfs");
+    once(&directory, SEAWEEDFS, || {
+        // micromamba refuses a directory that it did not create.
+        std::fs::remove_dir_all(&directory)?;
+        run(Command::new("micromamba").args(["create", "-qy", "-c", "conda-forge", SEAWEEDFS, "-p"]).arg(&directory))
+            .context("SeaweedFS is needed: install micromamba, or set WEED to the path of SeaweedFS's `weed`")
+    })?;
+    Ok(directory.join("bin/weed"))
 }
 
 /// kubectl; returns the program.

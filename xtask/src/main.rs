@@ -142,6 +142,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure tiered storage on SeaweedFS.
+    BenchTiered {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure a windowed count beside Kafka Streams.
     BenchStreams {
         /// Passed on to the script.
@@ -270,6 +276,7 @@ fn main() -> ExitCode {
         Task::BenchMirror { arguments } => bench("performance.mirror", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
+        Task::BenchTiered { arguments } => install::seaweedfs().and_then(|_| bench("performance.tiered", &arguments)),
         Task::BenchQueues { arguments } => bench("performance.queues", &arguments),
         Task::BenchStreams { arguments } => bench_streams(&arguments),
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),

@@ -44,6 +44,8 @@ pub enum Suite {
     Mirror,
     /// Share groups: timers, dead letters, failovers, and Kafka's Java tools.
     Queues,
+    /// Tiered storage and restores, with SeaweedFS and with a directory.
+    Tiered,
     /// The Kubernetes manifests and the monitoring of the compose file.
     Deploy,
     /// The web console, in headless Chromium.
@@ -86,6 +88,8 @@ pub enum Suite {
     LongSchemas,
     /// Mirrors of Kafka 4.4, 3.9 and 2.8, under load and with Kafka Streams, and the migration runbook.
     LongMirror,
+    /// Tiered storage with more kills, large objects and a slow link, and beside Apache Kafka's.
+    LongTiered,
 }
 
 impl Suite {
@@ -103,6 +107,7 @@ impl Suite {
         Self::Schemas,
         Self::Connect,
         Self::Mirror,
+        Self::Tiered,
         Self::Readme,
         Self::Queues,
         Self::Java,
@@ -131,6 +136,7 @@ impl Suite {
         Self::LongFiles,
         Self::LongSchemas,
         Self::LongMirror,
+        Self::LongTiered,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -177,6 +183,8 @@ impl Suite {
             Self::Mirror => "Mirrors of Apache Kafka 4.4.0 and Vltava",
             Self::Queues => "Queues: share groups and dead letters",
             Self::LongMirror => "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook",
+            Self::Tiered => "Tiered storage and restores",
+            Self::LongTiered => "Tiered storage, larger and beside Apache Kafka 4.4.0",
             Self::Deploy => "Deployment: manifests and monitoring",
             Self::Console => "Web console in Chromium",
             Self::KafkaPython => "kafka-python 3.0.12",
@@ -254,6 +262,11 @@ impl Suite {
                 install::old_kafka_brokers()?;
                 run(process_tests("mirror")?.arg("--long"))
             }
+            Self::Tiered => run(process_tests("tiered")?.env("WEED", install::seaweedfs()?)),
+            Self::LongTiered => run(process_tests("tiered")?
+                .arg("--long")
+                .env("WEED", install::seaweedfs()?)
+                .env("TOOLS_CLASS_PATH", install::tiered_kafka_broker()?)),
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);
