@@ -270,7 +270,7 @@ impl Suite {
             Self::Deploy => {
                 let python = install::python("deployment", install::DEPLOYMENT)?;
                 let mut tests = pytest(python, "tests/deploy", &[]);
-                tests.arg("--basetemp").arg(target().join("deploy-tests"));
+                tests.arg("--basetemp").arg(target().join("deploy-tests")).env("WEED", install::seaweedfs()?);
                 run(tests.env("KUSTOMIZE", install::kustomize()?).env("VLTAVA_BINARY", build_for_tests()?))
             }
             Self::KafkaPython => python("kafka-python", install::NEWEST_KAFKA_PYTHON, &["test_kafka_python.py"]),
