@@ -3,36 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
+use vltava_admin_rpc::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL};
 use vltava_client::{Admin, ClientError};
 use vltava_host::random;
-use vltava_protocol::make;
-use vltava_protocol::messages::{IncrementalAlterConfigsRequest, TaggedFields};
 
-use crate::messages::{Action, Assessment, CopiedOffsets, Request, Settings, Survey, decode, encode};
+use crate::messages::{Action, Assessment, CopiedOffsets, MIRRORS, Request, Settings, Survey};
 use crate::status::{MirrorStatus, Verification, merge};
 use crate::{Failure, TopicPattern};
 
-/// The first version with tagged fields.
-const VERSION: i16 = 1;
-
-/// For a request that a broker answers from memory.
-const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
 /// Manages one mirror. Each operation is retried within the time limit of its [`Admin`].
 pub struct MirrorAdmin {
-    admin: Admin,
+    channel: Channel,
     pub(crate) name: String,
 }
 
 impl MirrorAdmin {
     #[must_use]
     pub fn new(admin: Admin, name: &str) -> Self {
-        Self { admin, name: name.to_owned() }
+        Self { channel: Channel::new(admin, MIRRORS), name: name.to_owned() }
     }
 
     /// Describes all mirrors.
@@ -123,7 +113,7 @@ impl MirrorAdmin {
         topics: &BTreeSet<String>,
         follows_deletions: bool,
     ) -> Result<CopiedOffsets, Failure> {
-        self.admin.restart_time_limit();
+        self.channel.admin.restart_time_limit();
         let mut all = CopiedOffsets::default();
         loop {
             let (copies, failure) = self
@@ -139,7 +129,8 @@ impl MirrorAdmin {
             if all.partition_count > 0 && all.partitions.len() == all.partition_count {
                 return Ok(all);
             }
-            self.back_off(failure.unwrap_or_else(|| Failure::retriable("some groups have no coordinator here")))
+            self.channel
+                .back_off(failure.unwrap_or_else(|| Failure::retriable("some groups have no coordinator here")))
                 .await?;
         }
     }
@@ -149,7 +140,7 @@ impl MirrorAdmin {
         let decided: i64 = self.call(action).await?;
         while let Ok((offsets, _)) = self.call_all::<i64>(Action::MetadataOffset).await
             && offsets.iter().any(|offset| *offset < decided)
-            && !self.admin.time_left().is_zero()
+            && !self.channel.admin.time_left().is_zero()
         {
             sleep(POLL_INTERVAL / 5).await;
         }
@@ -162,79 +153,24 @@ impl MirrorAdmin {
     }
 
     async fn describe(&mut self) -> Result<Vec<MirrorStatus>, Failure> {
-        self.admin.restart_time_limit();
+        self.channel.admin.restart_time_limit();
         loop {
             match self.call_all(Action::Describe).await? {
                 (descriptions, _) if !descriptions.is_empty() => return Ok(merge(descriptions)),
-                (_, failure) => self.back_off(failure.unwrap_or_else(|| ClientError::NoBroker.into())).await?,
+                (_, failure) => self.channel.back_off(failure.unwrap_or_else(|| ClientError::NoBroker.into())).await?,
             }
         }
     }
 
     async fn call<T: DeserializeOwned>(&mut self, action: Action) -> Result<T, Failure> {
-        self.admin.restart_time_limit();
-        let request = self.request(action);
-        loop {
-            let response = self.admin.client().call_any(VERSION, &request).await;
-            match result_of(response.map(|response| response.unknown_tagged_fields)) {
-                Ok(result) => return Ok(result),
-                Err(failure) => self.back_off(failure).await?,
-            }
-        }
+        self.channel.call(&Request { mirror: self.name.clone(), action }).await
     }
 
-    /// Asks every broker once. Returns the results, and one of the retriable failures if there are any.
     async fn call_all<T: DeserializeOwned>(&mut self, action: Action) -> Result<(Vec<T>, Option<Failure>), Failure> {
-        let (mut results, mut retriable) = (vec![], None);
-        for response in self.send_to_all(action).await {
-            match result_of(response) {
-                Ok(result) => results.push(result),
-                Err(failure) if failure.is_retriable => retriable = Some(failure),
-                Err(failure) => return Err(failure),
-            }
-        }
-        Ok((results, retriable))
-    }
-
-    async fn send_to_all(&mut self, action: Action) -> Vec<Result<TaggedFields, ClientError>> {
         let is_local = matches!(action, Action::Describe | Action::MetadataOffset | Action::Verify { .. });
-        let (request, limit) = (&self.request(action), if is_local { LOCAL_TIMEOUT } else { Duration::MAX });
-        let metadata = timeout(LOCAL_TIMEOUT, self.admin.client().metadata(Some(&[]), false)).await;
-        let brokers = match metadata.unwrap_or(Err(ClientError::TimedOut)) {
-            Ok(metadata) => metadata.brokers,
-            Err(error) => {
-                self.admin.client().ask_another();
-                return vec![Err(error)];
-            }
-        };
-        let calls = brokers.into_iter().map(|broker| {
-            let mut admin = self.admin.fork();
-            async move {
-                let response = timeout(limit, admin.client().call_broker(broker.node_id, VERSION, request)).await;
-                Ok(response.unwrap_or(Err(ClientError::TimedOut))?.unknown_tagged_fields)
-            }
-        });
-        join_all(calls.collect::<Vec<_>>()).await
+        let limit = if is_local { LOCAL_TIMEOUT } else { Duration::MAX };
+        self.channel.call_all(&Request { mirror: self.name.clone(), action }, limit).await
     }
-
-    fn request(&self, action: Action) -> IncrementalAlterConfigsRequest {
-        let unknown_tagged_fields = encode(&Request { mirror: self.name.clone(), action });
-        make!(IncrementalAlterConfigsRequest { unknown_tagged_fields })
-    }
-
-    /// Returns the failure unless another attempt should follow.
-    async fn back_off(&mut self, failure: Failure) -> Result<(), Failure> {
-        if !failure.is_retriable || self.admin.time_left().is_zero() {
-            return Err(failure);
-        }
-        self.admin.client().ask_another();
-        sleep(POLL_INTERVAL).await;
-        Ok(())
-    }
-}
-
-fn result_of<T: DeserializeOwned>(response: Result<TaggedFields, ClientError>) -> Result<T, Failure> {
-    decode(&response?)?
 }
 
 /// Detects that a value has not changed for too long.

@@ -9,5 +9,5 @@ pub mod status;
 mod topic_pattern;
 
 pub use client::MirrorAdmin;
-pub use messages::Failure;
 pub use topic_pattern::TopicPattern;
+pub use vltava_admin_rpc::Failure;

@@ -1,17 +1,14 @@
 //! The requests about mirrors, and their responses.
-//!
-//! Kafka has no API for them. A message is JSON in a tagged field (KIP-482) of an IncrementalAlterConfigs request
-//! without resources, or of its response. A broker without mirrors ignores the field. Every request can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use vltava_client::ClientError;
-use vltava_protocol::messages::{TaggedField, TaggedFields};
+use vltava_admin_rpc::Service;
 
-/// Far above the tags that Kafka assigns.
-const TAG: u32 = 0x564c;
+pub const MIRRORS: Service = Service::new(
+    0x564c,
+    "this cluster does not support mirrors; --bootstrap-server must name the Vltava cluster that receives the copy",
+);
 
 /// Has no `Debug`, because it can hold credentials.
 #[derive(Serialize, Deserialize)]
@@ -142,59 +139,4 @@ pub struct CopiedOffsets {
     /// About the groups whose members here keep them from getting those offsets.
     pub refusals: BTreeSet<String>,
     pub warnings: BTreeSet<String>,
-}
-
-/// Why a request failed, in words for the administrator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    pub message: String,
-    pub is_retriable: bool,
-}
-
-impl Failure {
-    pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_retriable: false }
-    }
-
-    pub fn retriable(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_retriable: true }
-    }
-
-    /// The answer of Kafka, and of a release without mirrors.
-    #[must_use]
-    pub fn unsupported() -> Self {
-        Self::new(
-            "this cluster does not support mirrors; --bootstrap-server must name the Vltava cluster that receives the copy",
-        )
-    }
-
-    #[must_use]
-    pub fn context(self, context: impl std::fmt::Display) -> Self {
-        Self { message: format!("{context}: {}", self.message), ..self }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        Self { message: error.to_string(), is_retriable: error.is_retriable() }
-    }
-}
-
-/// The tagged fields that carry a message.
-pub fn encode(message: &impl Serialize) -> TaggedFields {
-    let json = serde_json::to_vec(message).expect("the keys of all maps are strings or numbers");
-    TaggedFields::from_sorted(vec![TaggedField::new(TAG, json.into())]).expect("one field is sorted")
-}
-
-#[must_use]
-pub fn is_present(fields: &TaggedFields) -> bool {
-    fields.contains_tag(TAG)
-}
-
-/// The inverse of [`encode`].
-pub fn decode<T: DeserializeOwned>(fields: &TaggedFields) -> Result<T, Failure> {
-    let field = fields.iter().find(|field| field.tag() == TAG).ok_or_else(Failure::unsupported)?;
-    // The parser's own message can quote a credential.
-    serde_json::from_slice(field.data()).map_err(|_| Failure::new("the message is malformed, or from a newer release"))
 }

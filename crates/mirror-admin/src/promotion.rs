@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use vltava_admin_rpc::POLL_INTERVAL;
 use vltava_host::random;
 
-use crate::client::{POLL_INTERVAL, Stall};
+use crate::client::Stall;
 use crate::messages::{Action, Phase, Survey};
 use crate::status::{MirrorStatus, PartitionStatus};
 use crate::{Failure, MirrorAdmin, TopicPattern};

@@ -1,50 +1,23 @@
 //! What metrics and tools see of one broker's tiered storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_storage::PartitionName;
-use vltava_types::{Offset, TopicPartition};
+use vltava_host::task;
+pub use vltava_remote_admin::{PartitionStatus, Status};
+use vltava_replica::partition::{Partition, TierPosition};
+use vltava_types::TopicPartition;
 
+use crate::node::Node;
 use crate::{RemoteStorage, plan};
 
 /// A failed read is reported for this long, unless it is repeated.
 const READ_PROBLEM_LIFETIME: Duration = Duration::from_secs(600);
-
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Status {
-    /// Why this broker cannot use the object store, if it is configured or any topic is tiered.
-    pub store_problem: Option<String>,
-    /// Why obsolete objects could not be deleted.
-    pub deletion_problem: Option<String>,
-    pub cached_bytes: usize,
-    /// The tiered partitions that this broker leads.
-    pub partitions: Vec<PartitionStatus>,
-}
-
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct PartitionStatus {
-    pub name: PartitionName,
-    pub log_start_offset: Offset,
-    pub local_log_start_offset: Offset,
-    /// The first offset that is not uploaded.
-    pub pending_offset: Offset,
-    pub high_watermark: Offset,
-    pub local_bytes: u64,
-    pub remote_bytes: u64,
-    pub remote_segments: usize,
-    /// The closed segments that are not uploaded, as in Kafka's copy lag.
-    pub lag_segments: usize,
-    pub lag_bytes: u64,
-    pub upload_problem: Option<String>,
-    pub read_problem: Option<String>,
-}
 
 /// Requests to the object store since the broker started.
 #[derive(Debug, Default)]
@@ -76,35 +49,54 @@ impl RemoteStorage {
     /// Takes the lock of each tiered partition that this broker leads.
     #[must_use]
     pub fn status(&self) -> Status {
+        self.status_with(partitions(&self.node, None))
+    }
+
+    /// [`RemoteStorage::status`] for some topics or all, without blocking.
+    pub async fn describe(&self, topics: Option<BTreeSet<String>>) -> Status {
+        let node = Arc::clone(&self.node);
+        self.status_with(task::blocking(move || partitions(&node, topics.as_ref())).await)
+    }
+
+    fn status_with(&self, partitions: Vec<PartitionStatus>) -> Status {
         let problems = &self.node.problems;
-        let partitions = self.node.led_partitions().into_iter().filter_map(|partition| {
-            let position = partition.tier_position(None).ok()??;
-            let lagging = Vec::from_iter(plan::pending(&position).into_iter().filter(|range| range.is_closed));
-            let remote = position.tier.log.clone().unwrap_or_default();
-            Some(PartitionStatus {
-                name: partition.name().clone(),
-                log_start_offset: position.log_start_offset(),
-                local_log_start_offset: position.reader.log_start_offset().max(position.log_start_offset()),
-                pending_offset: position.pending_offset(),
-                high_watermark: position.high_watermark,
-                local_bytes: position.segments.iter().map(|segment| segment.size_bytes).sum(),
-                remote_bytes: remote.size_bytes(),
-                remote_segments: remote.segments().len(),
-                lag_segments: lagging.len(),
-                lag_bytes: lagging.iter().map(|range| range.size_bytes).sum(),
-                upload_problem: problems.get(Job::Upload(partition.id())),
-                read_problem: problems.get(Job::Read(partition.id())),
-            })
-        });
         Status {
+            broker_id: self.node.config.node_id.0,
+            is_enabled: self.running.is_ok(),
             store_problem: match &self.running {
                 Ok(_) => problems.get(Job::Check),
                 Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.clone()),
             },
             deletion_problem: problems.get(Job::Sweep),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
-            partitions: partitions.collect(),
+            partitions,
         }
+    }
+}
+
+fn partitions(node: &Node, topics: Option<&BTreeSet<String>>) -> Vec<PartitionStatus> {
+    let mut led = node.led_partitions();
+    led.retain(|partition| topics.is_none_or(|topics| topics.contains(&partition.name().topic)));
+    led.iter().filter_map(|it| Some(partition_status(it, &it.tier_position(None).ok()??, &node.problems))).collect()
+}
+
+fn partition_status(partition: &Partition, position: &TierPosition, problems: &Problems) -> PartitionStatus {
+    let lagging = Vec::from_iter(plan::pending(position).into_iter().filter(|range| range.is_closed));
+    let remote = position.tier.log.clone().unwrap_or_default();
+    PartitionStatus {
+        topic: partition.name().topic.clone(),
+        partition: partition.name().partition.0,
+        log_start_offset: position.log_start_offset().value(),
+        local_log_start_offset: position.reader.log_start_offset().max(position.log_start_offset()).value(),
+        pending_offset: position.pending_offset().value(),
+        high_watermark: position.high_watermark.value(),
+        local_bytes: position.segments.iter().map(|segment| segment.size_bytes).sum(),
+        remote_bytes: remote.size_bytes(),
+        remote_segments: remote.segments().len(),
+        lag_segments: lagging.len(),
+        lag_bytes: lagging.iter().map(|range| range.size_bytes).sum(),
+        upload_problem: problems.get(Job::Upload(partition.id())),
+        read_problem: problems.get(Job::Read(partition.id())),
     }
 }
 

@@ -95,7 +95,7 @@ fn json_is_parsed_through_the_json_crate() {
         "json/",
         "connect/src/converter/json/",
         "console/src/api/records/filter",
-        "mirror-admin/src/messages.rs",
+        "admin-rpc/src/lib.rs",
         "registry/src/prescan.rs",
         "registry/src/records.rs",
         "schema/src/json.rs",

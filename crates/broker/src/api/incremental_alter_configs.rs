@@ -2,17 +2,19 @@
 //! (KIP-339).
 
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
+use vltava_mirror_admin::messages::MIRRORS;
 use vltava_protocol::make;
 use vltava_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use vltava_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use vltava_remote_admin::TIERED_STORAGE;
 use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::mirrors;
 use crate::api::refused::{error_fields, refuse};
+use crate::api::{mirrors, tiered_storage};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
@@ -29,8 +31,12 @@ pub async fn handle(
     context: &AccessContext<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    if request.resources.is_empty() && vltava_mirror_admin::messages::is_present(&request.unknown_tagged_fields) {
+    if request.resources.is_empty() && MIRRORS.is_addressed(&request.unknown_tagged_fields) {
         let unknown_tagged_fields = mirrors::handle(context, &request.unknown_tagged_fields).await;
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    }
+    if request.resources.is_empty() && TIERED_STORAGE.is_addressed(&request.unknown_tagged_fields) {
+        let unknown_tagged_fields = Box::pin(tiered_storage::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
     let alterations = request.resources.iter().map(|resource| Alteration {

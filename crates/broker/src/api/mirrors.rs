@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_mirror_admin::Failure;
-use vltava_mirror_admin::messages::{Action, Request, decode, encode};
+use vltava_mirror_admin::messages::{Action, MIRRORS, Request};
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::ErrorCode;
 
@@ -23,7 +23,7 @@ const MAX_STATUS_REQUEST_BYTES: usize = 1024;
 pub async fn handle(context: &AccessContext<'_>, fields: &TaggedFields) -> TaggedFields {
     let request = match authorize(context, fields) {
         Ok(request) => request,
-        Err(failure) => return encode(&Err::<(), _>(failure)),
+        Err(failure) => return MIRRORS.encode(&Err::<(), _>(failure)),
     };
     let description = describe_change(&request);
     let result = context.broker.mirrors.handle(request).await;
@@ -35,19 +35,19 @@ pub async fn handle(context: &AccessContext<'_>, fields: &TaggedFields) -> Tagge
         };
         audit::record_change(context, &Change { description, error_code: error.code() });
     }
-    encode(&result)
+    MIRRORS.encode(&result)
 }
 
 fn authorize(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<Request, Failure> {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let is_status = fields.iter().all(|field| field.data().len() <= MAX_STATUS_REQUEST_BYTES)
-            && matches!(decode(fields), Ok(Request { action: Action::Describe, .. }));
+            && matches!(MIRRORS.decode(fields), Ok(Request { action: Action::Describe, .. }));
         let (needed, name) =
             if is_status { (Operation::DescribeConfigs, "DescribeConfigs") } else { (Operation::Alter, "Alter") };
         let denied = |code| Failure::new(format!("{code}: {} needs {name} on the cluster", context.principal.as_str()));
         context.authorize(needed, Resource::CLUSTER).map_err(denied)?;
     }
-    decode(fields)
+    MIRRORS.decode(fields)
 }
 
 /// The entry for the audit log. It omits the source's client settings.

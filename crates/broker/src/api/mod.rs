@@ -85,6 +85,7 @@ mod share_group_heartbeat;
 mod share_requests;
 mod sync_group;
 mod throttle_time;
+mod tiered_storage;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
