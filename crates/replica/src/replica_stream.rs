@@ -268,7 +268,9 @@ impl FollowerStream {
             Ok(FetchPosition::Matches) => self.dirty.mark(id),
             Ok(FetchPosition::Diverging(end)) => self.end(id, UpdateKind::Diverging(end)),
             Ok(FetchPosition::OutOfRange { log_start_offset, log_end_offset }) => {
-                self.end(id, UpdateKind::OutOfRange { log_start_offset, log_end_offset });
+                // Retention may have passed the follower since the check above. It still needs the producer state.
+                let moved = partition.moved_to_remote(&subscription);
+                self.end(id, moved.unwrap_or(UpdateKind::OutOfRange { log_start_offset, log_end_offset }));
             }
             Err(code) => self.end(id, UpdateKind::Refused(code)),
         }
