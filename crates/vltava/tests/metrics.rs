@@ -12,6 +12,7 @@ use vltava_client::{Client, Connection, Options, Security, Settings};
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = tempfile::tempdir().expect("a temporary directory");
     let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let [port, sasl_port] = sockets.map(|socket| socket.local_addr().expect("an address").port());
     let users = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";"#;
@@ -21,6 +22,8 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
         ("listener.name.sasl_plaintext.plain.sasl.jaas.config".to_owned(), users.to_owned()),
         ("log.dirs".to_owned(), directory.path().display().to_string()),
         ("offsets.topic.num.partitions".to_owned(), "1".to_owned()),
+        ("remote.log.storage.system.enable".to_owned(), "true".to_owned()),
+        ("vltava.remote.storage.url".to_owned(), format!("file://{}", store.path().display())),
     ]);
     let config = BrokerConfig::from_properties(&properties, "localhost").expect("valid settings").config;
     let node = Node::start(config).await.expect("the node starts");

@@ -6,6 +6,7 @@
 mod kafka_names;
 mod mirrors;
 mod out;
+mod remote;
 mod shares;
 mod state;
 
@@ -93,6 +94,7 @@ impl Collector for Scrape {
             shares::encode(out, broker)?;
             transactions(out, broker)?;
             mirrors::encode(out, broker)?;
+            remote::encode(out, broker, view.idle_meter.is_some())?;
         }
         view.idle_meter.as_ref().map_or(Ok(()), |meter| kafka_names::encode(out, meter, &cluster, broker.as_ref()))
     }

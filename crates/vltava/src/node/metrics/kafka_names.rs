@@ -195,6 +195,6 @@ fn network(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
 }
 
 /// The JMX Exporter's rules drop the `PerSec` of a meter's name, and the Metrics Reporter keeps it.
-fn meter_names(name: &str) -> [String; 2] {
+pub(super) fn meter_names(name: &str) -> [String; 2] {
     [name.to_owned(), format!("{name}persec")]
 }
