@@ -173,7 +173,7 @@ def test_certificates_and_permissions(tmp_path):
         admin.run("topics create secret")
         unchecked = bob.rows("doctor", code=4)
         assert {row["check"] for row in unchecked} == {"quorum", "disks", "partitions", "transactions", "reassignments",
-                                                       "throttles", "mirrors"}
+                                                       "throttles", "mirrors", "tiered-storage"}
         assert all("permission denied" in row["problem"] for row in unchecked)
         admin.run("acls allow bob describe,describe-configs --cluster")
         assert find(bob, "not checked for secret")["fix"].endswith("Describe on all topics.")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use vltava_client::admin::{ConfigResourceType, QuorumState};
 use vltava_client::{Admin, ApiError, Settings};
 use vltava_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
@@ -70,7 +70,10 @@ impl Transfer<'_> {
 
     /// The error of a command that has made no progress for `waited`.
     pub async fn timed_out(&self, waited: Duration) -> anyhow::Error {
-        let cause = self.cause().await;
+        let cause = match self.cause().await {
+            None if !self.is_write => self.cause_in_object_store().await,
+            cause => cause,
+        };
         self.error(waited, &cause.unwrap_or_else(|| "see `vltava doctor`".to_owned()))
     }
 
@@ -105,6 +108,19 @@ impl Transfer<'_> {
             }
         }
         None
+    }
+
+    /// It stalls only the readers of old records.
+    pub async fn cause_in_object_store(&self) -> Option<String> {
+        let mut target = self.common.target(self.settings).ok()?;
+        target.limit = LOOKUP_LIMIT;
+        let statuses = vltava_remote_admin::status(target.client(), Some(self.topics.iter().cloned().collect()));
+        timeout(LOOKUP_LIMIT, Box::pin(statuses))
+            .await
+            .ok()?
+            .ok()?
+            .iter()
+            .find_map(|status| status.read_problem(self.partition))
     }
 
     async fn cause_in_topic(&self, topic: MetadataResponseTopic, admin: &mut Admin) -> Option<String> {

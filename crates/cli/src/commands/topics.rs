@@ -1,5 +1,7 @@
 //! `vltava topics`.
 
+mod sizes;
+
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use vltava_protocol::make;
@@ -11,7 +13,8 @@ use super::report::Report;
 use super::{Common, Outcome, pair, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
-use crate::lookup::find_topics;
+use crate::lookup::{find_topics, topic_name};
+use sizes::Sizes;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -22,12 +25,18 @@ pub enum Command {
         /// Internal topics too.
         #[arg(long)]
         internal: bool,
+        /// Show the bytes on the leaders' disks and in tiered storage.
+        #[arg(long)]
+        sizes: bool,
     },
     /// Show the partitions of topics, or of all.
     Describe {
         #[command(flatten)]
         common: Common,
         topics: Vec<String>,
+        /// Show the bytes on the leaders' disks and in tiered storage.
+        #[arg(long)]
+        sizes: bool,
     },
     /// Create topics.
     Create(Create),
@@ -74,15 +83,19 @@ pub struct Create {
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
-        Command::List { common, internal } => {
-            let topics = common.admin(console).await?.topics(None).await.map_err(cannot("list topics"))?;
+        Command::List { common, internal, sizes } => {
+            let mut admin = common.admin(console).await?;
+            let topics = admin.topics(None).await.map_err(cannot("list topics"))?;
             let shown: Vec<_> = topics.into_iter().filter(|topic| internal || !topic.is_internal).collect();
-            common.show(&list(&shown), console)
+            let sizes = if sizes { Some(Sizes::look_up(&admin, &shown, console).await?) } else { None };
+            common.show(&list(&shown, sizes.as_ref()), console)
         }
-        Command::Describe { common, topics } => {
+        Command::Describe { common, topics, sizes } => {
             let mut failures = Failures::to("describe");
-            let found = find_topics(&mut common.admin(console).await?, &topics, &mut failures).await?;
-            common.show_partial(&describe(&found), failures, console)
+            let mut admin = common.admin(console).await?;
+            let found = find_topics(&mut admin, &topics, &mut failures).await?;
+            let sizes = if sizes { Some(Sizes::look_up(&admin, &found, console).await?) } else { None };
+            common.show_partial(&describe(&found, sizes.as_ref()), failures, console)
         }
         Command::Create(arguments) => create(arguments, console).await,
         Command::Grow { common, topic, partitions } => {
@@ -139,29 +152,35 @@ async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
     failures.finish()
 }
 
-fn list(topics: &[MetadataResponseTopic]) -> Report {
+fn list(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
     let is_bad = |name: &str, value: &Value| name == "under_replicated" && *value != json!(0);
-    let mut report = Report::new(&["topic", "partitions", "replication_factor", "under_replicated"]).with_alarm(is_bad);
+    let mut columns = vec!["topic", "partitions", "replication_factor", "under_replicated"];
+    columns.extend(sizes.iter().flat_map(|_| Sizes::COLUMNS));
+    let mut report = Report::new(&columns).with_alarm(is_bad);
     for topic in topics {
         let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).max();
         let behind = topic.partitions.iter().filter(|p| p.isr_nodes.len() < p.replica_nodes.len()).count();
-        report.push(vec![
+        let mut row = vec![
             json!(topic.name.as_ref().map(ToString::to_string)),
             json!(topic.partitions.len()),
             json!(replicas.unwrap_or(0)),
             json!(behind),
-        ]);
+        ];
+        let indexes = Vec::from_iter(topic.partitions.iter().map(|partition| partition.partition_index));
+        row.extend(sizes.iter().flat_map(|sizes| sizes.cells(topic_name(topic), &indexes)));
+        report.push(row);
     }
     report
 }
 
-fn describe(topics: &[MetadataResponseTopic]) -> Report {
+fn describe(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
     let is_bad = |name: &str, value: &Value| match name {
         "leader" => value.is_null(),
         "out_of_sync" => value.as_array().is_some_and(|replicas| !replicas.is_empty()),
         _ => false,
     };
-    let columns = ["topic", "partition", "leader", "leader_epoch", "replicas", "isr", "out_of_sync"];
+    let mut columns = vec!["topic", "partition", "leader", "leader_epoch", "replicas", "isr", "out_of_sync"];
+    columns.extend(sizes.iter().flat_map(|_| Sizes::COLUMNS));
     let mut report = Report::new(&columns).with_alarm(is_bad);
     for topic in topics {
         let mut partitions: Vec<_> = topic.partitions.iter().collect();
@@ -169,7 +188,7 @@ fn describe(topics: &[MetadataResponseTopic]) -> Report {
         for partition in partitions {
             let missing: Vec<_> =
                 partition.replica_nodes.iter().filter(|replica| !partition.isr_nodes.contains(replica)).collect();
-            report.push(vec![
+            let mut row = vec![
                 json!(topic.name.as_ref().map(ToString::to_string)),
                 json!(partition.partition_index),
                 json!((partition.leader_id >= 0).then_some(partition.leader_id)),
@@ -177,7 +196,9 @@ fn describe(topics: &[MetadataResponseTopic]) -> Report {
                 json!(partition.replica_nodes),
                 json!(partition.isr_nodes),
                 json!(missing),
-            ]);
+            ];
+            row.extend(sizes.iter().flat_map(|sizes| sizes.cells(topic_name(topic), &[partition.partition_index])));
+            report.push(row);
         }
     }
     report
@@ -214,7 +235,7 @@ mod tests {
             TOPIC  PARTITIONS  REPLICATION FACTOR  UNDER REPLICATED
             t               2                   2                 1
         "#]]
-        .assert_eq(&list(&[topic()]).show(Format::Table, false));
+        .assert_eq(&list(&[topic()], None).show(Format::Table, false));
     }
 
     #[test]
@@ -224,6 +245,6 @@ mod tests {
             t              0       1             7  1,2       1,2  -
             t              1       -             7  1,2       -    1,2
         "#]]
-        .assert_eq(&describe(&[topic()]).show(Format::Table, false));
+        .assert_eq(&describe(&[topic()], None).show(Format::Table, false));
     }
 }

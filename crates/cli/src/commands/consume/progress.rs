@@ -58,9 +58,13 @@ impl<'a> ProgressTimer<'a> {
         if Instant::now() < self.deadline || self.has_warned {
             return Ok(());
         }
-        if let Some(cause) = self.transfer.cause().await {
+        let (cause, may_wait) = match self.transfer.cause().await {
+            None => (self.transfer.cause_in_object_store().await, true),
+            cause => (cause, self.has_started),
+        };
+        if let Some(cause) = cause {
             let error = self.transfer.error(self.transfer.common.limit(), &cause);
-            ensure!(self.has_started, error);
+            ensure!(may_wait, error);
             console.complain(format_args!("warning: {error}; still trying"))?;
             self.has_warned = true;
         }

@@ -11,13 +11,14 @@ use futures::future::join_all;
 use vltava_client::admin::{ConfigResourceType, QuorumState, silent_voters};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_host::clock;
+use vltava_mirror_admin::MirrorAdmin;
 use vltava_mirror_admin::status::MirrorStatus;
-use vltava_mirror_admin::{Failure, MirrorAdmin};
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use vltava_remote_admin::{Status, TIERED_STORAGE};
 use vltava_types::{ErrorCode, Uuid};
 
-use super::facts::{Broker, Cause, Check, Facts, PartitionState, Quorum, TopicConfig, Voter};
+use super::facts::{Broker, Cause, Check, Facts, Gap, PartitionState, Quorum, TopicConfig, Voter};
 use crate::bootstrap::Target;
 use crate::commands::common::GRACE_PERIOD;
 use crate::kafka::reassign_partitions::throttles::{
@@ -64,7 +65,8 @@ pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age
     });
     let visits = join_all(visits.collect::<Vec<_>>());
     let mirrors = mirrors(admin.fork());
-    let (visits, mirrors, ()) = tokio::join!(visits, mirrors, async {
+    let tiering = Box::pin(tiering(admin.fork()));
+    let (visits, mirrors, tiering, ()) = tokio::join!(visits, mirrors, tiering, async {
         reassignments(admin, &mut facts).await;
         configs(admin, &mut facts).await;
     });
@@ -77,6 +79,10 @@ pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age
         facts.brokers.insert(visit.id, visit.broker);
         facts.gaps.extend(visit.gaps);
         open.extend(visit.open_transactions);
+    }
+    match tiering {
+        Ok(statuses) => add_tiering(statuses, &mut facts),
+        Err(cause) => facts.add_gap(Check::TieredStorage, "", cause),
     }
     hidden_topics(admin, &mut facts).await;
     transactions::examine(admin, open, max_transaction_age, &mut facts).await;
@@ -171,12 +177,39 @@ async fn partitions(admin: &mut Admin, facts: &mut Facts) {
 
 async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
     match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
-        Err(failure) if failure == Failure::unsupported() => Ok(vec![]),
+        Err(failure) if failure == vltava_mirror_admin::messages::MIRRORS.unsupported() => Ok(vec![]),
         Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
             Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
         }
         listed => listed.map_err(|failure| Cause::Failed(failure.message)),
     }
+}
+
+async fn tiering(admin: Admin) -> Result<Vec<Status>, Cause> {
+    let statuses = tokio::time::timeout(admin.time_left() / 2, vltava_remote_admin::status(admin, None));
+    match statuses.await.map_err(|_| Cause::TimedOut)? {
+        Err(failure) if failure == TIERED_STORAGE.unsupported() => Ok(vec![]),
+        Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
+            Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
+        }
+        statuses => statuses.map_err(|failure| Cause::Failed(failure.message)),
+    }
+}
+
+/// A broker that did not answer is a gap only if the cluster uses tiered storage.
+fn add_tiering(statuses: Vec<Status>, facts: &mut Facts) {
+    let is_used = statuses.iter().any(|status| status.is_enabled || status.store_problem.is_some());
+    for (id, broker) in facts.brokers.iter().filter(|(_, broker)| is_used && !broker.is_fenced) {
+        if statuses.iter().all(|status| status.broker_id != *id) {
+            let cause = if broker.address_failure.is_some() {
+                Cause::Outage("the broker is not reachable")
+            } else {
+                Cause::TimedOut
+            };
+            facts.gaps.push(Gap { check: Check::TieredStorage, subject: format!("broker {id}"), cause });
+        }
+    }
+    facts.tiering = statuses;
 }
 
 async fn reassignments(admin: &mut Admin, facts: &mut Facts) {
@@ -263,6 +296,7 @@ fn topic_config(topic: &DescribeConfigsResult) -> TopicConfig {
             .parse()
             .ok()
             .filter(|_| value("cleanup.policy").contains("delete")),
+        is_tiered: value("remote.storage.enable").trim().eq_ignore_ascii_case("true"),
         throttles: throttles.map(str::to_owned).collect(),
     }
 }

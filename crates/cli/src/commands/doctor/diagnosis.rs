@@ -6,6 +6,7 @@ mod partitions;
 mod schemas;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,8 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         connection,
         nodes::quorum,
         nodes::brokers,
+        tiering::stores,
+        tiering::objects,
         nodes::disks,
         partitions::replication,
         schemas::topic,
@@ -55,6 +58,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         Check::Disks => "Repair or enlarge the disk, and keep its data. ",
         Check::Partitions
         | Check::Transactions
+        | Check::TieredStorage
         | Check::Queues
         | Check::Mirrors
         | Check::Reassignments

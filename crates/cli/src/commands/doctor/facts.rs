@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_mirror_admin::status::MirrorStatus;
+use vltava_remote_admin::Status;
 use vltava_security::tls::CertificateInfo;
 
 #[derive(Debug, Default)]
@@ -23,6 +24,8 @@ pub struct Facts {
     pub transactions: Vec<Transaction>,
     pub client_certificates: Vec<CertificateInfo>,
     pub mirrors: Vec<MirrorStatus>,
+    /// The tiered storage of each broker that answered.
+    pub tiering: Vec<Status>,
     pub gaps: Vec<Gap>,
 }
 
@@ -33,6 +36,7 @@ pub enum Check {
     Quorum,
     Brokers,
     Addresses,
+    TieredStorage,
     Disks,
     Partitions,
     Transactions,
@@ -127,6 +131,7 @@ pub struct TopicConfig {
     pub min_insync_replicas: usize,
     /// `segment.bytes`, if `retention.bytes` applies to the topic.
     pub deletable_segment_bytes: Option<i64>,
+    pub is_tiered: bool,
     /// The names of the lists of throttled replicas that are not empty.
     pub throttles: Vec<String>,
 }
@@ -155,10 +160,11 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 12] = [
+    pub const OF_CLUSTER: [Self; 13] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
+        Self::TieredStorage,
         Self::Disks,
         Self::Partitions,
         Self::Transactions,
@@ -176,6 +182,7 @@ impl Check {
             Self::Quorum => "quorum",
             Self::Brokers => "brokers",
             Self::Addresses => "addresses",
+            Self::TieredStorage => "tiered-storage",
             Self::Disks => "disks",
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",

@@ -161,7 +161,12 @@ fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Op
             &id.to_string(),
         ]));
     };
-    let fix = format!("Enlarge the disk. Or shrink {topic}, which DELETES the older half of its largest partition:");
+    // `retention.bytes` would also delete a tiered topic's history in the object store.
+    let (setting, effect) = match facts.topics[topic].is_tiered {
+        true => ("local.retention.bytes", "removes only uploaded records from the disk"),
+        false => ("retention.bytes", "DELETES the older half of its largest partition"),
+    };
+    let fix = format!("Enlarge the disk. Or shrink {topic}, which {effect}:");
     let finding = Finding::new(severity, Check::Disks, problem, fix).with_command(["configs", "set", "topic"]);
-    Some(finding.with_operands([topic.clone(), format!("retention.bytes={}", bytes / 2)]))
+    Some(finding.with_operands([topic.clone(), format!("{setting}={}", bytes / 2)]))
 }

@@ -1,5 +1,6 @@
 use expect_test::{Expect, expect};
 use vltava_client::admin::FeatureLevels;
+use vltava_remote_admin::{PartitionStatus, Status};
 use vltava_security::tls::{CertificateInfo, StoreKind};
 use vltava_types::TimestampMs;
 
@@ -16,7 +17,7 @@ fn findings(change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
     let directory = Directory { path: "/data".to_owned(), space: Some((50 * GIB, 100 * GIB)), ..Directory::default() };
     let broker = Broker { directories: Some(vec![directory]), reserve_bytes: 64 << 20, ..Broker::default() };
     let state = PartitionState { leader: Some(1), replicas: vec![1, 2, 3], isr: vec![1, 2, 3], ..Default::default() };
-    let config = TopicConfig { min_insync_replicas: 2, deletable_segment_bytes: Some(GIB), throttles: vec![] };
+    let config = TopicConfig { min_insync_replicas: 2, deletable_segment_bytes: Some(GIB), ..TopicConfig::default() };
     let mut facts = Facts {
         quorum: Quorum::Available(voters(3)),
         brokers: (1..=3).map(|id| (id, Broker { address: format!("b{id}:9092"), ..broker.clone() })).collect(),
@@ -302,4 +303,62 @@ fn a_drain_is_advised_only_if_it_can_complete() {
     }
     assert!(advice(&[3], None)[0].fix.contains("LOSES all records"));
     assert!(advice(&[1, 3], None)[0].fix.contains("LOSES the records that the remaining replicas lack"));
+}
+
+/// A broker that leads the tiered partition with its own number.
+fn tiering(id: i32, partition: PartitionStatus) -> Status {
+    let partitions = vec![PartitionStatus { topic: "t".to_owned(), partition: id, ..partition }];
+    Status { broker_id: id, is_enabled: true, partitions, ..Status::default() }
+}
+
+#[test]
+fn an_outage_of_the_store_is_one_finding_and_critical_if_records_are_only_there() {
+    let down = |id, local_log_start_offset| {
+        let partition =
+            PartitionStatus { local_log_start_offset, upload_problem: Some("late".to_owned()), ..Default::default() };
+        Status { store_problem: Some("refused".to_owned()), ..tiering(id, partition) }
+    };
+    check(|facts| facts.tiering = vec![Status::default()], expect![""]);
+    check(
+        |facts| facts.tiering = vec![down(1, 0), down(2, 5), Status { broker_id: 3, ..Status::default() }],
+        expect![[r#"
+        critical tiered-storage: the object store is unusable on broker 1, broker 2: refused
+        warning tiered-storage: there is no object store on broker 3: other brokers have one
+    "#]],
+    );
+}
+
+#[test]
+fn failing_reads_uploads_and_deletions() {
+    let some = |problem: &str| Some(problem.to_owned());
+    let statuses = vec![
+        tiering(
+            1,
+            PartitionStatus {
+                upload_problem: some("full"),
+                read_problem: some("a.log is corrupt"),
+                ..Default::default()
+            },
+        ),
+        tiering(2, PartitionStatus { upload_problem: some("full too"), ..Default::default() }),
+        Status { deletion_problem: some("denied"), ..tiering(3, PartitionStatus::default()) },
+    ];
+    check(
+        |facts| facts.tiering = statuses,
+        expect![[r#"
+        critical tiered-storage: reads fail in t-1: a.log is corrupt
+        warning tiered-storage: uploads fail in t-1, t-2: full
+        warning tiered-storage: obsolete objects are not deleted: denied
+    "#]],
+    );
+}
+
+#[test]
+fn the_advice_for_a_full_disk_keeps_the_history_of_a_tiered_topic() {
+    let found = findings(|facts| {
+        facts.topics.get_mut("t").unwrap().is_tiered = true;
+        directory(facts, 1).space = Some((0, 100 * GIB));
+        directory(facts, 1).largest_replicas.insert("t".to_owned(), 2 * GIB);
+    });
+    assert_eq!(found[0].command.as_ref().unwrap().join(" "), "configs set topic t local.retention.bytes=1073741824");
 }

@@ -77,8 +77,8 @@ async fn fetch(admin: &mut Admin, (topic, index): &Partition, offset: Offset) ->
     loop {
         let fetched = timeout(admin.time_left(), admin.client().fetch(topic, *index, offset, Duration::ZERO)).await;
         let error = match fetched.unwrap_or(Err(ClientError::TimedOut)) {
-            Ok(fetched) if offset < fetched.high_watermark => return Ok(Some(fetched)),
-            // A new leader's high watermark may lag.
+            Ok(fetched) if offset < fetched.next_offset => return Ok(Some(fetched)),
+            // A new leader's high watermark may lag, and a tiered record may not be downloaded yet.
             Ok(_) => ClientError::Refused(ErrorCode::OffsetNotAvailable),
             Err(ClientError::Refused(ErrorCode::OffsetOutOfRange)) => return Ok(None),
             Err(error) => error,
