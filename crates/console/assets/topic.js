@@ -27,7 +27,13 @@ export function topicPage(view) {
 function partitionsTab(view) {
   const { name } = view.parameters;
   const list = live(view, 1000, async () => {
-    const { partitions } = await get("topic", { name }, view.signal);
+    const { partitions, warnings } = await get("topic", { name }, view.signal);
+    const size = (partition) => bytes(partition.size);
+    const sizes = partitions.every((partition) => partition.remote_size === null) ? { "#Size": size } : {
+      "#Local start offset": (partition) => count(partition.local_start),
+      "#Local size": size,
+      "#Remote size": (partition) => bytes(partition.remote_size),
+    };
     const rows = pagedTable(view, list.refresh, partitions, {
       Partition: ({ index }) => h("a", { href: href("topic", { name, partition: String(index) }) }, index),
       Leader: ({ leader }) => (leader < 0 ? badge("Offline", "bad") : brokerChip(leader)),
@@ -36,9 +42,10 @@ function partitionsTab(view) {
       "#Leader epoch": (partition) => partition.epoch,
       "#Start offset": (partition) => count(partition.start),
       "#High watermark": (partition) => count(partition.end),
-      "#Size": (partition) => bytes(partition.size),
+      ...sizes,
     });
-    return [h("div.card", rows), h("div", changeButton("Add partitions", () => addPartitions(name, partitions.length)))];
+    return [warnings.map((warning) => notice(warning)), h("div.card", rows),
+      h("div", changeButton("Add partitions", () => addPartitions(name, partitions.length)))];
   });
   return list;
 }

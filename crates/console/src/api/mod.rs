@@ -15,6 +15,7 @@ mod records;
 mod reset;
 mod schemas;
 mod security;
+mod tiering;
 mod topics;
 mod transactions;
 

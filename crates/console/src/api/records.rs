@@ -32,7 +32,7 @@ use vltava_client::{Consumer, ConsumerRecord, Start, TopicPartition};
 use vltava_host::task;
 use vltava_types::Offset;
 
-use super::Long;
+use super::{Long, tiering};
 use crate::cluster::{Cluster, lookup};
 use crate::sessions::User;
 use crate::{Body, Error, MAX_READS, Shared};
@@ -45,8 +45,11 @@ use selection::Selection;
 /// One response ends after this long. The session is checked again when the page continues.
 const READ_TIME: Duration = Duration::from_secs(20);
 
-/// A read that makes no progress for this long has lost a leader.
+/// A read that makes no progress for this long has lost a leader or the object store.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// For finding out which of the two.
+const CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
@@ -123,7 +126,7 @@ pub async fn read(
         let work = async {
             send(&lines, json!({ "start": logs })).await;
             flush(scan.as_mut(), &lines).await;
-            let last = match run(&mut consumer, &mut decoder, scan.as_mut(), &wanted, &lines).await {
+            let last = match run(&user.cluster, &mut consumer, &mut decoder, scan.as_mut(), &wanted, &lines).await {
                 Ok(()) => json!({ "end": true }),
                 Err(error) => json!({ "error": error.message }),
             };
@@ -207,6 +210,7 @@ fn consumer(cluster: &Cluster, wanted: &Wanted, partitions: usize) -> Consumer {
 }
 
 async fn run(
+    cluster: &Cluster,
     consumer: &mut Consumer,
     decoder: &mut Decoder,
     scan: &mut dyn Scan,
@@ -250,7 +254,10 @@ async fn run(
         if std::mem::replace(&mut awaited, scan.awaited()) != awaited || !records.is_empty() {
             advanced = Instant::now();
         } else if let Some((partition, _)) = awaited.filter(|_| advanced.elapsed() >= STALL_TIMEOUT) {
-            return Err(Error::unavailable(format!("the leader of partition {partition} does not answer")));
+            let cause =
+                tokio::time::timeout(CAUSE_TIMEOUT, tiering::read_problem(cluster, &wanted.topic, partition)).await;
+            let silence = || format!("the leader of partition {partition} does not answer");
+            return Err(Error::unavailable(cause.ok().flatten().unwrap_or_else(silence)));
         }
         // Other pages share this thread.
         tokio::task::yield_now().await;

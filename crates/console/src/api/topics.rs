@@ -12,7 +12,7 @@ use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use super::overview::sizes;
-use super::{Long, Named, Paging, Reply, done, total};
+use super::{Long, Named, Paging, Reply, done, tiering, total};
 use crate::Error;
 use crate::cluster::{ByPartition, Cluster, Layout, lookup};
 use crate::sessions::User;
@@ -71,9 +71,19 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
 
 pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
     let layout = cluster.layout_of(&name).await?;
-    let logs = logs(&cluster, &layout).await;
+    let (logs, statuses) = tokio::join!(logs(&cluster, &layout), tiering::statuses(&cluster, &layout));
+    let tiers: BTreeMap<_, _> =
+        statuses.iter().flat_map(|status| &status.partitions).map(|it| (it.partition, it)).collect();
+    let problems = statuses.iter().filter_map(|status| {
+        let mut uploads =
+            status.partitions.iter().filter_map(|it| status.store_problem.as_ref().or(it.upload_problem.as_ref()));
+        status
+            .read_problem(None)
+            .or_else(|| Some(format!("Broker {} cannot upload: {}", status.broker_id, uploads.next()?)))
+    });
     let partitions = layout.topics[&name].partitions.iter().map(|partition| {
         let value = |values| lookup(values, &name, partition.partition_index).map(Long);
+        let tier = tiers.get(&partition.partition_index);
         json!({
             "index": partition.partition_index,
             "leader": partition.leader_id,
@@ -83,9 +93,11 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
             "start": value(&logs.starts),
             "end": value(&logs.ends),
             "size": value(&logs.sizes),
+            "local_start": tier.map(|tier| Long(tier.local_log_start_offset)),
+            "remote_size": tier.map(|tier| Long(tier.remote_bytes as i64)),
         })
     });
-    Ok(Json(json!({ "partitions": partitions.collect::<Vec<_>>() })))
+    Ok(Json(json!({ "partitions": partitions.collect::<Vec<_>>(), "warnings": problems.collect::<Vec<_>>() })))
 }
 
 pub async fn create(User { cluster, .. }: User, Json(new): Json<NewTopic>) -> Reply {

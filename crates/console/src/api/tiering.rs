@@ -1,0 +1,29 @@
+//! What the brokers report about a topic's tiered storage.
+
+use vltava_acl::Operation;
+use vltava_protocol::make;
+use vltava_protocol::messages::IncrementalAlterConfigsRequest;
+use vltava_remote_admin::{Failure, Request, Status, TIERED_STORAGE};
+
+use crate::cluster::{Cluster, Layout, may};
+
+const INCREMENTAL_ALTER_CONFIGS_VERSION: i16 = 1;
+
+/// From the brokers that answer. None is asked for a user without the permission, so that polling logs no denials.
+pub async fn statuses(cluster: &Cluster, layout: &Layout) -> Vec<Status> {
+    if !cluster.describe().await.is_ok_and(|described| may(&described, Operation::DescribeConfigs)) {
+        return vec![];
+    }
+    let message = Request::Status { topics: Some(layout.topics.keys().cloned().collect()) };
+    let request = make!(IncrementalAlterConfigsRequest { unknown_tagged_fields: TIERED_STORAGE.encode(&message) });
+    let responses = cluster.call_all(layout, INCREMENTAL_ALTER_CONFIGS_VERSION, request).await.into_values().flatten();
+    responses
+        .filter_map(|it| TIERED_STORAGE.decode::<Result<Status, Failure>>(&it.unknown_tagged_fields).ok()?.ok())
+        .collect()
+}
+
+/// Why a partition's uploaded records cannot be read, if its leader knows.
+pub async fn read_problem(cluster: &Cluster, topic: &str, partition: i32) -> Option<String> {
+    let statuses = statuses(cluster, &cluster.layout_of(topic).await.ok()?).await;
+    statuses.iter().find_map(|status| status.read_problem(Some(partition)))
+}
