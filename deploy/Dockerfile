@@ -6,7 +6,7 @@
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
 FROM rust:1.95-slim AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox netcat-openbsd \
+RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox ca-certificates netcat-openbsd \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .

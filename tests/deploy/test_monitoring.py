@@ -127,7 +127,9 @@ class Prometheus:
 @pytest.fixture
 def cluster(tmp_path):
     promtool()
-    cluster = Cluster(tmp_path / "cluster", 3).start()
+    (tmp_path / "store").mkdir()
+    tiered = {"remote.log.storage.system.enable": "true", "vltava.remote.storage.url": (tmp_path / "store").as_uri()}
+    cluster = Cluster(tmp_path / "cluster", 3, **tiered).start()
     yield cluster
     cluster.destroy()
 
@@ -160,7 +162,8 @@ def fill(bootstrap: str) -> float:
     """A topic, a group that has consumed a part of it, and one that has consumed everything; both are gone. Returns when
     what the first has not consumed was written."""
     admin = AdminClient({"bootstrap.servers": bootstrap, **EAGER})
-    admin.create_topics([NewTopic(TOPIC, len(PARTITIONS), 3)], operation_timeout=20)[TOPIC].result(30)
+    topic = NewTopic(TOPIC, len(PARTITIONS), 3, config={"remote.storage.enable": "true"})
+    admin.create_topics([topic], operation_timeout=20)[TOPIC].result(30)
     producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", **EAGER})
     for count in (CONSUMED, RECORDS - CONSUMED):
         written = time.time()

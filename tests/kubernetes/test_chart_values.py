@@ -28,6 +28,9 @@ def test_lint():
     ({"tls": {"secretName": "a: b"}}, "/tls/secretName"),
     ({"tls": {"combinedKey": "both.pem"}}, "needs tls.secretName"),
     ({"sasl": {"secretName": "admin"}}, "needs tls.secretName"),
+    ({"tieredStorage": {"url": "file:///data"}}, "/tieredStorage/url"),
+    ({"tieredStorage": {"url": "s3://logs"}}, "needs tieredStorage.secretName"),
+    ({"tieredStorage": {"secretName": "keys"}}, "needs tieredStorage.url"),
     ({"external": {"type": "Ingress"}}, "/external/type"),
     ({"external": {"host": "$(POD_NAME),X://a"}}, "/external/host"),
     ({"external": {"enabled": True, "type": "LoadBalancer"}}, "needs external.domain"),
@@ -67,6 +70,22 @@ def test_settings_keep_their_values():
     lines = render({"config": config})["ConfigMap/vltava"]["data"]["server.properties"].splitlines()
     assert {r"broker.rack=a\\b\nnode.id=7", "log.retention.bytes=1000000000000", "auto.create.topics.enable=false",
             "min.insync.replicas=1"} <= set(lines)
+
+
+def test_the_keys_of_tiered_storage_come_from_a_secret():
+    tiered = {"url": "s3://logs/a", "endpoint": "http://127.0.0.1:1", "secretName": "keys"}
+    resources = render({"tieredStorage": tiered})
+    spec = pod(resources)["spec"]
+    volume, mount = spec["volumes"][-1], spec["containers"][0]["volumeMounts"][-1]
+    assert (volume["name"], volume["secret"]["secretName"]) == (mount["name"], "keys")
+    lines = resources["ConfigMap/vltava"]["data"]["server.properties"].splitlines()
+    assert [line.removeprefix("vltava.remote.storage.") for line in lines if "remote" in line] == [
+        "remote.log.storage.system.enable=true", f"access.key.id=${{directory:{mount['mountPath']}:accessKeyId}}",
+        "endpoint=http://127.0.0.1:1", "region=us-east-1",
+        f"secret.access.key=${{directory:{mount['mountPath']}:secretAccessKey}}", "url=s3://logs/a",
+    ]
+    # An upgrade with --reuse-values has no defaults for new values.
+    assert render({"tieredStorage": None}) == render({})
 
 
 def test_only_a_change_that_brokers_read_at_start_restarts_them():

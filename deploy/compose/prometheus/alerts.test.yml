@@ -78,3 +78,80 @@ tests:
           - exp_labels: {instance: a}
             exp_annotations:
               summary: "the schema registry on a cannot read _schemas"
+
+  - name: a lasting outage of the object store is reported
+    interval: 1m
+    input_series:
+      - series: vltava_remote_store_available{instance="a"}
+        values: 1 0 0 0
+      - series: vltava_remote_store_available{instance="b"}
+        values: 1 0 1 0
+    alert_rule_test:
+      - alertname: ObjectStoreUnavailable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations:
+              summary: "a cannot use the object store: old records are unreadable, and its disks fill"
+
+  - name: uploads that keep failing are reported
+    interval: 1m
+    input_series:
+      - series: vltava_remote_failing_upload_partitions{topic="a"}
+        values: 1x6
+      - series: vltava_remote_failing_upload_partitions{topic="b"}
+        values: 1 1 0 1x3
+    alert_rule_test:
+      - alertname: UploadsFailing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {topic: a}
+            exp_annotations:
+              summary: "uploads of a fail, so its records stay on disk; see vltava doctor"
+
+  - name: a growing upload lag is reported, and one that is steady or rose once is not
+    interval: 1m
+    input_series:
+      - series: vltava_remote_upload_lag_bytes{topic="a"}
+        values: 0+1e8x90
+      - series: vltava_remote_upload_lag_bytes{topic="b"}
+        values: 5e10x90
+      - series: vltava_remote_upload_lag_bytes{topic="c"}
+        values: 0x20 5e9x70
+    alert_rule_test:
+      - alertname: UploadsFallingBehind
+        eval_time: 90m
+        exp_alerts:
+          - exp_labels: {topic: a}
+            exp_annotations:
+              summary: "a is written faster than it is uploaded"
+
+  - name: a damaged object is reported at once
+    interval: 1m
+    input_series:
+      - series: vltava_remote_unreadable_partitions{topic="a"}
+        values: 0 1
+      - series: vltava_remote_unreadable_partitions{topic="b"}
+        values: 0 0
+    alert_rule_test:
+      - alertname: RemoteRecordsUnreadable
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {topic: a}
+            exp_annotations:
+              summary: "an object of a is corrupt or missing; see vltava doctor"
+
+  - name: deletions that keep failing are reported
+    interval: 1m
+    input_series:
+      - series: vltava_remote_deletions_failing{instance="a"}
+        values: 1x31
+      - series: vltava_remote_deletions_failing{instance="b"}
+        values: 0x20 1x10
+    alert_rule_test:
+      - alertname: RemoteDeletionsFailing
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations:
+              summary: "a cannot delete obsolete objects, so deleted records stay in the object store"

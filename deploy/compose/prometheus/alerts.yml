@@ -104,3 +104,35 @@ groups:
         for: 1m
         annotations:
           summary: "the schema registry on {{ $labels.instance }} cannot read _schemas"
+
+      - alert: ObjectStoreUnavailable
+        expr: vltava_remote_store_available == 0
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store: old records are unreadable, and its disks fill"
+
+      - alert: UploadsFailing
+        expr: sum by (topic) (vltava_remote_failing_upload_partitions) > 0
+        for: 5m
+        annotations:
+          summary: "uploads of {{ $labels.topic }} fail, so its records stay on disk; see vltava doctor"
+
+      - alert: UploadsFallingBehind
+        # The least lag of half an hour has grown by a gigabyte. A steady lag may be intended (remote.copy.lag.ms).
+        expr: >-
+          sum by (topic) (min_over_time(vltava_remote_upload_lag_bytes[30m])
+            - min_over_time(vltava_remote_upload_lag_bytes[30m] offset 30m)) > 1e9
+        for: 45m
+        annotations:
+          summary: "{{ $labels.topic }} is written faster than it is uploaded"
+
+      - alert: RemoteRecordsUnreadable
+        expr: sum by (topic) (vltava_remote_unreadable_partitions) > 0
+        annotations:
+          summary: "an object of {{ $labels.topic }} is corrupt or missing; see vltava doctor"
+
+      - alert: RemoteDeletionsFailing
+        expr: vltava_remote_deletions_failing == 1
+        for: 30m
+        annotations:
+          summary: "{{ $labels.instance }} cannot delete obsolete objects, so deleted records stay in the object store"

@@ -59,6 +59,16 @@ schemaRegistry:
   # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image newer than 0.1.2.
   enabled: true
 
+# See docs/tiered-storage.md. Needs an image newer than 0.1.2.
+tieredStorage:
+  # s3://BUCKET/PREFIX. It lets topics set remote.storage.enable=true.
+  url: ""
+  # The URL of an S3 server other than Amazon's.
+  endpoint: ""
+  region: us-east-1
+  # A Secret with accessKeyId and secretAccessKey. New keys need `kubectl rollout restart`.
+  secretName: ""
+
 resources:
   requests:
     cpu: 250m

@@ -13,6 +13,15 @@
 {{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
 {{- fail "tls.combinedKey needs tls.secretName" }}
 {{- end }}
+{{- with .Values.tieredStorage }}
+{{- if and (or .secretName .endpoint) (not .url) }}
+{{- fail "tiered storage needs tieredStorage.url" }}
+{{- end }}
+{{- $instance := "vltava.remote.storage.instance.credentials.enable" }}
+{{- if and .url (not .secretName) (ne (get ($.Values.config | default dict) $instance | toString) "true") }}
+{{- fail (printf "tieredStorage.url needs tieredStorage.secretName, or %s in config" $instance) }}
+{{- end }}
+{{- end }}
 {{- with .Values.external }}
 {{- if and .enabled (eq .type "LoadBalancer") (not .domain) }}
 {{- fail "external.type=LoadBalancer needs external.domain, under which each broker has a name" }}

@@ -15,7 +15,7 @@
 {{- $advertised = printf "%s,EXTERNAL://$(POD_NAME).%s:9094" $advertised .domain }}
 {{- end }}
 {{- end }}
-{{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName }}
+{{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName "tiered-storage" (.Values.tieredStorage).secretName }}
 metadata:
   labels:
     {{- include "vltava.selector" . | nindent 4 }}

@@ -27,6 +27,19 @@ vltava.console.listener.name: INTERNAL
 vltava.schema.registry.listener: 0.0.0.0:8081
 vltava.schema.registry.listener.name: INTERNAL
 {{- end }}
+{{- $tiered := .Values.tieredStorage | default dict }}
+{{- if $tiered.url }}
+remote.log.storage.system.enable: true
+{{- range $key, $value := pick $tiered "url" "endpoint" "region" }}
+{{- if $value }}
+vltava.remote.storage.{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if $tiered.secretName }}
+vltava.remote.storage.access.key.id: ${directory:/etc/vltava/tiered-storage:accessKeyId}
+vltava.remote.storage.secret.access.key: ${directory:/etc/vltava/tiered-storage:secretAccessKey}
+{{- end }}
 {{- if $tls.secretName }}
 listener.name.controller.ssl.client.auth: required
 ssl.truststore.type: PEM
