@@ -153,7 +153,7 @@ REQUESTS: list[Intended] = [
         subject="IncrementalAlterConfigs", kafka="NONE", vltava="INVALID_REQUEST",
         case=r"v1 dynamic (max\.connection\.creation\.rate|max\.decompressed\.message\.bytes|metric\.reporters"
              r"|transaction\.partition\.verification\.enable|follower\.fetch\.last\.tiered\.offset\.enable)",
-        reason="These are not implemented and are more than tuning, so a change is refused instead of ignored.",
+        reason="These are not implemented or need a restart, so a change is refused instead of ignored.",
     ),
     Intended(
         subject="IncrementalAlterConfigs", kafka="INVALID_REQUEST", vltava="NONE",
