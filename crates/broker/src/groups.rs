@@ -255,6 +255,11 @@ impl GroupCoordinators {
         Ok(groups)
     }
 
+    pub(crate) async fn groups_of(&self, partition: PartitionIndex) -> Outcome<Vec<ListedGroup>> {
+        let event = |token| Classic(GroupEvent::ListGroups { token, states_filter: vec![], types_filter: vec![] });
+        expect_response!(self.shards.shard(partition)?.ask(event).await, ListGroups)
+    }
+
     /// Returns up to `limit` committed offsets of the local groups. Skips shards that are loading.
     pub async fn committed_offsets(&self, limit: usize) -> CommittedOffsets {
         let mut committed = CommittedOffsets::default();

@@ -16,6 +16,7 @@ mod network;
 mod peer_calls;
 mod producer_ids;
 pub mod quotas;
+mod remote_groups;
 pub mod schemas;
 pub mod security;
 mod shards;
@@ -118,7 +119,12 @@ impl Broker {
                 Arc::clone(&replicas),
                 Box::new(MirrorGroups(broker.clone())),
             ),
-            remote: remote::RemoteStorage::start(Arc::clone(&config), Arc::clone(&controller), Arc::clone(&replicas)),
+            remote: remote::RemoteStorage::start(
+                Arc::clone(&config),
+                Arc::clone(&controller),
+                Arc::clone(&replicas),
+                Arc::new(remote_groups::RemoteGroups(broker.clone())),
+            ),
             images: controller.images(),
             recently_fenced: RecentlyFenced::start(controller.images()),
             quotas: Quotas::new(&config),

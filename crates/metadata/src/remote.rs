@@ -27,9 +27,47 @@ pub struct RemoteImage {
     pub next_generation: Generation,
     /// The topics with `remote.storage.enable=true`.
     pub topics: ImageMap<TopicId, Generation>,
-    /// A partition has an entry from its first upload or deletion on.
+    /// A partition has an entry from its first upload, deletion or restore on.
     pub logs: ImageMap<TopicPartition, Arc<RemoteLog>>,
     pub segment_count: usize,
+    /// An entry outlives its restore, so that the command can be repeated.
+    pub restores: ImageMap<TopicPartition, Restore>,
+}
+
+/// A partition's copy from another cluster's directory. The partition serves no client until it is finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore {
+    pub source: RestoreSource,
+    pub start_offset: Offset,
+    /// Where the source ended when the restore began.
+    pub end_offset: Offset,
+    pub state: RestoreState,
+}
+
+/// A topic's directory in another cluster's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreSource {
+    pub store_id: StoreId,
+    pub generation: Generation,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreState {
+    Copying {
+        skips_damaged: bool,
+    },
+    /// An object is missing or corrupt.
+    Stopped {
+        reason: String,
+    },
+    Finished {
+        /// The first epoch that serves clients.
+        leader_epoch: LeaderEpoch,
+        end_offset: Offset,
+        max_timestamp: TimestampMs,
+        /// The start and end of each range that was skipped.
+        missing: Vec<(Offset, Offset)>,
+    },
 }
 
 /// The uploaded part of a partition's log.
@@ -91,6 +129,10 @@ pub enum RemoteRecord {
         partition: TopicPartition,
         start_offset: Offset,
     },
+    Restore {
+        partition: TopicPartition,
+        restore: Restore,
+    },
 }
 
 impl RemoteImage {
@@ -112,6 +154,7 @@ impl RemoteImage {
                 log.append(segments, epochs);
                 self.segment_count += segments.len();
             }
+            RemoteRecord::Restore { partition, restore } => _ = self.restores.insert(*partition, restore.clone()),
             RemoteRecord::Trim { partition, start_offset } => {
                 self.segment_count -= Arc::make_mut(self.logs.get_or_default(*partition)).trim(*start_offset);
             }
@@ -121,6 +164,7 @@ impl RemoteImage {
     pub(crate) fn remove_topic(&mut self, topic_id: TopicId) {
         self.topics.remove(&topic_id);
         for partition in Vec::from_iter(self.logs_of(topic_id).map(|(partition, _)| *partition)) {
+            self.restores.remove(&partition);
             self.segment_count -= self.logs.remove(&partition).map_or(0, |log| log.segments.len());
         }
     }
@@ -128,6 +172,10 @@ impl RemoteImage {
     pub fn logs_of(&self, topic_id: TopicId) -> impl Iterator<Item = (&TopicPartition, &Arc<RemoteLog>)> {
         let at = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
         self.logs.range(at(0)..=at(i32::MAX))
+    }
+
+    pub fn restores_of(&self, topic_id: TopicId) -> impl Iterator<Item = (TopicPartition, &Restore)> {
+        self.logs_of(topic_id).filter_map(|(partition, _)| Some((*partition, self.restores.get(partition)?)))
     }
 
     pub(crate) fn to_records(&self) -> Vec<RemoteRecord> {
@@ -143,8 +191,18 @@ impl RemoteImage {
             let segments = log.segments().copied().collect();
             records.push(RemoteRecord::Append { partition, segments, epochs: log.epochs.clone() });
         }
+        for (&partition, restore) in &self.restores {
+            records.push(RemoteRecord::Restore { partition, restore: restore.clone() });
+        }
         records
     }
+}
+
+/// The ranges within `offsets` that none of the ordered segments covers.
+pub fn gaps(offsets: Range<Offset>, segments: impl Iterator<Item = SegmentId>) -> Vec<(Offset, Offset)> {
+    let mut next = offsets.start;
+    let covered = segments.map(|id| (id.base_offset, id.end_offset)).chain([(offsets.end, offsets.end)]);
+    covered.map(|(base, end)| (std::mem::replace(&mut next, end), base)).filter(|(start, end)| start < end).collect()
 }
 
 impl RemoteLog {
@@ -163,6 +221,11 @@ impl RemoteLog {
     #[must_use]
     pub const fn size_bytes(&self) -> u64 {
         self.size_bytes
+    }
+
+    #[must_use]
+    pub fn max_timestamp(&self) -> TimestampMs {
+        self.segments().map(|segment| segment.max_timestamp).max().unwrap_or(TimestampMs::NONE)
     }
 
     /// Oldest first.

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use vltava_host::{random, task};
 use vltava_metadata::controller::mirrors::MirrorChange;
+use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
@@ -437,6 +438,7 @@ fn draw_topic_ids(request: &mut ControllerRequest) {
     let draw = || TopicId::from_random(random::bytes());
     match request {
         ControllerRequest::CreateTopics(request) => request.topics.iter_mut().for_each(|topic| topic.topic_id = draw()),
+        ControllerRequest::ChangeRemote(RemoteChange::BeginRestore(request)) => request.topic.topic_id = draw(),
         ControllerRequest::ChangeMirror { change: MirrorChange::FollowTopics(topics), .. } => {
             topics.iter_mut().for_each(|topic| topic.topic_id = draw());
         }

@@ -2,6 +2,7 @@
 //!
 //! This crate is shared by the broker, the command line and the console. Its types are not a stable interface.
 
+pub mod restore;
 mod status;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,14 @@ pub const TIERED_STORAGE: Service = Service::new(0x564d, "this cluster does not 
 pub enum Request {
     /// Returns this broker's [`Status`].
     Status { topics: Option<BTreeSet<String>> },
+    /// Returns a [`restore::Source`] for each other cluster that has topics under the prefix.
+    Sources,
+    /// Begins or resumes a topic's restore, and returns a [`restore::Plan`].
+    RestoreTopic { from: String, topic: String, generation: u64, options: restore::Options },
+    /// Returns the topics' [`restore::Plan`], from an image that has reached the offset.
+    Progress { topics: BTreeSet<String>, metadata_offset: i64 },
+    /// Restores the groups that this broker coordinates, in the finished partitions. Returns a [`restore::GroupsReport`].
+    RestoreGroups { from: String, generations: BTreeSet<u64>, metadata_offset: i64, is_dry_run: bool },
 }
 
 /// The status of each broker that responds, for the given topics or all. Retries until at least one does.

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! cluster-<store id>/cluster.json
+//! cluster-<store id>/groups/<partition>/groups-<metadata offset>-<time>.json
+//! cluster-<store id>/topics/<topic>-<generation>/topic-<metadata offset>.json
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.log
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.json
 //! ```
@@ -10,10 +12,10 @@
 
 use vltava_metadata::remote::{Generation, SegmentId, StoreId};
 use vltava_storage::PartitionName;
-use vltava_types::{LeaderEpoch, Offset};
+use vltava_types::{LeaderEpoch, MetadataOffset, Offset, TimestampMs};
 
 /// A file name has at most 255 bytes. The generation alone identifies a topic's directory.
-const MAX_TOPIC_CHARS: usize = 200;
+pub(crate) const MAX_TOPIC_CHARS: usize = 200;
 
 #[must_use]
 pub fn cluster_directory(store_id: StoreId) -> String {
@@ -50,6 +52,30 @@ pub fn parse_topic_directory(name: &str) -> Option<Generation> {
 #[must_use]
 pub fn partition_directory(store_id: StoreId, partition: &PartitionName, generation: Generation) -> String {
     format!("{}/{}", topic_directory(store_id, &partition.topic, generation), partition.partition)
+}
+
+#[must_use]
+pub fn groups_directory(store_id: StoreId) -> String {
+    format!("{}/groups", cluster_directory(store_id))
+}
+
+#[must_use]
+pub fn topic_document(offset: MetadataOffset) -> String {
+    format!("topic-{:020}.json", offset.0)
+}
+
+/// `offset` is that of an image in which the writer is the coordinator, so a former one's document is never the newest.
+#[must_use]
+pub fn groups_document(offset: MetadataOffset, time: TimestampMs) -> String {
+    format!("groups-{:020}-{:020}.json", offset.0, time.0)
+}
+
+/// Whether an object is a version of a topic's or of groups' document. A newer version has a greater name.
+#[must_use]
+pub fn is_catalog_document(name: &str) -> bool {
+    let numbers = name.strip_prefix("topic-").or_else(|| name.strip_prefix("groups-"));
+    let is_number = |digits: &str| digits.len() == 20 && digits.bytes().all(|digit| digit.is_ascii_digit());
+    numbers.and_then(|rest| rest.strip_suffix(".json")).is_some_and(|numbers| numbers.split('-').all(is_number))
 }
 
 /// The keys of one segment's objects.

@@ -6,8 +6,10 @@
 //! - `plan` decides what to upload and what retention deletes; `uploader` and `retention` do it on the leaders.
 //! - `reader` serves fetches from `cache`, and `lookup` finds records by time.
 //! - `ownership` checks that the store is this cluster's, and `sweeper` deletes the objects that no image can list.
+//! - `catalog` saves topics' settings and groups' positions, and [`restore`] copies from another cluster's directory.
 
 mod cache;
+mod catalog;
 mod document;
 pub mod layout;
 mod lookup;
@@ -16,6 +18,7 @@ mod node;
 mod ownership;
 mod plan;
 mod reader;
+pub mod restore;
 mod retention;
 pub mod status;
 pub mod store;
@@ -30,6 +33,7 @@ use vltava_host::task::{self, Isolated};
 use vltava_replica::controller::Controller;
 use vltava_replica::replica_manager::ReplicaManager;
 
+pub use catalog::groups::{Coordinators, Group, Position};
 use node::Node;
 use reader::Reader;
 use store::Store;
@@ -43,16 +47,23 @@ pub struct RemoteStorage {
 
 struct Running {
     reader: Arc<Reader>,
+    store: Arc<dyn Store>,
+    coordinators: Arc<dyn Coordinators>,
     _tasks: Isolated,
 }
 
 impl RemoteStorage {
     /// Starts no task unless `remote.log.storage.system.enable` is true.
     #[must_use]
-    pub fn start(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Self {
+    pub fn start(
+        config: Arc<BrokerConfig>,
+        controller: Arc<dyn Controller>,
+        replicas: Arc<ReplicaManager>,
+        coordinators: Arc<dyn Coordinators>,
+    ) -> Self {
         let node = Arc::new(Node::new(config, controller, replicas));
         let running = match store::open(&node.config) {
-            Ok(Some(store)) => run(&node, store),
+            Ok(Some(store)) => run(&node, store, coordinators),
             Ok(None) => Err("remote.log.storage.system.enable is not true on this broker".to_owned()),
             Err(error) => Err(error),
         };
@@ -61,19 +72,23 @@ impl RemoteStorage {
 }
 
 /// The tasks have their own threads, so that checksums and TLS delay no request.
-fn run(node: &Arc<Node>, store: Arc<dyn Store>) -> Result<Running, String> {
+fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinators>) -> Result<Running, String> {
     let store: Arc<dyn Store> = Arc::new(store::Metered::new(store, Arc::clone(&node.counters)));
     let (reader, downloads) = Reader::new(node, &store);
     node.replicas.set_remote_reader(Arc::<Reader>::downgrade(&reader));
-    let node = Arc::clone(node);
+    let shared = (Arc::clone(node), Arc::clone(&store), Arc::clone(&coordinators));
     let tasks = async move {
+        let (node, store, coordinators) = shared;
         // An image from before this broker's registration may be stale.
         if node.replicas.applied_images().wait_for(|image| !image.brokers.is_empty()).await.is_ok() {
             let (node, store) = (&node, &*store);
+            let uploader = uploader::Uploader::new(node, store);
             futures::join!(
                 downloads,
                 ownership::run(node, store).boxed(),
-                uploader::run(node, store).boxed(),
+                uploader::run(node, &uploader).boxed(),
+                restore::copier::run(node, store, &uploader).boxed(),
+                catalog::groups::run(node, store, &*coordinators).boxed(),
                 retention::run(node).boxed(),
                 sweeper::run(node, store).boxed()
             );
@@ -82,6 +97,8 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>) -> Result<Running, String> {
     let tasks = task::spawn_isolated("remote", 2, task::critical("tiered storage", tasks));
     Ok(Running {
         reader,
+        store,
+        coordinators,
         _tasks: tasks.map_err(|error| format!("cannot start the threads of tiered storage: {error}"))?,
     })
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::task;
+use vltava_metadata::remote::RestoreState;
 pub use vltava_remote_admin::{PartitionStatus, Status};
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_types::TopicPartition;
@@ -64,7 +65,7 @@ impl RemoteStorage {
             broker_id: self.node.config.node_id.0,
             is_enabled: self.running.is_ok(),
             store_problem: match &self.running {
-                Ok(_) => problems.get(Job::Check),
+                Ok(_) => [Job::Check, Job::Catalog, Job::Groups].into_iter().find_map(|job| problems.get(job)),
                 Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.clone()),
             },
             deletion_problem: problems.get(Job::Sweep),
@@ -77,7 +78,34 @@ impl RemoteStorage {
 fn partitions(node: &Node, topics: Option<&BTreeSet<String>>) -> Vec<PartitionStatus> {
     let mut led = node.led_partitions();
     led.retain(|partition| topics.is_none_or(|topics| topics.contains(&partition.name().topic)));
-    led.iter().filter_map(|it| Some(partition_status(it, &it.tier_position(None).ok()??, &node.problems))).collect()
+    let status = |partition: &Arc<Partition>| match partition.tier_position(None) {
+        Ok(position) => Some(partition_status(partition, &position?, &node.problems)),
+        Err(_) => restore_status(node, partition),
+    };
+    led.iter().filter_map(status).collect()
+}
+
+/// `None` unless the partition is being restored.
+fn restore_status(node: &Node, partition: &Partition) -> Option<PartitionStatus> {
+    let (image, id) = (node.image(), partition.id());
+    let upload_problem = match &image.remote.restores.get(&id)?.state {
+        RestoreState::Copying { .. } => node.problems.get(Job::Restore(id)),
+        RestoreState::Stopped { reason } => Some(format!("`vltava restore` has stopped: {reason}")),
+        RestoreState::Finished { .. } => return None,
+    };
+    let log = image.remote.logs.get(&id)?;
+    Some(PartitionStatus {
+        topic: partition.name().topic.clone(),
+        partition: id.partition.0,
+        log_start_offset: log.start_offset().0,
+        local_log_start_offset: log.end_offset().0,
+        pending_offset: log.end_offset().0,
+        high_watermark: log.end_offset().0,
+        remote_bytes: log.size_bytes(),
+        remote_segments: log.segments().len(),
+        upload_problem,
+        ..PartitionStatus::default()
+    })
 }
 
 fn partition_status(partition: &Partition, position: &TierPosition, problems: &Problems) -> PartitionStatus {
@@ -104,6 +132,9 @@ fn partition_status(partition: &Partition, position: &TierPosition, problems: &P
 pub(crate) enum Job {
     Check,
     Sweep,
+    Catalog,
+    Groups,
+    Restore(TopicPartition),
     Upload(TopicPartition),
     Read(TopicPartition),
 }
@@ -126,13 +157,22 @@ impl Problems {
     /// Forgets old reads, and the uploads of partitions that have nothing to upload.
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
-            Job::Check | Job::Sweep => true,
+            Job::Check | Job::Sweep | Job::Catalog | Job::Groups => true,
             Job::Upload(partition) => is_uploading(*partition),
-            Job::Read(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
+            Job::Read(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });
     }
 
-    fn get(&self, job: Job) -> Option<String> {
+    /// Sets or clears a job's problem, and logs a new one.
+    pub fn report(&self, job: Job, problem: Option<String>) {
+        match problem {
+            Some(problem) if self.set(job, &problem) => tracing::warn!("{problem}; retrying"),
+            Some(_) => {}
+            None => _ = self.clear(job),
+        }
+    }
+
+    pub fn get(&self, job: Job) -> Option<String> {
         self.0.lock().get(&job).map(|(error, _)| error.clone())
     }
 }

@@ -13,10 +13,11 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{Generation, SegmentId, StoreId};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
 
+use crate::catalog::{self, topics::TopicCatalog};
 use crate::layout::{self, SegmentKeys};
 use crate::node::Node;
 use crate::status::Job;
-use crate::store::{Store, StoreError};
+use crate::store::{Listing, Store, StoreError};
 
 const CONCURRENT_LISTINGS: usize = 8;
 
@@ -36,22 +37,28 @@ pub fn is_obsolete(image: &ClusterImage, partition: TopicPartition, generation: 
 pub async fn run(node: &Node, store: &dyn Store) {
     // The image that was last swept, and the time of the last full listing.
     let mut last: Option<(Arc<ClusterImage>, Instant)> = None;
+    let mut topics = TopicCatalog::default();
     loop {
         sleep(node.task_interval()).await;
         if !node.is_first_broker() || mutation::is_off("remote-sweep") {
             node.problems.clear(Job::Sweep);
-            last = None;
+            node.problems.clear(Job::Catalog);
+            (last, topics) = Default::default();
             continue;
         }
         let Some(store_id) = node.store_id() else { continue };
         let sweep = Sweep { store, store_id, image: node.image() };
+        // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
+        // deletions, because a full store needs them.
+        let failure = topics.update(node, store, store_id, &sweep.image).await.err();
+        node.problems.report(Job::Catalog, failure.map(|error| format!("cannot save the settings of topics: {error}")));
         let swept = match &last {
             Some((before, listed_at))
                 if listed_at.elapsed() < node.duration("vltava.remote.storage.sweep.interval.ms") =>
             {
                 sweep.changes_since(before).await.map(|()| *listed_at)
             }
-            _ => sweep.topics(Scope::All).await.map(|()| Instant::now()),
+            _ => sweep.everything().await.map(|()| Instant::now()),
         };
         match swept {
             Ok(listed_at) => {
@@ -109,6 +116,16 @@ impl Sweep<'_> {
         self.store.delete(keys).await
     }
 
+    async fn everything(&self) -> Result<(), StoreError> {
+        self.topics(Scope::All).await?;
+        let parent = layout::groups_directory(self.store_id);
+        for name in self.store.list(&parent).await?.directories {
+            let directory = format!("{parent}/{name}");
+            catalog::prune(self.store, &directory, &self.store.list(&directory).await?.objects).await?;
+        }
+        Ok(())
+    }
+
     async fn topics(&self, scope: Scope) -> Result<(), StoreError> {
         let live: BTreeMap<Generation, TopicId> =
             self.image.remote.topics.iter().map(|(id, generation)| (*generation, *id)).collect();
@@ -126,7 +143,12 @@ impl Sweep<'_> {
 
     /// `topic_id` is zero if no topic has the generation.
     async fn topic(&self, directory: &str, topic_id: TopicId, generation: Generation) -> Result<(), StoreError> {
-        let names = self.store.list(directory).await?.directories;
+        let Listing { objects, directories: names } = self.store.list(directory).await?;
+        if topic_id.is_zero() && generation < self.image.remote.next_generation {
+            self.store.delete(catalog::keys(directory, &objects)).await?;
+        } else {
+            catalog::prune(self.store, directory, &objects).await?;
+        }
         let indexes = Vec::from_iter(names.iter().filter_map(|name| name.parse().ok().map(PartitionIndex)));
         let swept =
             stream::iter(indexes).map(Ok).try_for_each_concurrent(CONCURRENT_LISTINGS, |partition| async move {

@@ -27,7 +27,7 @@ use crate::manifest::Manifest;
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
-use crate::{document, plan, sweeper};
+use crate::{catalog, document, plan, sweeper};
 
 /// A larger local segment becomes several remote ones. Each is a single PUT, so no multipart upload can be abandoned.
 const MAX_SEGMENT_BYTES: u32 = if cfg!(vltava_sim) { 2 << 10 } else { 64 << 20 };
@@ -64,9 +64,7 @@ struct Backlog {
     overdue_end: Option<Offset>,
 }
 
-pub async fn run(node: &Node, store: &dyn Store) {
-    let uploader =
-        Uploader { node, store, memory: Semaphore::new(MAX_BUFFERED_BYTES as usize), quota: Quota::default() };
+pub async fn run(node: &Node, uploader: &Uploader<'_>) {
     let survey = || async {
         sleep(node.task_interval()).await;
         node.survey(Backlog::of).await
@@ -120,7 +118,11 @@ impl Backlog {
     }
 }
 
-impl Uploader<'_> {
+impl<'a> Uploader<'a> {
+    pub fn new(node: &'a Node, store: &'a dyn Store) -> Self {
+        Self { node, store, memory: Semaphore::new(MAX_BUFFERED_BYTES as usize), quota: Quota::default() }
+    }
+
     async fn upload_until(&self, partition: Arc<Partition>, leader: RemoteLeader, end: Offset) -> TopicPartition {
         let (job, problems) = (Job::Upload(partition.id()), &self.node.problems);
         loop {
@@ -161,6 +163,9 @@ impl Uploader<'_> {
             (upload.manifest.segment(leader.leader_epoch, random::u64() as u32), upload.manifest.epochs());
         self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", segment.size_bytes).await;
         let Some(store_id) = self.node.store_id() else { return Ok(false) };
+        catalog::topics::announce(self.node, self.store, store_id, leader.partition)
+            .await
+            .map_err(|error| error.to_string())?;
         let keys = SegmentKeys::new(&layout::partition_directory(store_id, name, leader.generation), segment.id);
         if let Err(error) = self.write(&keys, upload).await {
             self.discard(keys).await;

@@ -28,14 +28,18 @@ pub async fn handle(context: &AccessContext<'_>, fields: &TaggedFields) -> Tagge
     let description = describe_change(&request);
     let result = context.broker.mirrors.handle(request).await;
     if let Some(description) = description {
-        let error = match &result {
-            Ok(_) => ErrorCode::None,
-            Err(failure) if failure.is_retriable => ErrorCode::RequestTimedOut,
-            Err(_) => ErrorCode::InvalidRequest,
-        };
-        audit::record_change(context, &Change { description, error_code: error.code() });
+        audit_result(context, description, &result);
     }
     MIRRORS.encode(&result)
+}
+
+pub fn audit_result<T>(context: &AccessContext<'_>, description: String, result: &Result<T, Failure>) {
+    let error = match result {
+        Ok(_) => ErrorCode::None,
+        Err(failure) if failure.is_retriable => ErrorCode::RequestTimedOut,
+        Err(_) => ErrorCode::InvalidRequest,
+    };
+    audit::record_change(context, &Change { description, error_code: error.code() });
 }
 
 fn authorize(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<Request, Failure> {

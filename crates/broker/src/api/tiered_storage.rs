@@ -1,10 +1,14 @@
-//! The requests about tiered storage.
+//! The requests about tiered storage, which arrive in a tagged field of IncrementalAlterConfigs.
+//!
+//! The status needs DescribeConfigs on the cluster. A restore needs Alter on the cluster, because it creates topics and
+//! offsets from any directory that the brokers can read.
 
 use vltava_acl::{Operation, Resource};
 use vltava_protocol::messages::TaggedFields;
 use vltava_remote_admin::{Failure, Request, TIERED_STORAGE};
 
 use crate::api::access::AccessContext;
+use crate::api::mirrors::audit_result;
 
 /// Decoded JSON is many times larger.
 const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -14,12 +18,36 @@ pub async fn handle(context: &AccessContext<'_>, fields: &TaggedFields) -> Tagge
 }
 
 async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<TaggedFields, Failure> {
-    authorize(context, Operation::DescribeConfigs)?;
+    if !context.allows(Operation::Alter, Resource::CLUSTER) {
+        authorize(context, Operation::DescribeConfigs)?;
+    }
     if fields.iter().any(|field| field.data().len() > MAX_REQUEST_BYTES) {
         return Err(Failure::new(format!("the request is larger than {MAX_REQUEST_BYTES} bytes")));
     }
-    let Request::Status { topics } = TIERED_STORAGE.decode(fields)?;
-    Ok(TIERED_STORAGE.encode(&Ok::<_, Failure>(context.broker.remote.describe(topics).await)))
+    let remote = &context.broker.remote;
+    let restorer = || authorize(context, Operation::Alter).and_then(|()| remote.restorer());
+    Ok(match TIERED_STORAGE.decode(fields)? {
+        Request::Status { topics } => TIERED_STORAGE.encode(&Ok::<_, Failure>(remote.describe(topics).await)),
+        Request::Sources => TIERED_STORAGE.encode(&restorer()?.sources().await),
+        Request::Progress { topics, metadata_offset } => {
+            TIERED_STORAGE.encode(&restorer()?.progress(&topics, metadata_offset))
+        }
+        Request::RestoreTopic { from, topic, generation, options } => {
+            let is_dry_run = options.is_dry_run;
+            let result = restorer()?.begin(&from, &topic, generation, options).await;
+            if !is_dry_run {
+                audit_result(context, format!("restore topic {topic:.249} from {from:.100}"), &result);
+            }
+            TIERED_STORAGE.encode(&result)
+        }
+        Request::RestoreGroups { from, generations, metadata_offset, is_dry_run } => {
+            let result = restorer()?.groups(&from, &generations, metadata_offset, is_dry_run).await;
+            if !is_dry_run {
+                audit_result(context, format!("restore groups from {from:.100}"), &result);
+            }
+            TIERED_STORAGE.encode(&result)
+        }
+    })
 }
 
 fn authorize(context: &AccessContext<'_>, operation: Operation) -> Result<(), Failure> {

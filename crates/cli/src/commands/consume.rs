@@ -3,7 +3,7 @@
 //! [`bounds`] asks the cluster for the [`range`] of each partition, and [`output`] turns the records in it into bytes.
 
 mod bounds;
-mod encoding;
+pub(super) mod encoding;
 mod last;
 mod output;
 mod progress;

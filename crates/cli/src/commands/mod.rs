@@ -20,6 +20,7 @@ mod quotas;
 mod rebalance;
 mod registry;
 pub mod report;
+mod restore;
 mod schemas;
 mod stall;
 mod streams;
@@ -77,6 +78,8 @@ pub enum Command {
     /// Copy topics from Kafka or another Vltava with their offsets, and switch over.
     #[command(subcommand)]
     Mirror(mirror::Command),
+    /// Bring another cluster's tiered topics and their groups' positions back from the object store.
+    Restore(restore::Arguments),
     /// Move partitions to other brokers.
     #[command(subcommand)]
     Reassign(partitions::ReassignCommand),
@@ -120,6 +123,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Acls(command) => acls::run(command, console).await,
         Command::Quotas(command) => quotas::run(command, console).await,
         Command::Mirror(command) => mirror::run(command, console).await,
+        Command::Restore(arguments) => restore::run(arguments, console).await,
         Command::Reassign(command) => partitions::reassign(command, console).await,
         Command::Elect(arguments) => partitions::elect(arguments, console).await,
         Command::Features(arguments) => features::run(arguments, console).await,

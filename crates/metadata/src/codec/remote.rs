@@ -2,8 +2,8 @@
 
 use super::DecodeError;
 use super::wire::{self, Reader, Wire, wire_enum, wire_struct};
-use crate::controller::remote::{RemoteChange, RemoteLeader};
-use crate::remote::{RemoteRecord, RemoteSegment, SegmentId};
+use crate::controller::remote::{RemoteChange, RemoteLeader, RestoreTopic};
+use crate::remote::{RemoteRecord, RemoteSegment, Restore, RestoreSource, RestoreState, SegmentId};
 
 wire_enum! {
     RemoteRecord {
@@ -12,6 +12,7 @@ wire_enum! {
         2 => Topic { topic_id, generation },
         3 => Append { partition, segments, epochs },
         4 => Trim { partition, start_offset },
+        5 => Restore { partition, restore },
     }
 }
 wire_struct! { RemoteSegment { id, size_bytes, max_timestamp, uploaded_at } }
@@ -22,6 +23,20 @@ wire_enum! {
         0 => SetStore { before, after },
         1 => Append { leader, store_id, segment, epochs },
         2 => Trim { leader, start_offset },
+        3 => BeginRestore { 0: request },
+        4 => ResumeRestore { topic_id, skips_damaged },
+        5 => EndRestore { leader, damage },
     }
 }
 wire_struct! { RemoteLeader { partition, generation, leader_epoch } }
+
+wire_struct! { RestoreTopic { topic, source, offsets, leader_epoch, next_producer_id, skips_damaged, validate_only } }
+wire_struct! { Restore { source, start_offset, end_offset, state } }
+wire_struct! { RestoreSource { store_id, generation } }
+wire_enum! {
+    RestoreState {
+        0 => Copying { skips_damaged },
+        1 => Stopped { reason },
+        2 => Finished { leader_epoch, end_offset, max_timestamp, missing },
+    }
+}

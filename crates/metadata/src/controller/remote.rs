@@ -1,14 +1,18 @@
 //! Tiered storage: enables it for topics, and records uploads and deletions from the partitions' current leaders.
 
+mod restore;
+
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, MetadataOffset, Offset, TopicId, TopicPartition, mutation};
 
 use super::draft::{Draft, error};
+use super::metric_names::MetricNames;
 use super::{Controller, ControllerError, Decision};
 use crate::configs::{Configs, InvalidConfig, TieringConfig};
 use crate::features::REMOTE_STORAGE_VERSION;
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
 use crate::remote::{Epochs, Generation, RemoteRecord, RemoteSegment, StoreId};
+pub use restore::RestoreTopic;
 
 /// Keeps the segments within half of the largest metadata snapshot.
 pub const MAX_REMOTE_SEGMENTS: usize = 8_000_000;
@@ -23,6 +27,12 @@ pub enum RemoteChange {
     Append { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment, epochs: Epochs },
     /// Deletes the records below an offset, in both tiers.
     Trim { leader: RemoteLeader, start_offset: Offset },
+    /// Creates a topic whose leaders copy its records from another cluster's directory.
+    BeginRestore(Box<RestoreTopic>),
+    /// Lets the topic's stopped partitions try again.
+    ResumeRestore { topic_id: TopicId, skips_damaged: bool },
+    /// Opens the partition to clients, or stops its restore because of `damage`.
+    EndRestore { leader: RemoteLeader, damage: Option<String> },
 }
 
 /// What a change of a remote log is fenced by.
@@ -35,17 +45,22 @@ pub struct RemoteLeader {
 
 impl Controller {
     pub(super) fn change_remote(
-        &self,
+        &mut self,
         image: &ClusterImage,
         change: &RemoteChange,
     ) -> Decision<Result<MetadataOffset, ControllerError>> {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
-        let response = check_feature(image).and_then(|()| decide(&mut draft, change)).map(|()| draft.decided());
+        let response = check_feature(image)
+            .and_then(|()| decide(&mut draft, &mut self.metric_names, change))
+            .map(|()| draft.decided());
+        if response.is_err() || matches!(change, RemoteChange::BeginRestore(request) if request.validate_only) {
+            return Decision { records: vec![], response: response.map(|_| image.offset) };
+        }
         draft.decide(response)
     }
 }
 
-fn decide(draft: &mut Draft<'_>, change: &RemoteChange) -> Result<(), ControllerError> {
+fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChange) -> Result<(), ControllerError> {
     let remote = &draft.image.remote;
     let conflict = |message: &str| Err(error(ErrorCode::InvalidUpdateVersion, message));
     let record = match *change {
@@ -79,6 +94,12 @@ fn decide(draft: &mut Draft<'_>, change: &RemoteChange) -> Result<(), Controller
             }
             RemoteRecord::Trim { partition: leader.partition, start_offset }
         }
+        RemoteChange::BeginRestore(ref request) => return restore::begin(draft, metrics, request),
+        RemoteChange::ResumeRestore { topic_id, skips_damaged } => {
+            restore::resume(draft, topic_id, skips_damaged);
+            return Ok(());
+        }
+        RemoteChange::EndRestore { leader, ref damage } => return restore::end(draft, leader, damage.as_deref()),
     };
     draft.push(MetadataRecord::Remote(record));
     Ok(())

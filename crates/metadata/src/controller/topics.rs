@@ -73,6 +73,16 @@ pub(super) fn create_topic(
     metrics: &mut MetricNames,
     budget: &mut usize,
 ) -> Result<CreatedTopicDetail, ControllerError> {
+    create_topic_in_epoch(draft, request, metrics, budget, LeaderEpoch(0))
+}
+
+pub(super) fn create_topic_in_epoch(
+    draft: &mut Draft<'_>,
+    request: &CreateTopic,
+    metrics: &mut MetricNames,
+    budget: &mut usize,
+    leader_epoch: LeaderEpoch,
+) -> Result<CreatedTopicDetail, ControllerError> {
     check_name(&request.name)?;
     if draft.image.topic_by_name(&request.name).is_some() {
         let message = format!("Topic '{}' already exists.", request.name);
@@ -116,7 +126,7 @@ pub(super) fn create_topic(
         draft.push(MetadataRecord::Config { resource, name: growth::TARGET.to_owned(), value: Some(value) });
     }
     for partition in partitions {
-        draft.push(MetadataRecord::Partition(partition));
+        draft.push(MetadataRecord::Partition(PartitionRecord { leader_epoch, ..partition }));
     }
     Ok(detail)
 }

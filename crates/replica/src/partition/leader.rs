@@ -416,6 +416,9 @@ impl Partition {
                 _ => AppendError::NotLeader,
             });
         }
+        if state.is_restoring() {
+            return Err(AppendError::NotLeader);
+        }
         leader.check_leader_epoch(options.leader_epoch)?;
         if options.acks == Acks::All {
             leader.check_min_in_sync_replicas()?;

@@ -497,7 +497,7 @@ impl Partition {
         }
         // The log may have lost its first records. On OFFSET_OUT_OF_RANGE a consumer would skip records that the leader
         // may have.
-        if log.missing_from().is_some() {
+        if log.missing_from().is_some() || state.is_restoring() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         Ok(log)

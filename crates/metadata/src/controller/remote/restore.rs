@@ -1,0 +1,101 @@
+//! Begins, stops and finishes the restores of partitions.
+
+use vltava_types::{
+    BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
+};
+
+use super::{RemoteLeader, check_leader};
+use crate::controller::draft::{Draft, error};
+use crate::controller::metric_names::MetricNames;
+use crate::controller::topics::create_topic_in_epoch;
+use crate::controller::{ControllerError, CreateTopic};
+use crate::record::{MetadataRecord, PartitionChange};
+use crate::remote::{RemoteRecord, Restore, RestoreSource, RestoreState, gaps};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreTopic {
+    pub topic: CreateTopic,
+    pub source: RestoreSource,
+    /// Each partition's start and end.
+    pub offsets: Vec<(Offset, Offset)>,
+    /// Above every epoch in the source, because batches keep theirs.
+    pub leader_epoch: LeaderEpoch,
+    pub next_producer_id: ProducerId,
+    pub skips_damaged: bool,
+    pub validate_only: bool,
+}
+
+pub(super) fn begin(
+    draft: &mut Draft<'_>,
+    metrics: &mut MetricNames,
+    request: &RestoreTopic,
+) -> Result<(), ControllerError> {
+    let RestoreTopic { source, skips_damaged, next_producer_id: next, .. } = *request;
+    let existing = draft.image.topic_id(&request.topic.name);
+    if existing.is_some_and(|id| draft.image.remote.restores_of(id).any(|(_, restore)| restore.source == source)) {
+        return Ok(());
+    }
+    let mut budget = draft.config.max_partitions_per_request;
+    let created = create_topic_in_epoch(draft, &request.topic, metrics, &mut budget, request.leader_epoch)?;
+    if !draft.image.remote.topics.contains_key(&created.topic_id) {
+        return Err(error(ErrorCode::InvalidConfig, "A restored topic needs remote.storage.enable=true."));
+    }
+    for (index, &(start_offset, end_offset)) in (0..created.partition_count).zip(&request.offsets) {
+        let partition = TopicPartition { topic_id: created.topic_id, partition: PartitionIndex(index) };
+        draft.push(MetadataRecord::Remote(RemoteRecord::Trim { partition, start_offset }));
+        set(
+            draft,
+            partition,
+            Restore { source, start_offset, end_offset, state: RestoreState::Copying { skips_damaged } },
+        );
+    }
+    if draft.image.next_producer_id < next {
+        draft.push(MetadataRecord::ProducerIds { broker_id: BrokerId::NONE, broker_epoch: BrokerEpoch::NONE, next });
+    }
+    Ok(())
+}
+
+pub(super) fn resume(draft: &mut Draft<'_>, topic_id: TopicId, skips_damaged: bool) {
+    let (remote, state) = (draft.image.remote.clone(), RestoreState::Copying { skips_damaged });
+    for (partition, restore) in remote.restores_of(topic_id) {
+        if restore.state != state && !matches!(restore.state, RestoreState::Finished { .. }) {
+            set(draft, partition, Restore { state: state.clone(), ..*restore });
+            // Fences a copy that follows the former choice.
+            bump_leader_epoch(draft, partition);
+        }
+    }
+}
+
+pub(super) fn end(draft: &mut Draft<'_>, leader: RemoteLeader, damage: Option<&str>) -> Result<(), ControllerError> {
+    check_leader(&draft.image, leader)?;
+    let (remote, partition) = (draft.image.remote.clone(), leader.partition);
+    let Some(restore @ Restore { state: RestoreState::Copying { .. }, .. }) = remote.restores.get(&partition) else {
+        return Ok(());
+    };
+    let log = &remote.logs[&partition];
+    let state = match damage {
+        Some(reason) => RestoreState::Stopped { reason: reason.to_owned() },
+        None => RestoreState::Finished {
+            leader_epoch: LeaderEpoch(leader.leader_epoch.0 + 1),
+            end_offset: log.end_offset(),
+            max_timestamp: log.max_timestamp(),
+            missing: gaps(restore.start_offset..restore.end_offset, log.segments().map(|segment| segment.id)),
+        },
+    };
+    set(draft, partition, Restore { state, ..*restore });
+    // In a new epoch, the leader starts its local log at the end of the remote one.
+    bump_leader_epoch(draft, partition);
+    Ok(())
+}
+
+fn set(draft: &mut Draft<'_>, partition: TopicPartition, restore: Restore) {
+    draft.push(MetadataRecord::Remote(RemoteRecord::Restore { partition, restore }));
+}
+
+fn bump_leader_epoch(draft: &mut Draft<'_>, TopicPartition { topic_id, partition }: TopicPartition) {
+    let change = PartitionChange { topic_id, partition, bump_leader_epoch: true, ..PartitionChange::default() };
+    draft.push(MetadataRecord::PartitionChange(change));
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Restores topics from another cluster's directory, which is only read.
+//!
+//! Any broker plans a topic's restore and has the controller create it (`planning`). Each leader then copies its
+//! partition as a series of uploads (`copier`). The image holds the progress, so a restore survives any restart.
+
+pub(crate) mod copier;
+mod groups;
+mod planning;
+mod selection;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use vltava_metadata::ClusterImage;
+use vltava_metadata::remote::{RestoreState, StoreId};
+use vltava_remote_admin::Failure;
+use vltava_remote_admin::restore::{PartitionReport, Plan, Source, State};
+use vltava_types::{Offset, TopicId};
+
+use crate::catalog::topics::TopicDocument;
+use crate::node::Node;
+use crate::ownership::{self, Marker};
+use crate::status::Job;
+use crate::store::{Store, StoreError};
+use crate::{Coordinators, RemoteStorage, catalog, document, layout};
+
+const CONCURRENT_REQUESTS: usize = 32;
+
+/// Answers the requests of `vltava restore`.
+pub struct Restorer<'a> {
+    node: &'a Node,
+    store: &'a dyn Store,
+    coordinators: &'a dyn Coordinators,
+    own: StoreId,
+}
+
+impl RemoteStorage {
+    /// Fails unless this broker can use the object store.
+    pub fn restorer(&self) -> Result<Restorer<'_>, Failure> {
+        let running = self.running.as_ref().map_err(Failure::new)?;
+        let own = self.node.store_id().ok_or_else(|| {
+            let pending = "this cluster has no directory in the object store yet; it needs remote.storage.version 1";
+            Failure::retriable(self.node.problems.get(Job::Check).unwrap_or_else(|| pending.to_owned()))
+        })?;
+        Ok(Restorer { node: &self.node, store: &*running.store, coordinators: &*running.coordinators, own })
+    }
+}
+
+impl Restorer<'_> {
+    pub async fn sources(&self) -> Result<Vec<Source>, Failure> {
+        let mut sources = vec![];
+        for store_id in ownership::clusters(self.store).await? {
+            let topics = if store_id == self.own { continue } else { self.topics(store_id).await? };
+            if !topics.is_empty() {
+                let marker = document::read::<Marker>(self.store, &layout::marker(store_id)).await;
+                let (cluster_id, created_at) = marker.ok().map(|it| (it.cluster_id, it.created_at)).unzip();
+                sources.push(Source { directory: layout::cluster_directory(store_id), cluster_id, created_at, topics });
+            }
+        }
+        Ok(sources)
+    }
+
+    pub fn progress(&self, topics: &BTreeSet<String>, metadata_offset: i64) -> Result<Plan, Failure> {
+        let image = self.image_from(metadata_offset)?;
+        let mut plan = Plan { metadata_offset: image.offset.0, ..Plan::default() };
+        for topic in topics {
+            let found = image.topic_id(topic).map(|id| reports(&image, id)).filter(|found| !found.is_empty());
+            plan.partitions.extend(
+                found.ok_or_else(|| Failure::new(format!("topic {topic} was deleted, or is no longer tiered")))?,
+            );
+        }
+        Ok(plan)
+    }
+
+    async fn topics(&self, store_id: StoreId) -> Result<BTreeMap<String, u64>, StoreError> {
+        let (parent, mut topics) = (layout::topics_directory(store_id), BTreeMap::new());
+        for directory in self.store.list(&parent).await?.directories {
+            let (Some(generation), Some((name, _))) =
+                (layout::parse_topic_directory(&directory), directory.rsplit_once('-'))
+            else {
+                continue;
+            };
+            let mut name = name.to_owned();
+            if name.len() == layout::MAX_TOPIC_CHARS {
+                match catalog::read::<TopicDocument>(self.store, &format!("{parent}/{directory}")).await {
+                    Ok(Some(document)) => name = document.name,
+                    Err(error @ StoreError::Failed(_)) => return Err(error),
+                    // The topic's restore reports it.
+                    _ => {}
+                }
+            }
+            let newest = topics.entry(name).or_default();
+            *newest = generation.0.max(*newest);
+        }
+        Ok(topics)
+    }
+
+    fn source(&self, directory: &str) -> Result<StoreId, Failure> {
+        let store_id = layout::parse_cluster_directory(directory).filter(|id| *id != self.own);
+        store_id.ok_or_else(|| Failure::new(format!("{directory:.100} is not another cluster's directory")))
+    }
+
+    fn image_from(&self, metadata_offset: i64) -> Result<Arc<ClusterImage>, Failure> {
+        let image = Some(self.node.image()).filter(|image| metadata_offset <= image.offset.0);
+        image.ok_or_else(|| Failure::retriable("the broker's metadata is out of date"))
+    }
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        Self { message: error.to_string(), is_retriable: matches!(error, StoreError::Failed(_)) }
+    }
+}
+
+fn reports(image: &ClusterImage, topic_id: TopicId) -> Vec<PartitionReport> {
+    let reports = image.remote.restores_of(topic_id).map(|(id, restore)| {
+        let log = &image.remote.logs[&id];
+        let (state, end_offset, max_timestamp, missing) = match &restore.state {
+            RestoreState::Copying { .. } => {
+                let has_leader = image.partition(topic_id, id.partition).is_some_and(|state| state.leader.is_some());
+                let offsets_left = restore.end_offset.0 - log.end_offset().0;
+                (State::Copying { offsets_left, has_leader }, log.end_offset(), -1, vec![])
+            }
+            RestoreState::Stopped { reason } => {
+                (State::Stopped(reason.clone()), log.end_offset(), log.max_timestamp().0, vec![])
+            }
+            RestoreState::Finished { end_offset, max_timestamp, missing, .. } => {
+                (State::Finished, *end_offset, max_timestamp.0, numbers(missing))
+            }
+        };
+        PartitionReport {
+            topic: image.topics[&topic_id].name.clone(),
+            partition: id.partition.0,
+            start_offset: restore.start_offset.0,
+            end_offset: end_offset.0,
+            max_timestamp,
+            missing,
+            state,
+        }
+    });
+    reports.collect()
+}
+
+fn numbers(ranges: &[(Offset, Offset)]) -> Vec<(i64, i64)> {
+    ranges.iter().map(|(start, end)| (start.0, end.0)).collect()
+}

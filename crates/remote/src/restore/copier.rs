@@ -1,0 +1,181 @@
+//! Copies the segments of the partitions that this broker leads and restores.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::sync::SemaphorePermit;
+use tokio::time::sleep;
+use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
+use vltava_metadata::remote::{Restore, RestoreState, SegmentId};
+use vltava_storage::PartitionName;
+use vltava_types::{ErrorCode, Offset, TopicPartition};
+
+use super::selection;
+use crate::document;
+use crate::layout::{self, SegmentKeys};
+use crate::manifest::Manifest;
+use crate::node::Node;
+use crate::status::Job;
+use crate::store::{Store, StoreError};
+use crate::uploader::{Upload, Uploader};
+
+const CONCURRENT_PARTITIONS: usize = 8;
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A download can be corrupt although its object is intact.
+const DOWNLOAD_ATTEMPTS: usize = 3;
+
+struct Copier<'a> {
+    node: &'a Node,
+    store: &'a dyn Store,
+    uploader: &'a Uploader<'a>,
+}
+
+/// What is left of a partition's restore in one leader epoch.
+struct Task {
+    name: PartitionName,
+    leader: RemoteLeader,
+    directory: String,
+    next_offset: Offset,
+    end_offset: Offset,
+    skips_damaged: bool,
+}
+
+pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
+    let copier = Copier { node, store, uploader };
+    let (mut copies, mut copying) = (FuturesUnordered::new(), BTreeSet::new());
+    loop {
+        for task in tasks(node, &copying) {
+            copying.insert(task.leader.partition);
+            copies.push(copier.attempt(task).boxed());
+        }
+        tokio::select! {
+            biased;
+            Some(id) = copies.next() => {
+                copying.remove(&id);
+            }
+            () = sleep(PAUSE.min(node.task_interval())) => {}
+        }
+    }
+}
+
+fn tasks(node: &Node, copying: &BTreeSet<TopicPartition>) -> Vec<Task> {
+    let image = node.image();
+    let tasks = image.remote.restores.iter().filter_map(|(id, restore)| {
+        let Restore { source, end_offset, state: RestoreState::Copying { skips_damaged }, .. } = *restore else {
+            return None;
+        };
+        let state = image.partition(id.topic_id, id.partition)?;
+        (state.leader == Some(node.config.node_id) && !copying.contains(id) && node.store_id().is_some()).then(|| {
+            let name = PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition };
+            Task {
+                directory: layout::partition_directory(source.store_id, &name, source.generation),
+                name,
+                leader: RemoteLeader {
+                    partition: *id,
+                    generation: image.remote.topics[&id.topic_id],
+                    leader_epoch: state.leader_epoch,
+                },
+                next_offset: image.remote.logs[id].end_offset(),
+                end_offset,
+                skips_damaged,
+            }
+        })
+    });
+    tasks.take(CONCURRENT_PARTITIONS - copying.len()).collect()
+}
+
+impl Copier<'_> {
+    async fn attempt(&self, mut task: Task) -> TopicPartition {
+        let result = self.copy(&mut task).await;
+        let problem = result.as_ref().err().map(|error| format!("cannot restore {}: {error}", task.name));
+        self.node.problems.report(Job::Restore(task.leader.partition), problem);
+        if result != Ok(true) {
+            sleep(PAUSE).await;
+        }
+        task.leader.partition
+    }
+
+    /// Returns false if the store, the leader or the remote log has changed meanwhile.
+    async fn copy(&self, task: &mut Task) -> Result<bool, String> {
+        let listing = self.store.list(&task.directory).await.map_err(|error| error.to_string())?;
+        let mut stored = selection::complete(&listing.objects);
+        // The source may still be running.
+        stored.retain(|id| id.leader_epoch < task.leader.leader_epoch);
+        for id in selection::choose(stored, task.next_offset, task.end_offset) {
+            if let Some(gap) = task.gap_below(id.base_offset) {
+                return self.end(task, Some(gap)).await;
+            }
+            let (mut upload, _memory) = match self.download_with_retries(&task.directory, id).await {
+                Ok(downloaded) => downloaded,
+                Err(StoreError::Failed(error)) => return Err(error),
+                Err(error) if task.skips_damaged => {
+                    tracing::warn!(partition = %task.name, %error, "the restore skips a segment");
+                    continue;
+                }
+                Err(error) => return self.end(task, Some(error.to_string())).await,
+            };
+            // The log may start within its first segment.
+            upload.manifest.base_offset = id.base_offset.max(task.next_offset).0;
+            if !self.uploader.publish(&task.name, task.leader, upload).await? {
+                return Ok(false);
+            }
+            self.node.problems.clear(Job::Restore(task.leader.partition));
+            task.next_offset = id.end_offset;
+        }
+        self.end(task, task.gap_below(task.end_offset)).await
+    }
+
+    async fn end(&self, task: &Task, damage: Option<String>) -> Result<bool, String> {
+        match &damage {
+            Some(error) => tracing::error!(partition = %task.name, error, "stopping the restore"),
+            None => tracing::info!(partition = %task.name, end_offset = %task.next_offset, "finishing the restore"),
+        }
+        match self.node.change(RemoteChange::EndRestore { leader: task.leader, damage }).await {
+            Err(error) if error.code != ErrorCode::NotLeaderOrFollower => Err(error.message),
+            result => Ok(result.is_ok()),
+        }
+    }
+
+    async fn download_with_retries(
+        &self,
+        directory: &str,
+        id: SegmentId,
+    ) -> Result<(Upload, SemaphorePermit<'_>), StoreError> {
+        for _ in 1..DOWNLOAD_ATTEMPTS {
+            match self.download(directory, id).await {
+                Err(StoreError::Corrupt(_)) => {}
+                result => return result,
+            }
+        }
+        self.download(directory, id).await
+    }
+
+    async fn download(&self, directory: &str, id: SegmentId) -> Result<(Upload, SemaphorePermit<'_>), StoreError> {
+        let keys = SegmentKeys::new(directory, id);
+        let manifest: Manifest = document::read(self.store, &keys.manifest).await?;
+        let memory = self.uploader.reserve(manifest.size_bytes()).await;
+        let records = self.store.get(&keys.records, None).await?;
+        let blocks = verified_blocks(&manifest, records).ok_or(StoreError::Corrupt(keys.records))?;
+        Ok((Upload { manifest, blocks }, memory))
+    }
+}
+
+impl Task {
+    /// The reason to stop, if the next stored record is at `offset`.
+    fn gap_below(&self, offset: Offset) -> Option<String> {
+        let (first, last) = (self.next_offset, offset.plus(-1));
+        (first <= last && !self.skips_damaged)
+            .then(|| format!("offsets {first}-{last} are missing from {}", self.directory))
+    }
+}
+
+fn verified_blocks(manifest: &Manifest, mut records: Bytes) -> Option<Vec<Bytes>> {
+    let blocks = manifest.blocks.iter().map(|block| {
+        Some(records.split_to(records.len().min(block.size as usize))).filter(|bytes| block.matches(bytes))
+    });
+    blocks.collect()
+}

@@ -1,0 +1,193 @@
+//! Finds out what the source holds of a topic, and has the controller create it.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use vltava_host::clock;
+use vltava_metadata::controller::CreateTopic;
+use vltava_metadata::controller::remote::{RemoteChange, RestoreTopic};
+use vltava_metadata::remote::{Generation, RestoreSource, SegmentId, gaps};
+use vltava_remote_admin::Failure;
+use vltava_remote_admin::restore::{Options, PartitionReport, Plan, State};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicId};
+
+use super::{CONCURRENT_REQUESTS, Restorer, numbers, reports, selection};
+use crate::catalog::topics::{TopicDocument, defaults};
+use crate::layout::{self, SegmentKeys};
+use crate::manifest::Manifest;
+use crate::store::StoreError;
+use crate::{catalog, document};
+
+/// Covers the producer ids that the source assigned after it wrote the topic's document.
+const PRODUCER_ID_MARGIN: i64 = 1 << 32;
+
+/// These describe the source's brokers.
+const PLACEMENT_CONFIGS: [&str; 3] = [
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+    "vltava.target.replication.factor",
+];
+
+/// What the source holds of a partition.
+struct Survey {
+    report: PartitionReport,
+    leader_epoch: i32,
+    /// The largest timestamp of the first segment, or -1.
+    first_timestamp: i64,
+}
+
+impl Restorer<'_> {
+    /// Resumes the restore if it has already begun.
+    pub async fn begin(&self, from: &str, topic: &str, generation: u64, options: Options) -> Result<Plan, Failure> {
+        let (image, source) =
+            (self.node.image(), RestoreSource { store_id: self.source(from)?, generation: Generation(generation) });
+        let plan = match image.topic_id(topic) {
+            None => self.create(source, topic, options).await?,
+            Some(topic_id) if image.remote.restores_of(topic_id).any(|(_, restore)| restore.source == source) => {
+                if !options.is_dry_run {
+                    self.change(RemoteChange::ResumeRestore { topic_id, skips_damaged: options.skips_damaged }).await?;
+                }
+                let has_overrides = options.replication_factor.is_some() || !options.configs.is_empty();
+                let warning = has_overrides
+                    .then(|| "an earlier run created it, so its configs and replicas stay as they are".to_owned());
+                Plan { partitions: reports(&image, topic_id), warnings: Vec::from_iter(warning), ..Plan::default() }
+            }
+            Some(_) => {
+                return Err(Failure::new(
+                    "a topic of this name already exists; delete it, or leave it out with --topics",
+                ));
+            }
+        };
+        Ok(Plan { metadata_offset: self.node.image().offset.0, ..plan })
+    }
+
+    async fn create(&self, source: RestoreSource, topic: &str, options: Options) -> Result<Plan, Failure> {
+        if topic.contains('/') {
+            return Err(Failure::new("the topic's name is invalid"));
+        }
+        let directory = layout::topic_directory(source.store_id, topic, source.generation);
+        let document = catalog::read::<TopicDocument>(self.store, &directory).await?.filter(|it| it.name == topic);
+        let document = document
+            .ok_or_else(|| Failure::new(format!("{directory} has no topic-*.json; the topic may have been deleted")))?;
+        let surveys =
+            stream::iter(0..document.start_offsets.len()).map(|index| self.survey(&directory, &document, index));
+        let surveys: Vec<Survey> = surveys.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+        let configs = configs(&document, &defaults(self.node, &self.node.image()), options.configs);
+        let request = RestoreTopic {
+            topic: CreateTopic {
+                name: topic.to_owned(),
+                // The active controller draws it.
+                topic_id: TopicId::ZERO,
+                partition_count: i32::try_from(surveys.len()).unwrap_or(i32::MAX),
+                replication_factor: options.replication_factor.unwrap_or(document.replication_factor),
+                assignments: BTreeMap::new(),
+                configs: configs.clone(),
+                clamp_replication_factor: false,
+            },
+            source,
+            offsets: surveys.iter().map(|it| (Offset(it.report.start_offset), Offset(it.report.end_offset))).collect(),
+            leader_epoch: LeaderEpoch(
+                surveys.iter().map(|it| it.leader_epoch).fold(document.leader_epoch, i32::max).saturating_add(1),
+            ),
+            next_producer_id: ProducerId(document.next_producer_id.saturating_add(PRODUCER_ID_MARGIN)),
+            skips_damaged: options.skips_damaged,
+            validate_only: options.is_dry_run,
+        };
+        self.change(RemoteChange::BeginRestore(Box::new(request))).await?;
+        let warnings = Vec::from_iter(self.retention_warning(&configs, &surveys));
+        Ok(Plan { partitions: surveys.into_iter().map(|it| it.report).collect(), warnings, ..Plan::default() })
+    }
+
+    async fn survey(
+        &self,
+        topic_directory: &str,
+        document: &TopicDocument,
+        index: usize,
+    ) -> Result<Survey, StoreError> {
+        let directory = format!("{topic_directory}/{index}");
+        let stored = selection::complete(&self.store.list(&directory).await?.objects);
+        let leader_epoch = stored.iter().map(|id| id.leader_epoch.0).max().unwrap_or(0);
+        let start = document.start_offsets[index].map(Offset);
+        let end = selection::end_offset(&stored, Offset(document.end_offsets.get(index).copied().unwrap_or(0)));
+        let chosen = selection::choose(stored, start.unwrap_or(Offset(0)), end);
+        let start = start.or(chosen.first().map(|id| id.base_offset)).unwrap_or(end);
+        let (first_timestamp, max_timestamp) =
+            futures::try_join!(self.timestamp(&directory, chosen.first()), self.timestamp(&directory, chosen.last()))?;
+        let report = PartitionReport {
+            topic: document.name.clone(),
+            partition: i32::try_from(index).unwrap_or(i32::MAX),
+            start_offset: start.0,
+            end_offset: end.0,
+            max_timestamp,
+            missing: numbers(&gaps(start..end, chosen.into_iter())),
+            state: State::Planned,
+        };
+        Ok(Survey { report, leader_epoch, first_timestamp })
+    }
+
+    /// -1 for a damaged manifest, which the copy reports.
+    async fn timestamp(&self, directory: &str, id: Option<&SegmentId>) -> Result<i64, StoreError> {
+        let Some(id) = id else { return Ok(-1) };
+        match document::read::<Manifest>(self.store, &SegmentKeys::new(directory, *id).manifest).await {
+            Err(error @ StoreError::Failed(_)) => Err(error),
+            read => Ok(read.map_or(-1, |manifest| manifest.segment(id.leader_epoch, id.nonce).max_timestamp.0)),
+        }
+    }
+
+    fn retention_warning(&self, configs: &BTreeMap<String, String>, surveys: &[Survey]) -> Option<String> {
+        let config = self.node.config.with_image(&self.node.image()).topic_with(configs);
+        let retention_ms = Some(config.retention_ms).filter(|ms| config.is_deleted && *ms >= 0)?;
+        surveys.iter().any(|it| (0..clock::now().0 - retention_ms).contains(&it.first_timestamp)).then(|| {
+            format!(
+                "retention.ms={retention_ms} deletes its oldest records as soon as they are restored; to keep them, \
+                 restore it with --config retention.ms=-1"
+            )
+        })
+    }
+
+    async fn change(&self, change: RemoteChange) -> Result<(), Failure> {
+        self.node.change(change).await.map_err(|error| match error.code {
+            ErrorCode::RequestTimedOut => Failure::retriable(error.message),
+            ErrorCode::InvalidReplicationFactor => {
+                Failure::new(format!("{} Start more brokers, or use --replication-factor.", error.message))
+            }
+            _ => Failure::new(error.message),
+        })
+    }
+}
+
+/// A default of the source becomes the topic's own config only if this cluster's differs.
+fn configs(
+    document: &TopicDocument,
+    defaults: &BTreeMap<String, String>,
+    overrides: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let inherited = document.defaults.iter().filter(|(name, value)| defaults.get(*name) != Some(value));
+    let own = document.configs.iter().filter(|(name, _)| !PLACEMENT_CONFIGS.contains(&name.as_str()));
+    inherited.chain(own).map(|(name, value)| (name.clone(), value.clone())).chain(overrides).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(pairs: &str) -> BTreeMap<String, String> {
+        pairs
+            .split(' ')
+            .filter_map(|pair| pair.split_once('='))
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect()
+    }
+
+    #[test]
+    fn overrides_precede_own_configs_which_precede_differing_defaults() {
+        let document = TopicDocument {
+            configs: map("retention.bytes=5 segment.ms=1 leader.replication.throttled.replicas=0:1"),
+            defaults: map("retention.bytes=9 retention.ms=-1 cleanup.policy=delete"),
+            ..TopicDocument::default()
+        };
+        let found =
+            configs(&document, &map("retention.bytes=-1 retention.ms=7 cleanup.policy=delete"), map("segment.ms=2"));
+        assert_eq!(found, map("retention.bytes=5 retention.ms=-1 segment.ms=2"));
+    }
+}
