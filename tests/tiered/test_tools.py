@@ -116,7 +116,8 @@ def test_an_outage_is_reported_with_its_lag_and_a_consumer_outlasts_it(topic, fi
         assert "events-0 cannot be read from the object store" in follower.stderr.readline()
     assert follower.communicate(timeout=60)[0].split() == [str(offset) for offset in range(RECORDS)]
     topic.wait_uploaded()
-    assert (metric(broker, "vltava_remote_upload_lag_bytes"), findings(cluster)) == (0, [])
+    assert metric(broker, "vltava_remote_upload_lag_bytes") == 0
+    wait_finding(cluster, "")
 
 
 def test_a_corrupt_and_a_missing_object_are_named(topic, files):
@@ -137,7 +138,9 @@ def test_failing_uploads_and_deletions(topic, files):
     cluster, broker = topic.cluster, topic.cluster.brokers[0]
     with replaced_by_a_file(next(files.directory.glob("*/topics"))):
         topic.write(1)
-        wait_finding(cluster, "warning: uploads fail in events-0: .*")
+        topic.alter(retention_ms=-1)
+        wait_finding(cluster, "warning: uploads fail in events-0: .*\nwarning: a restore would get stale .*")
+        assert metric(broker, "vltava_remote_catalog_failing") == metric(broker, "vltava_remote_store_available") == 1
         assert metric(broker, "vltava_remote_failing_upload_partitions") == 1
         vltava(cluster, "topics", "delete", "events")
         wait_finding(cluster, "warning: obsolete objects are not deleted: .*")

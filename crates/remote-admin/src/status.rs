@@ -10,6 +10,8 @@ pub struct Status {
     pub is_enabled: bool,
     /// Why this broker cannot use the object store, if it is configured or any topic is tiered.
     pub store_problem: Option<String>,
+    /// Why topics' configs or groups' positions could not be saved for a restore.
+    pub catalog_problem: Option<String>,
     /// Why obsolete objects could not be deleted.
     pub deletion_problem: Option<String>,
     pub cached_bytes: usize,

@@ -65,9 +65,10 @@ impl RemoteStorage {
             broker_id: self.node.config.node_id.0,
             is_enabled: self.running.is_ok(),
             store_problem: match &self.running {
-                Ok(_) => [Job::Check, Job::Catalog, Job::Groups].into_iter().find_map(|job| problems.get(job)),
+                Ok(_) => problems.get(Job::Check),
                 Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.clone()),
             },
+            catalog_problem: problems.get(Job::Catalog).or_else(|| problems.get(Job::Groups)),
             deletion_problem: problems.get(Job::Sweep),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
             partitions,

@@ -155,3 +155,22 @@ tests:
           - exp_labels: {instance: a}
             exp_annotations:
               summary: "a cannot delete obsolete objects, so deleted records stay in the object store"
+
+  - name: a stale catalog is reported, unless an outage explains it
+    interval: 1m
+    input_series:
+      - series: vltava_remote_catalog_failing{instance="a"}
+        values: 1x16
+      - series: vltava_remote_catalog_failing{instance="b"}
+        values: 1x16
+      - series: vltava_remote_store_available{instance="a"}
+        values: 1x16
+      - series: vltava_remote_store_available{instance="b"}
+        values: 0x16
+    alert_rule_test:
+      - alertname: RestoreCatalogStale
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations:
+              summary: "a cannot save configs or positions for a restore; see vltava doctor"

@@ -136,3 +136,9 @@ groups:
         for: 30m
         annotations:
           summary: "{{ $labels.instance }} cannot delete obsolete objects, so deleted records stay in the object store"
+
+      - alert: RestoreCatalogStale
+        expr: vltava_remote_catalog_failing == 1 and vltava_remote_store_available == 1
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} cannot save configs or positions for a restore; see vltava doctor"

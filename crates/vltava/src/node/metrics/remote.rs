@@ -45,6 +45,8 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
     out.gauge("vltava_remote_store_available", help, status.store_problem.is_none().into())?;
     let help = "1 while obsolete objects cannot be deleted";
     out.gauge("vltava_remote_deletions_failing", help, status.deletion_problem.is_some().into())?;
+    let help = "1 while configs or groups' positions cannot be saved for a restore";
+    out.gauge("vltava_remote_catalog_failing", help, status.catalog_problem.is_some().into())?;
     out.gauge("vltava_remote_cache_bytes", "Memory of downloaded records", status.cached_bytes as u64)?;
 
     let mut topics: BTreeMap<&str, Topic> = BTreeMap::new();

@@ -59,6 +59,11 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
             fix,
         ));
     }
+    if let Some(problem) = connected.iter().find_map(|status| status.catalog_problem.as_ref()) {
+        let fix = "Check the store's space and the permissions to write, list and delete. The brokers retry.";
+        let problem = format!("a restore would get stale configs or positions: {problem}");
+        findings.push(Finding::warning(Check::TieredStorage, problem, fix));
+    }
     findings
 }
 
