@@ -1,0 +1,74 @@
+"""Object stores, and clusters that use them."""
+
+import shutil
+import uuid
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from harness.object_store import FileStore, S3Server, S3Store
+from harness.processes import Cluster
+
+QUICK = {
+    "remote.log.manager.task.interval.ms": "200",
+    "vltava.remote.storage.upload.interval.ms": "500",
+    "log.retention.check.interval.ms": "200",
+    "log.segment.delete.delay.ms": "0",
+    "offsets.topic.num.partitions": "2",
+    "transaction.state.log.num.partitions": "1",
+}
+
+
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true", help="run the long tests instead of the others")
+
+
+def pytest_collection_modifyitems(config, items):
+    items[:] = [item for item in items if bool(item.get_closest_marker("long")) == config.getoption("--long")]
+
+
+@pytest.fixture(scope="session")
+def s3_server(tmp_path_factory):
+    server = S3Server(tmp_path_factory.mktemp("seaweedfs")).start()
+    yield server
+    server.kill()
+    shutil.rmtree(server.directory)
+
+
+@pytest.fixture
+def s3(s3_server):
+    return S3Store(s3_server, f"tests/{uuid.uuid4().hex}")
+
+
+@pytest.fixture
+def files(tmp_path):
+    yield FileStore(tmp_path / "object store")
+    shutil.rmtree(tmp_path / "object store", ignore_errors=True)
+
+
+@pytest.fixture(params=["s3", "files"])
+def store(request):
+    return request.getfixturevalue(request.param)
+
+
+@contextmanager
+def running(cluster):
+    try:
+        yield cluster.start(120)
+    finally:
+        cluster.destroy()
+        for node in cluster.nodes:
+            shutil.rmtree(node.data, ignore_errors=True)
+    assert not [node.log_file for node in cluster.nodes if "panicked" in node.log_text()]
+
+
+@pytest.fixture
+def start(tmp_path):
+    """`start(store, brokers, **settings)` returns a running cluster. Without a store, tiered storage is off."""
+    with ExitStack() as clusters:
+        def start_cluster(store, brokers=1, kind=Cluster, **settings):
+            directory = tmp_path / f"cluster-{len(list(tmp_path.glob('cluster-*')))}"
+            settings = QUICK | (store.settings if store else {}) | settings
+            return clusters.enter_context(running(kind(directory, brokers, **settings)))
+
+        yield start_cluster
