@@ -128,3 +128,6 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
         Some(entry)
     }
 }
+
+#[cfg(test)]
+mod tests;

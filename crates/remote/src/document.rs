@@ -37,3 +37,6 @@ fn header(key: &str, content: &[u8]) -> String {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key.as_bytes()), content);
     format!(r#"{{"version":1,"crc32c":"{crc:08x}","content":"#)
 }
+
+#[cfg(test)]
+mod tests;

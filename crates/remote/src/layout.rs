@@ -117,3 +117,6 @@ pub fn parse_segment_object(name: &str) -> Option<SegmentId> {
 fn segment_stem(id: SegmentId) -> String {
     format!("{:020}.{:020}-{}-{:08x}", id.base_offset, id.end_offset, id.leader_epoch, id.nonce)
 }
+
+#[cfg(test)]
+mod tests;

@@ -130,3 +130,6 @@ impl From<Aborted> for AbortedTransaction {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

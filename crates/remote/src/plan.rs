@@ -87,3 +87,6 @@ pub fn retention_start(
     });
     deleted.last().map(|(end_offset, ..)| end_offset)
 }
+
+#[cfg(test)]
+mod tests;

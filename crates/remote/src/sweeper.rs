@@ -172,3 +172,6 @@ impl Sweep<'_> {
         self.store.delete(keys).await
     }
 }
+
+#[cfg(test)]
+mod tests;

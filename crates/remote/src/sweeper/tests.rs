@@ -1,0 +1,75 @@
+use vltava_metadata::remote::{Generation, RemoteRecord, RemoteSegment, SegmentId};
+use vltava_metadata::{ClusterImage, MetadataRecord, PartitionRecord};
+use vltava_types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+
+use super::is_obsolete;
+
+fn partition(index: i32) -> TopicPartition {
+    TopicPartition { topic_id: TopicId::from_random([1; 16]), partition: PartitionIndex(index) }
+}
+
+fn segment(base: i64, epoch: i32, nonce: u32) -> SegmentId {
+    SegmentId { base_offset: Offset(base), end_offset: Offset(base + 10), leader_epoch: LeaderEpoch(epoch), nonce }
+}
+
+/// Generation 3 and leader epoch 5. The leader of epoch 4 has uploaded the offsets below 30, and the log starts at 15.
+fn image() -> ClusterImage {
+    let (mut image, partition) = (ClusterImage::default(), partition(0));
+    let (topic_id, time) = (partition.topic_id, TimestampMs(0));
+    let uploaded =
+        |base| RemoteSegment { id: segment(base, 4, 0), size_bytes: 1, max_timestamp: time, uploaded_at: time };
+    image.replay_all(&[
+        MetadataRecord::Topic { topic_id, name: "t".to_owned() },
+        MetadataRecord::Partition(PartitionRecord {
+            topic_id,
+            partition: partition.partition,
+            replicas: vec![],
+            isr: vec![],
+            eligible_leader_replicas: vec![],
+            last_known_eligible_replicas: vec![],
+            last_known_leader: None,
+            adding_replicas: vec![],
+            removing_replicas: vec![],
+            leader: None,
+            leader_recovering: false,
+            leader_epoch: LeaderEpoch(5),
+            partition_epoch: PartitionEpoch(5),
+        }),
+        MetadataRecord::Remote(RemoteRecord::Topic { topic_id, generation: Some(Generation(3)) }),
+        MetadataRecord::Remote(RemoteRecord::Append {
+            partition,
+            segments: [0, 10, 20].map(uploaded).into(),
+            epochs: vec![],
+        }),
+        MetadataRecord::Remote(RemoteRecord::Trim { partition, start_offset: Offset(15) }),
+    ]);
+    image
+}
+
+#[test]
+fn a_segment_is_obsolete_only_if_no_later_image_can_list_it() {
+    for (case, index, generation, id, expected) in [
+        ("recorded", 0, 3, segment(20, 4, 0), false),
+        ("partly trimmed", 0, 3, segment(10, 4, 0), false),
+        ("the leader's next upload", 0, 3, segment(30, 5, 0), false),
+        ("of a later leader", 0, 3, segment(50, 6, 0), false),
+        ("of a later partition", 1, 3, segment(0, 0, 0), false),
+        ("of a later generation", 0, 4, segment(0, 0, 0), false),
+        ("trimmed", 0, 3, segment(0, 4, 0), true),
+        ("another attempt at a recorded range", 0, 3, segment(20, 4, 1), true),
+        ("overlaps the remote log", 0, 3, segment(29, 5, 0), true),
+        ("of a former leader", 0, 3, segment(30, 4, 0), true),
+        ("of a former generation", 0, 2, segment(30, 5, 0), true),
+    ] {
+        assert_eq!(is_obsolete(&image(), partition(index), Generation(generation), id), expected, "{case}");
+        assert!(!is_obsolete(&ClusterImage::default(), partition(index), Generation(generation), id), "{case}");
+    }
+}
+
+#[test]
+fn a_snapshot_remembers_that_a_deleted_topic_is_obsolete() {
+    let (mut image, mut loaded) = (image(), ClusterImage::default());
+    image.replay(&MetadataRecord::RemoveTopic { topic_id: partition(0).topic_id });
+    loaded.replay_all(&image.to_records());
+    assert!(is_obsolete(&loaded, partition(0), Generation(3), segment(20, 4, 0)));
+}
