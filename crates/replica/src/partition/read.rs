@@ -462,7 +462,9 @@ impl Partition {
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
         loop {
             let (reader, visible_end) = {
-                let state = self.state.lock();
+                let mut state = self.state.lock();
+                // A new leader's log may still hold records that its predecessor deleted from both tiers.
+                self.follow_remote_start(&mut state);
                 let log = self.readable(&state, current_leader_epoch, false)?;
                 let high_watermark = visible_high_watermark(&state)?;
                 let visible_end = match isolation {
