@@ -1,0 +1,193 @@
+//! Each scenario runs its workloads under faults, heals them, and audits its topics and the bucket.
+
+use tokio::join;
+use tokio::time::{Instant, sleep, timeout};
+use vltava_client::admin::{EARLIEST, LATEST};
+use vltava_types::{Offset, PartitionIndex, TopicPartition};
+
+use crate::bucket::{Fault, MAX_DELAY};
+use crate::clients::{
+    Writer, admin, assign, client, configure, create, delete_records, eventually, fetch, list_offset, read, read_all,
+    reassign, repeat_a_batch, write,
+};
+use crate::invariants::orphans;
+use crate::transactions::{self, Transactions};
+use crate::{BROKERS, SECOND, SWEEP_INTERVAL, World, check, up_to};
+
+#[test]
+fn acknowledged_records_are_kept_once() {
+    check(async |world| {
+        create(world, "t", &[]).await;
+        join!(random_faults(world), workload(world, "t"), repeat_a_batch(world, "t"), reassign(world, "t"));
+        audit(world, &["t"]).await;
+    });
+}
+
+#[test]
+fn only_committed_records_are_shown() {
+    check(async |world| {
+        let (topic, history) = (transactions::TOPIC, Transactions::default());
+        create(world, topic, &[]).await;
+        let writers = async { join!(history.write(world, "a"), history.write(world, "b")) };
+        join!(random_faults(world), writers, history.read(world), reassign(world, topic));
+        audit(world, &[topic]).await;
+        history.audit().await;
+    });
+}
+
+#[test]
+fn deleted_records_stay_deleted() {
+    check(async |world| {
+        create(world, "trimmed", &[]).await;
+        create(world, "expiring", &[("retention.ms", "8000")]).await;
+        world.ledger("expiring").retention_ms = Some(8000);
+        let trimmed =
+            async { join!(workload(world, "trimmed"), delete_records(world, "trimmed"), reassign(world, "trimmed")) };
+        join!(random_faults(world), trimmed, workload(world, "expiring"));
+        let end = list_offset("expiring", LATEST).await;
+        eventually("all records expire", async || list_offset("expiring", EARLIEST).await == end).await;
+        audit(world, &["trimmed", "expiring"]).await;
+    });
+}
+
+#[test]
+fn deleted_and_disabled_topics_leave_no_objects() {
+    check(async |world| {
+        create(world, "toggled", &[("remote.log.delete.on.disable", "true")]).await;
+        world.ledger("toggled").is_toggled = true;
+        let toggle = async {
+            while !world.is_over.get() {
+                for (pause, is_enabled) in [(15, "false"), (5, "true")] {
+                    sleep(up_to(pause * SECOND)).await;
+                    configure("toggled", "remote.storage.enable", is_enabled).await;
+                }
+                world.count("disabled topics", 1);
+            }
+        };
+        let delete = async {
+            for topic in (0..).map(|number| format!("deleted{number}")).take_while(|_| !world.is_over.get()) {
+                create(world, &topic, &[]).await;
+                let _ = timeout(up_to(12 * SECOND), workload(world, &topic)).await;
+                eventually("the topic is deleted", async || {
+                    admin().await.delete_topics(std::slice::from_ref(&topic)).await.is_ok()
+                        || world.image().topic_id(&topic).is_none()
+                })
+                .await;
+                world.count("deleted topics", 1);
+            }
+        };
+        join!(random_faults(world), workload(world, "toggled"), reassign(world, "toggled"), toggle, delete);
+        // A request that timed out may have taken effect after a later one.
+        configure("toggled", "remote.storage.enable", "true").await;
+        audit(world, &["toggled"]).await;
+    });
+}
+
+/// The two replicas mostly run in turns, so each is elected with a log that is too short or has diverged.
+#[test]
+fn unclean_elections_change_no_uploaded_record() {
+    check(async |world| {
+        create(world, "t", &[("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")]).await;
+        world.ledger("t").is_unclean = true;
+        assign(world, "t", &[3, 4]).await;
+        let faults = async {
+            world.has_store_faults.set(true);
+            for down in [&[][..], &[3], &[4], &[3], &[4], &[], &[3], &[4], &[3]] {
+                world.down.replace(down.to_vec());
+                sleep(3 * SECOND + up_to(7 * SECOND)).await;
+            }
+            heal(world);
+        };
+        join!(faults, workload(world, "t"), delete_records(world, "t"));
+        audit(world, &["t"]).await;
+    });
+}
+
+/// The sweeper sees a complete upload that is not recorded: first of the leader, and then of a former leader.
+#[test]
+fn a_late_upload_is_recorded_only_for_the_leader() {
+    check(async |world| {
+        create(world, "t", &[]).await;
+        assign(world, "t", &[3, 4]).await;
+        let faults = async {
+            for replicas in [[3, 4], [4, 3]] {
+                world.bucket.lock().faults = [(3, Fault::HeldManifests), (4, Fault::Refusal)].into();
+                sleep(6 * SECOND).await;
+                assign(world, "t", &replicas).await;
+                sleep(2 * SWEEP_INTERVAL).await;
+                world.bucket.lock().faults.remove(&3);
+                sleep(SECOND).await;
+            }
+            heal(world);
+        };
+        join!(faults, workload(world, "t"));
+        audit(world, &["t"]).await;
+    });
+}
+
+#[test]
+fn a_failing_store_delays_no_write_and_no_read_of_the_tail() {
+    check(async |world| {
+        create(world, "t", &[]).await;
+        let (mut writer, mut client) = (Writer::new(world, "t").await, client());
+        writer.write().await;
+        let faults = async {
+            for fault in Fault::ALL {
+                sleep(2 * SECOND).await;
+                world.bucket.lock().faults = BROKERS.map(|broker| (broker, fault)).into();
+                sleep(4 * SECOND).await;
+                world.bucket.lock().faults.clear();
+            }
+            heal(world);
+        };
+        let tail = async {
+            while !world.is_over.get() {
+                let (begun, offset) = (Instant::now(), world.ledger("t").end_offset());
+                writer.write().await;
+                assert!(offset < fetch(world, &mut client, "t", offset).await.unwrap());
+                assert!(begun.elapsed() < SECOND / 5, "a write and its read took {:?}", begun.elapsed());
+                sleep(SECOND / 5).await;
+            }
+        };
+        join!(faults, tail, read(world, "t"));
+        audit(world, &["t"]).await;
+    });
+}
+
+pub async fn workload(world: &World, topic: &str) {
+    join!(Box::pin(write(world, topic)), Box::pin(read(world, topic)));
+}
+
+pub async fn random_faults(world: &World) {
+    world.has_broker_faults.set(true);
+    world.has_store_faults.set(true);
+    sleep(60 * SECOND).await;
+    heal(world);
+}
+
+fn heal(world: &World) {
+    world.has_broker_faults.set(false);
+    world.has_store_faults.set(false);
+    world.bucket.lock().faults.clear();
+    world.down.take();
+    world.is_over.set(true);
+}
+
+/// Reads the topics once all of their records have had the time to leave the disks.
+pub async fn audit(world: &World, topics: &[&str]) {
+    for topic in topics {
+        eventually("the replicas are in sync and all records are uploaded", async || {
+            let (end, image) = (list_offset(topic, LATEST).await, world.image());
+            let id = TopicPartition { topic_id: image.topic_id(topic).unwrap(), partition: PartitionIndex(0) };
+            let uploaded_end = image.remote.logs.get(&id).map_or(Offset(0), |log| log.end_offset());
+            image.partitions().all(|(_, partition)| partition.isr.len() == partition.replicas.len())
+                && (uploaded_end == end || list_offset(topic, EARLIEST).await == end)
+        })
+        .await;
+    }
+    sleep(MAX_DELAY + 2 * SWEEP_INTERVAL).await;
+    for topic in topics {
+        read_all(world, topic).await;
+    }
+    assert_eq!(orphans(world), [""; 0], "objects are orphaned");
+}
