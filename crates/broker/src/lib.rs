@@ -16,6 +16,7 @@ mod network;
 mod peer_calls;
 mod producer_ids;
 pub mod quotas;
+mod remote_groups;
 pub mod schemas;
 pub mod security;
 mod shards;
@@ -28,6 +29,7 @@ pub use groups as coordinator;
 pub use groups::lag as group_lag;
 pub use network::{controller_listener, server};
 pub use vltava_config as config;
+pub use vltava_remote as remote;
 pub use vltava_replica::{controller, disk, partition, replica_manager};
 
 use std::sync::{Arc, OnceLock};
@@ -72,6 +74,7 @@ pub struct Broker {
     pub groups: Arc<GroupCoordinators>,
     pub group_lags: GroupLags,
     pub mirrors: Mirrors,
+    pub remote: remote::RemoteStorage,
     pub shares: shares::Shares,
     pub topic_creation: TopicCreation,
     pub quotas: Quotas,
@@ -115,6 +118,12 @@ impl Broker {
                 Arc::clone(&controller),
                 Arc::clone(&replicas),
                 Box::new(MirrorGroups(broker.clone())),
+            ),
+            remote: remote::RemoteStorage::start(
+                Arc::clone(&config),
+                Arc::clone(&controller),
+                Arc::clone(&replicas),
+                Arc::new(remote_groups::RemoteGroups(broker.clone())),
             ),
             images: controller.images(),
             recently_fenced: RecentlyFenced::start(controller.images()),

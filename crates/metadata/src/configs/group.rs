@@ -54,7 +54,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("share.assignment.interval.ms", "1000", Medium)
         .at_least(0)
         .honoured()
-        .doc("The least time between two runs of a share group's assignor for joining members."),
+        .doc("The least time between two runs of a share group's assignor for members that join or leave."),
     boolean("share.assignor.offload.enable", "true", Medium).internal(),
     string("errors.deadletterqueue.topic.name", "", Medium)
         .honoured()

@@ -4,13 +4,13 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIn
 
 use super::configs::{check_topic_configs, check_topic_features};
 use super::draft::{Draft, error};
-use super::growth;
 use super::metric_names::MetricNames;
 use super::placement::{check_manual_assignment, place};
 use super::{
     Controller, ControllerError, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail,
     Decision, DeletedTopics, TopicSelector,
 };
+use super::{growth, remote};
 use crate::image::ClusterImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
 
@@ -73,6 +73,16 @@ pub(super) fn create_topic(
     metrics: &mut MetricNames,
     budget: &mut usize,
 ) -> Result<CreatedTopicDetail, ControllerError> {
+    create_topic_in_epoch(draft, request, metrics, budget, LeaderEpoch(0))
+}
+
+pub(super) fn create_topic_in_epoch(
+    draft: &mut Draft<'_>,
+    request: &CreateTopic,
+    metrics: &mut MetricNames,
+    budget: &mut usize,
+    leader_epoch: LeaderEpoch,
+) -> Result<CreatedTopicDetail, ControllerError> {
     check_name(&request.name)?;
     if draft.image.topic_by_name(&request.name).is_some() {
         let message = format!("Topic '{}' already exists.", request.name);
@@ -87,6 +97,7 @@ pub(super) fn create_topic(
     }
     check_topic_configs(&request.configs)?;
     check_topic_features(&draft.image, &request.configs)?;
+    remote::check_configs(draft, request.topic_id, &request.configs)?;
 
     let assignments = if request.assignments.is_empty() {
         let (count, replication_factor) = check_counts(draft, request)?;
@@ -109,12 +120,13 @@ pub(super) fn create_topic(
         let resource = ConfigResource::Topic(request.topic_id);
         draft.push(MetadataRecord::Config { resource, name: name.clone(), value: Some(value.clone()) });
     }
+    remote::on_configs_changed(draft, request.topic_id);
     if detail.replication_factor < request.replication_factor {
         let (resource, value) = (ConfigResource::Topic(request.topic_id), request.replication_factor.to_string());
         draft.push(MetadataRecord::Config { resource, name: growth::TARGET.to_owned(), value: Some(value) });
     }
     for partition in partitions {
-        draft.push(MetadataRecord::Partition(partition));
+        draft.push(MetadataRecord::Partition(PartitionRecord { leader_epoch, ..partition }));
     }
     Ok(detail)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_mirror_admin::status::MirrorStatus;
+use vltava_remote_admin::Status;
 use vltava_security::tls::CertificateInfo;
 
 #[derive(Debug, Default)]
@@ -25,6 +26,8 @@ pub struct Facts {
     pub mirrors: Vec<MirrorStatus>,
     /// The log start offset of `_schemas`, or 0.
     pub lost_schema_records: i64,
+    /// The tiered storage of each broker that answered.
+    pub tiering: Vec<Status>,
     pub gaps: Vec<Gap>,
 }
 
@@ -35,6 +38,7 @@ pub enum Check {
     Quorum,
     Brokers,
     Addresses,
+    TieredStorage,
     Disks,
     Partitions,
     Transactions,
@@ -129,6 +133,7 @@ pub struct TopicConfig {
     pub min_insync_replicas: usize,
     /// `segment.bytes`, if `retention.bytes` applies to the topic.
     pub deletable_segment_bytes: Option<i64>,
+    pub is_tiered: bool,
     /// The names of the lists of throttled replicas that are not empty.
     pub throttles: Vec<String>,
 }
@@ -157,10 +162,11 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 12] = [
+    pub const OF_CLUSTER: [Self; 13] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
+        Self::TieredStorage,
         Self::Disks,
         Self::Partitions,
         Self::Transactions,
@@ -178,6 +184,7 @@ impl Check {
             Self::Quorum => "quorum",
             Self::Brokers => "brokers",
             Self::Addresses => "addresses",
+            Self::TieredStorage => "tiered-storage",
             Self::Disks => "disks",
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",

@@ -16,7 +16,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .at_least(0)
         .honoured()
-        .doc("The least time between two runs of a share group's assignor for joining members."),
+        .doc("The least time between two runs of a share group's assignor for members that join or leave."),
     boolean("group.share.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
     list("group.share.assignors", "simple", Medium),
     int("group.share.delivery.count.limit", "5", Medium)

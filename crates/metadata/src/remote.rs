@@ -1,0 +1,286 @@
+//! Tiered storage's part of the image: which records of each partition are in the object store (ADR 18).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use imbl::Vector;
+use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+
+use crate::map::ImageMap;
+
+/// Names a cluster's directory in the object store. It is random, because two clusters may have the same cluster id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoreId(pub u64);
+
+/// Numbers the times that tiered storage was enabled for any topic. It names the topic's directory and is never reused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Generation(pub u64);
+
+/// Leader epochs with their start offsets, oldest first.
+pub type Epochs = Vec<(LeaderEpoch, Offset)>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RemoteImage {
+    /// `None` until a broker has created the cluster's directory.
+    pub store_id: Option<StoreId>,
+    pub next_generation: Generation,
+    /// The topics with `remote.storage.enable=true`.
+    pub topics: ImageMap<TopicId, Generation>,
+    /// A partition has an entry from its first upload, deletion or restore on.
+    pub logs: ImageMap<TopicPartition, Arc<RemoteLog>>,
+    pub segment_count: usize,
+    /// An entry outlives its restore, so that the command can be repeated.
+    pub restores: ImageMap<TopicPartition, Restore>,
+}
+
+/// A partition's copy from another cluster's directory. The partition serves no client until it is finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore {
+    pub source: RestoreSource,
+    pub start_offset: Offset,
+    /// Where the source ended when the restore began.
+    pub end_offset: Offset,
+    pub state: RestoreState,
+}
+
+/// A topic's directory in another cluster's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreSource {
+    pub store_id: StoreId,
+    pub generation: Generation,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreState {
+    Copying {
+        skips_damaged: bool,
+    },
+    /// An object is missing or corrupt.
+    Stopped {
+        reason: String,
+    },
+    Finished {
+        /// The first epoch that serves clients.
+        leader_epoch: LeaderEpoch,
+        end_offset: Offset,
+        max_timestamp: TimestampMs,
+        /// The start and end of each range that was skipped.
+        missing: Vec<(Offset, Offset)>,
+    },
+}
+
+/// The uploaded part of a partition's log.
+///
+/// Invariants: segments are ordered, do not overlap and end above `start_offset`. Neither the start offset nor the end
+/// offset ever decreases, whatever an election does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemoteLog {
+    start_offset: Offset,
+    segments: Vector<RemoteSegment>,
+    epochs: Epochs,
+    size_bytes: u64,
+}
+
+/// One uploaded range of offsets. Its first batch may begin below `base_offset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteSegment {
+    pub id: SegmentId,
+    pub size_bytes: u64,
+    /// -1 if no record has a timestamp.
+    pub max_timestamp: TimestampMs,
+    pub uploaded_at: TimestampMs,
+}
+
+/// What the names of a segment's objects consist of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentId {
+    pub base_offset: Offset,
+    pub end_offset: Offset,
+    /// The epoch of the leader that uploaded it.
+    pub leader_epoch: LeaderEpoch,
+    /// Random, so that no upload overwrites another.
+    pub nonce: u32,
+}
+
+/// A change to the [`RemoteImage`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RemoteRecord {
+    Store {
+        store_id: StoreId,
+    },
+    /// Only in snapshots, where a deleted topic leaves no other trace.
+    Generations {
+        next: Generation,
+    },
+    /// `None` disables tiered storage for the topic and drops its remote logs.
+    Topic {
+        topic_id: TopicId,
+        generation: Option<Generation>,
+    },
+    Append {
+        partition: TopicPartition,
+        segments: Vec<RemoteSegment>,
+        epochs: Epochs,
+    },
+    /// Raises the log start offset.
+    Trim {
+        partition: TopicPartition,
+        start_offset: Offset,
+    },
+    Restore {
+        partition: TopicPartition,
+        restore: Restore,
+    },
+}
+
+impl RemoteImage {
+    pub(crate) fn replay(&mut self, record: &RemoteRecord) {
+        match record {
+            RemoteRecord::Store { store_id } => self.store_id = Some(*store_id),
+            RemoteRecord::Generations { next } => self.next_generation = *next,
+            RemoteRecord::Topic { topic_id, generation: None } => self.remove_topic(*topic_id),
+            RemoteRecord::Topic { topic_id, generation: Some(generation) } => {
+                self.topics.insert(*topic_id, *generation);
+                self.next_generation = self.next_generation.max(Generation(generation.0 + 1));
+            }
+            RemoteRecord::Append { partition, segments, epochs } => {
+                let is_new = !self.logs.contains_key(partition);
+                let log = Arc::make_mut(self.logs.get_or_default(*partition));
+                if let Some(first) = segments.first().filter(|_| is_new) {
+                    log.start_offset = first.id.base_offset;
+                }
+                log.append(segments, epochs);
+                self.segment_count += segments.len();
+            }
+            RemoteRecord::Restore { partition, restore } => _ = self.restores.insert(*partition, restore.clone()),
+            RemoteRecord::Trim { partition, start_offset } => {
+                self.segment_count -= Arc::make_mut(self.logs.get_or_default(*partition)).trim(*start_offset);
+            }
+        }
+    }
+
+    pub(crate) fn remove_topic(&mut self, topic_id: TopicId) {
+        self.topics.remove(&topic_id);
+        for partition in Vec::from_iter(self.logs_of(topic_id).map(|(partition, _)| *partition)) {
+            self.restores.remove(&partition);
+            self.segment_count -= self.logs.remove(&partition).map_or(0, |log| log.segments.len());
+        }
+    }
+
+    pub fn logs_of(&self, topic_id: TopicId) -> impl Iterator<Item = (&TopicPartition, &Arc<RemoteLog>)> {
+        let at = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+        self.logs.range(at(0)..=at(i32::MAX))
+    }
+
+    pub fn restores_of(&self, topic_id: TopicId) -> impl Iterator<Item = (TopicPartition, &Restore)> {
+        self.logs_of(topic_id).filter_map(|(partition, _)| Some((*partition, self.restores.get(partition)?)))
+    }
+
+    pub(crate) fn to_records(&self) -> Vec<RemoteRecord> {
+        let mut records = Vec::from_iter(self.store_id.map(|store_id| RemoteRecord::Store { store_id }));
+        if self.next_generation != Generation::default() {
+            records.push(RemoteRecord::Generations { next: self.next_generation });
+        }
+        for (&topic_id, &generation) in &self.topics {
+            records.push(RemoteRecord::Topic { topic_id, generation: Some(generation) });
+        }
+        for (&partition, log) in &self.logs {
+            records.push(RemoteRecord::Trim { partition, start_offset: log.start_offset });
+            let segments = log.segments().copied().collect();
+            records.push(RemoteRecord::Append { partition, segments, epochs: log.epochs.clone() });
+        }
+        for (&partition, restore) in &self.restores {
+            records.push(RemoteRecord::Restore { partition, restore: restore.clone() });
+        }
+        records
+    }
+}
+
+/// The ranges within `offsets` that none of the ordered segments covers.
+pub fn gaps(offsets: Range<Offset>, segments: impl Iterator<Item = SegmentId>) -> Vec<(Offset, Offset)> {
+    let mut next = offsets.start;
+    let covered = segments.map(|id| (id.base_offset, id.end_offset)).chain([(offsets.end, offsets.end)]);
+    covered.map(|(base, end)| (std::mem::replace(&mut next, end), base)).filter(|(start, end)| start < end).collect()
+}
+
+impl RemoteLog {
+    /// The log start offset that clients see.
+    #[must_use]
+    pub const fn start_offset(&self) -> Offset {
+        self.start_offset
+    }
+
+    /// Every record below this offset is uploaded or deleted.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.segments.back().map_or(self.start_offset, |last| last.id.end_offset)
+    }
+
+    #[must_use]
+    pub const fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
+    #[must_use]
+    pub fn max_timestamp(&self) -> TimestampMs {
+        self.segments().map(|segment| segment.max_timestamp).max().unwrap_or(TimestampMs::NONE)
+    }
+
+    /// Oldest first.
+    pub fn segments(&self) -> impl ExactSizeIterator<Item = &RemoteSegment> {
+        self.segments.iter()
+    }
+
+    /// The segment that holds `offset`, or the next one after a gap.
+    #[must_use]
+    pub fn segment_from(&self, offset: Offset) -> Option<&RemoteSegment> {
+        let found = self.segments.binary_search_by_key(&offset, |segment| segment.id.end_offset.plus(-1));
+        self.segments.get(found.unwrap_or_else(|index| index))
+    }
+
+    #[must_use]
+    pub fn contains(&self, id: SegmentId) -> bool {
+        self.segment_from(id.base_offset).is_some_and(|segment| segment.id == id)
+    }
+
+    #[must_use]
+    pub fn epochs(&self) -> &[(LeaderEpoch, Offset)] {
+        &self.epochs
+    }
+
+    /// The epoch in which an uploaded record was written.
+    #[must_use]
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let index = self.epochs.partition_point(|(_, start)| *start <= offset).checked_sub(1)?;
+        self.offsets().contains(&offset).then(|| self.epochs[index].0)
+    }
+
+    fn offsets(&self) -> Range<Offset> {
+        self.start_offset..self.end_offset()
+    }
+
+    fn append(&mut self, segments: &[RemoteSegment], epochs: &Epochs) {
+        self.segments.extend(segments.iter().copied());
+        self.size_bytes += segments.iter().map(|segment| segment.size_bytes).sum::<u64>();
+        for &(epoch, start) in epochs {
+            if self.epochs.last().is_none_or(|(last, _)| *last < epoch) {
+                self.epochs.push((epoch, start));
+            }
+        }
+    }
+
+    /// Returns the number of removed segments.
+    fn trim(&mut self, start_offset: Offset) -> usize {
+        let before = self.segments.len();
+        self.start_offset = start_offset;
+        while let Some(first) = self.segments.front().filter(|first| first.id.end_offset <= start_offset) {
+            self.size_bytes -= first.size_bytes;
+            self.segments.pop_front();
+        }
+        let begun = self.epochs.partition_point(|(_, start)| *start <= start_offset);
+        self.epochs.drain(..if self.segments.is_empty() { begun } else { begun.saturating_sub(1) });
+        before - self.segments.len()
+    }
+}
