@@ -24,8 +24,6 @@ def assert_logged(broker, message):
 
 
 @pytest.mark.parametrize(("settings", "message"), [
-    ({URL: ""}, f"needs {URL}"),
-    ({URL: "", "remote.log.storage.manager.class.name": "org.example.Plugin"}, "loads no plugin"),
     ({URL: f"s3://{KEY_ID}:{SECRET}@history"}, "must not hold keys"),
     ({URL: f"s3://history?secret={SECRET}"}, "must not hold keys"),
     ({URL: "s3://127.0.0.1:{port}/history"}, f"belongs in {ENDPOINT}"),

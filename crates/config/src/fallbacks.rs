@@ -1,4 +1,6 @@
-//! Replaces values that pass Kafka's validation but with which no broker can work.
+//! Replaces values with which no broker can work, but which Kafka or an earlier release starts with.
+
+use vltava_metadata::configs::{broker_config, broker_conflicts};
 
 use crate::reader::Reader;
 
@@ -24,6 +26,27 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 
 const HEARTBEATS_PER_SESSION: i64 = 4;
 
+/// The settings of share groups and tiered storage. Earlier releases start whatever their values are.
+const LENIENT_PREFIXES: [&str; 6] =
+    ["errors.deadletterqueue.", "follower.fetch.last.", "group.share.", "log.local.", "log.remote.", "remote."];
+
+/// Runs before validation, which would refuse these values.
+pub(super) fn replace_invalid_lenient_values(reader: &mut Reader) {
+    let is_lenient = |name: &str| LENIENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    for (name, value) in reader.properties.clone() {
+        let config = broker_config(&name).filter(|config| config.is_honoured && is_lenient(&name));
+        if let Some(Err(error)) = config.map(|config| config.parse(value.trim())) {
+            reader.warning(format!("{error}; using the default"));
+            reader.properties.remove(&name);
+        }
+    }
+    // This ends because the defaults do not conflict.
+    while let Some(conflict) = broker_conflicts(&reader.properties).into_iter().find(|it| is_lenient(it.names[0])) {
+        reader.warning(format!("{}; using the defaults of both", conflict.message));
+        reader.properties.retain(|name, _| !conflict.names.contains(&name.as_str()));
+    }
+}
+
 pub(super) fn replace_unusable_values(reader: &mut Reader) {
     for (name, minimum) in MINIMUMS {
         if let Some(value) = reader.raw(name).and_then(|text| text.parse::<i64>().ok()).filter(|value| *value < minimum)
@@ -33,6 +56,18 @@ pub(super) fn replace_unusable_values(reader: &mut Reader) {
         }
     }
     fit_heartbeats_into_session(reader);
+    disable_tiering_without_store(reader);
+}
+
+/// A file from Kafka enables tiered storage with a plugin. A controller needs no store.
+fn disable_tiering_without_store(reader: &mut Reader) {
+    let (name, url, values) = ("remote.log.storage.system.enable", "vltava.remote.storage.url", reader.values());
+    if values.boolean(name) && values.text(url).is_none() && values.list("process.roles") != ["controller"] {
+        reader.warning(format!(
+            "tiered storage stays off: it loads no plugin, and needs {url}, which is s3://BUCKET/PREFIX or file:///PATH"
+        ));
+        reader.properties.remove(name);
+    }
 }
 
 /// Shortens a heartbeat interval that is too long for the session timeout, as Kafka's default is for ours. The timeout

@@ -253,6 +253,7 @@ impl BrokerConfig {
     /// and has no advertised address.
     pub fn from_properties(properties: &BTreeMap<String, String>, host_name: &str) -> Result<ReadConfig, ConfigError> {
         let mut reader = Reader::new(properties.clone());
+        fallbacks::replace_invalid_lenient_values(&mut reader);
         validation::check(&mut reader);
         legacy::translate(&mut reader);
         fallbacks::replace_unusable_values(&mut reader);

@@ -22,6 +22,20 @@ fn kafkas_heartbeat_interval_never_changes_the_session_timeout() {
 }
 
 #[test]
+fn unusable_settings_of_share_groups_and_tiered_storage_only_warn() {
+    for (name, value, warning) in [
+        ("group.share.max.size", "5000", "using the default"),
+        ("group.share.session.timeout.ms", "100", "must be less than group.share.session.timeout.ms"),
+        ("remote.fetch.max.wait.ms", "0", "using the default"),
+        ("remote.log.storage.system.enable", "true", "tiered storage stays off"),
+    ] {
+        let read = read(&format!("{name}={value}")).unwrap();
+        assert!(!read.config.properties.contains_key(name));
+        assert!(read.warnings.iter().any(|text| text.contains(warning)), "{:?}", read.warnings);
+    }
+}
+
+#[test]
 fn listener_names_are_case_insensitive() {
     check(
         "listeners=inside://a:1,Outside://a:2,controller://a:3

@@ -12,7 +12,6 @@ use vltava_config::BrokerConfig;
 use super::Store;
 
 const URL: &str = "vltava.remote.storage.url";
-const PLUGIN: &str = "remote.log.storage.manager.class.name";
 const FORMS: &str = "s3://BUCKET/PREFIX or file:///PATH";
 
 /// An object that is read whole counts as corrupt above this size.
@@ -23,11 +22,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, String> {
     let Some(url) = config.values().text(URL) else {
-        return Err(if config.properties.contains_key(PLUGIN) {
-            format!("tiered storage is built in and loads no plugin: replace {PLUGIN} with {URL}, which is {FORMS}")
-        } else {
-            format!("remote.log.storage.system.enable=true needs {URL}, which is {FORMS}")
-        });
+        return Err(format!("remote.log.storage.system.enable=true needs {URL}, which is {FORMS}"));
     };
     match url.split_once("://") {
         Some(("s3", location)) if location.contains(['@', '?', '#']) => {
