@@ -2,9 +2,11 @@
 
 import copy
 import json
+import re
 import subprocess
 from contextlib import closing
 
+import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from tiering import EARLIEST, LATEST, Topic, alter, assert_same, offsets_of, vltava
@@ -15,8 +17,8 @@ from harness.secure import SecureCluster
 NOT_LEADER_OR_FOLLOWER = 6
 
 
-def command(cluster, *arguments):
-    return [binary(), "restore", "--bootstrap-server", cluster.bootstrap, "--output", "json", "--timeout", "60", *arguments]
+def command(cluster, *arguments, timeout=60):
+    return [binary(), "restore", "-b", cluster.bootstrap, "--output", "json", f"--timeout={timeout}", *arguments]
 
 
 def restore(cluster, *arguments, code=0):
@@ -73,6 +75,7 @@ def own_configs(topic):
 
 
 def test_every_uploaded_record_returns_after_all_disks_are_lost(start, s3):
+    s3.put("unrelated", b"x")  # A new server can delay a write by seconds, and then apply it after its retry.
     old = start(s3, 3, log_retention_ms="-1")
     topic = Topic(old, partitions=2, max_message_bytes=500_000)
     topic.write(150, timestamp=lambda index: 1000 + index)
@@ -130,8 +133,8 @@ def test_every_uploaded_record_returns_after_all_disks_are_lost(start, s3):
     assert topic.offset(2010) == 160
 
 
-def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(start, files):
-    old = start(files)
+def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(start, s3):
+    old = start(s3)
     topic, empty, deleted = Topic(old), Topic(old, "e" * 240), Topic(old, "deleted")
     deleted.write(1)
     deleted.wait_uploaded()
@@ -145,17 +148,17 @@ def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(sta
     producer.begin_transaction()
     visible |= topic.write(5, 10, producer)
     producer.commit_transaction(60)
-    wait_saved(files, "topic", lambda document: document["end_offsets"] == [22])
+    wait_saved(s3, "topic", lambda document: document["end_offsets"] == [22])
     for deletion in topic.admin.delete_records([TopicPartition(topic.name, 0, 3)]).values():
         deletion.result(60)
     vltava(old, "queues", "create", "jobs", "--topic", topic.name)
     vltava(old, "queues", "reset", "jobs", "--to", "6", "--execute")
-    wait_saved(files, "topic", lambda document: document["start_offsets"] == [3])
-    wait_saved(files, "groups", lambda groups: groups[0]["positions"][0]["offset"] == 6)
-    wait_for("the sweeper", lambda: not any("/deleted-" in key for key in files.objects()))
-    wait_for("one document for each topic", lambda: sum("/topic-" in key for key in files.objects()) == 2)
+    wait_saved(s3, "topic", lambda document: document["start_offsets"] == [3])
+    wait_saved(s3, "groups", lambda groups: groups[0]["positions"][0]["offset"] == 6)
+    wait_for("the sweeper", lambda: not any("/deleted-" in key for key in s3.objects()))
+    wait_for("one document for each topic", lambda: sum("/topic-" in key for key in s3.objects()) == 2)
 
-    new = start(files)
+    new = start(s3)
     rows, _ = restore(new)
     assert [row["topic"] for row in rows] == [empty.name, topic.name]
     assert ranges(rows) == [(0, 0, "restored"), (3, 22, "restored")]
@@ -198,6 +201,7 @@ def test_damage_stops_a_partition_until_it_is_repaired_or_skipped(start, files):
     assert_same(topic.read(), {at: value for at, value in topic.written.items() if at[1] not in lost[at[0]]})
 
 
+@pytest.mark.long
 def test_mistakes_are_named_and_change_nothing(start, files):
     assert "remote.log.storage.system.enable" in restore(start(None), code=1)[1]
     old = start(files)
@@ -235,3 +239,40 @@ def test_a_restore_needs_alter_on_the_cluster(start, files, tmp_path):
         assert f"bob needs {name} on the cluster" in restore(cluster, *bob, code=1)[1]
         vltava(cluster, "acls", "allow", "bob", operation, "--cluster", *admin)
     assert "no topic of another cluster" in restore(cluster, *bob, code=1)[1]
+
+
+@pytest.mark.long
+def test_many_partitions_return_through_an_outage_and_a_second_loss(start, s3):
+    old = start(s3, 3)
+    topic = Topic(old, partitions=100)
+    topic.write(5, 1000)
+    commit(topic, "billing", *[2] * 100)
+    topic.wait_uploaded()
+    wait_saved(s3, "groups", bool)
+    lose(old)
+    first = s3.objects()
+
+    second = start(s3, remote_log_manager_copy_max_bytes_per_second="1")
+    arguments = command(second, "--replication-factor", "1", timeout=20)
+    with subprocess.Popen(arguments, stderr=subprocess.PIPE, text=True) as waiting:
+        try:
+            next(line for line in waiting.stderr if "offsets restored" in line)
+            with s3.server.hung():
+                assert waiting.wait(120) == 1
+        finally:
+            waiting.kill()
+        assert re.search("run the command again to continue: .*cannot reach", waiting.stderr.read())
+    alter(second, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
+    assert ranges(restore(second)[0]) == [(0, 5, "restored")] * 100
+    for key in first:
+        s3.delete(key)
+    topic = moved(topic, second)
+    topic.write(1, 1000)
+    topic.wait_uploaded()
+    wait_saved(s3, "groups", bool)
+    lose(second)
+
+    topic = moved(topic, start(s3))
+    assert ranges(restore(topic.cluster)[0]) == [(0, 6, "restored")] * 100
+    topic.assert_readable()
+    assert committed(topic, "billing") == [(2, "é")] * 100

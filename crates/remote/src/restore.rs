@@ -11,6 +11,7 @@ mod selection;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::{StreamExt, stream};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{RestoreState, StoreId};
 use vltava_remote_admin::Failure;
@@ -74,25 +75,43 @@ impl Restorer<'_> {
 
     async fn topics(&self, store_id: StoreId) -> Result<BTreeMap<String, u64>, StoreError> {
         let (parent, mut topics) = (layout::topics_directory(store_id), BTreeMap::new());
-        for directory in self.store.list(&parent).await?.directories {
-            let (Some(generation), Some((name, _))) =
-                (layout::parse_topic_directory(&directory), directory.rsplit_once('-'))
-            else {
-                continue;
-            };
-            let mut name = name.to_owned();
-            if name.len() == layout::MAX_TOPIC_CHARS {
-                match catalog::read::<TopicDocument>(self.store, &format!("{parent}/{directory}")).await {
-                    Ok(Some(document)) => name = document.name,
-                    Err(error @ StoreError::Failed(_)) => return Err(error),
-                    // The topic's restore reports it.
-                    _ => {}
-                }
+        let names = stream::iter(self.store.list(&parent).await?.directories);
+        let mut found = names.map(|name| self.topic(&parent, name)).buffered(CONCURRENT_REQUESTS);
+        while let Some(topic) = found.next().await {
+            if let Some((name, generation)) = topic? {
+                let newest = topics.entry(name).or_default();
+                *newest = generation.max(*newest);
             }
-            let newest = topics.entry(name).or_default();
-            *newest = generation.0.max(*newest);
         }
         Ok(topics)
+    }
+
+    /// The full name and the generation, if the directory holds a topic.
+    async fn topic(&self, parent: &str, name: String) -> Result<Option<(String, u64)>, StoreError> {
+        let (Some(generation), Some((topic, _))) = (layout::parse_topic_directory(&name), name.rsplit_once('-')) else {
+            return Ok(None);
+        };
+        let directory = format!("{parent}/{name}");
+        if topic.len() == layout::MAX_TOPIC_CHARS {
+            match catalog::read::<TopicDocument>(self.store, &directory).await {
+                Ok(Some(document)) => return Ok(Some((document.name, generation.0))),
+                Err(error @ StoreError::Failed(_)) => return Err(error),
+                // The topic's restore reports it.
+                _ => {}
+            }
+        }
+        Ok(self.has_objects(&directory).await?.then(|| (topic.to_owned(), generation.0)))
+    }
+
+    /// Some servers, such as SeaweedFS, still list a directory after its objects were deleted.
+    async fn has_objects(&self, topic_directory: &str) -> Result<bool, StoreError> {
+        let mut listing = self.store.list(topic_directory).await?;
+        while listing.objects.is_empty()
+            && let Some(partition) = listing.directories.pop()
+        {
+            listing.objects = self.store.list(&format!("{topic_directory}/{partition}")).await?.objects;
+        }
+        Ok(!listing.objects.is_empty())
     }
 
     fn source(&self, directory: &str) -> Result<StoreId, Failure> {
