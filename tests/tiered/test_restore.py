@@ -59,7 +59,8 @@ def lose(cluster):
 
 def commit(topic, group, *offsets):
     with closing(Consumer(topic.client_settings(group_id=group))) as consumer:
-        consumer.commit(offsets=[TopicPartition(topic.name, *at, metadata="é") for at in enumerate(offsets)], asynchronous=False)
+        positions = [TopicPartition(topic.name, *at, metadata="é") for at in enumerate(offsets)]
+        consumer.commit(offsets=positions, asynchronous=False)
 
 
 def committed(topic, group):
@@ -166,7 +167,8 @@ def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(sta
     new.start()
     restored = moved(topic, new)
     assert restored.offset(EARLIEST) == restored.offset(0) == 3
-    assert_same(restored.read(isolation_level="read_committed"), {at: value for at, value in visible.items() if at[1] >= 3})
+    assert_same(restored.read(isolation_level="read_committed"),
+                {at: value for at, value in visible.items() if at[1] >= 3})
     assert json.loads(vltava(new, "queues", "describe", "jobs", "--output", "json"))[0]["start_offset"] == 6
     assert moved(empty, new).write(1).keys() == {(0, 0)}
     topic.assert_readable(3, isolation_level="read_uncommitted")
@@ -178,7 +180,8 @@ def test_damage_stops_a_partition_until_it_is_repaired_or_skipped(start, files):
     topic.write(250)
     wait_saved(files, "topic", lambda document: document["end_offsets"] == [250] * 4)
     lose(old)
-    repaired, corrupt, first, last = (topic.objects(files, ".log", str(partition))[index] for partition, index in enumerate([1, 1, 0, -1]))
+    repaired, corrupt, first, last = (topic.objects(files, ".log", str(partition))[index]
+                                      for partition, index in enumerate([1, 1, 0, -1]))
     intact = files.get(repaired)
     files.put(repaired, intact[:-1])
     files.put(corrupt, b"\1" + files.get(corrupt)[1:])
@@ -189,7 +192,8 @@ def test_damage_stops_a_partition_until_it_is_repaired_or_skipped(start, files):
 
     new = start(files)
     topic = moved(topic, new)
-    assert [row["result"] for row in restore(new, "--dry-run", code=1)[0][2:]] == [f"planned without {name}" for name in named[2:]]
+    rows, _ = restore(new, "--dry-run", code=1)
+    assert [row["result"] for row in rows[2:]] == [f"planned without {name}" for name in named[2:]]
     rows, messages = restore(new, code=1)
     for row, cause in zip(rows, [repaired, corrupt, *named[2:]], strict=True):
         assert row["result"].startswith("stopped") and cause in row["result"]
