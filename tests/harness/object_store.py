@@ -40,7 +40,10 @@ class S3Server:
         self.endpoint = f"http://127.0.0.1:{self.port}"
 
     def start(self) -> "S3Server":
-        """Returns once objects can be written. Call on the main thread only: the process ends with its parent."""
+        return self.launch().wait_ready()
+
+    def launch(self) -> "S3Server":
+        """Returns at once. Call on the main thread only: the process ends with its parent."""
         self.directory.mkdir(parents=True, exist_ok=True)
         identity = {"name": "test", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}
         (self.directory / "keys.json").write_text(json.dumps({"identities": [identity]}))
@@ -49,15 +52,17 @@ class S3Server:
                    "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=8000", "-volume.max=64",
                    "-master.peers=none", "-volume.minFreeSpace=100MiB", "-s3", "-s3.port.iceberg=0",
                    "-s3.config=keys.json", *(f"{flag}={port}" for flag, port in self.ports.items())]
-        # A new master creates one volume at once, but blocks writes for 15 seconds if it wants more.
-        environment = os.environ | {"WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
         with (self.directory / "weed.log").open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL,
+            self.process = subprocess.Popen(command, cwd=self.directory, stdin=subprocess.DEVNULL,
                                             stdout=log, stderr=log)
+        return self
 
+    def wait_ready(self) -> "S3Server":
+        """A new master holds back writes for 15 seconds, though the first one may pass."""
         def is_ready() -> bool:
             assert self.process.poll() is None, (self.directory / "weed.log").read_text()[-2000:]
-            return self.request("PUT", "")[0] in (200, 409) and self.request("PUT", "ready", bytes(4096))[0] == 200
+            has_bucket = self.request("PUT", "")[0] in (200, 409)
+            return has_bucket and all(self.request("PUT", "ready", b"x")[0] == 200 for _ in range(3))
 
         wait_for("SeaweedFS", is_ready, 120, 0.2)
         return self

@@ -174,7 +174,9 @@ def replacement_seconds(topic: Topic, broker: Broker) -> float:
 
 
 def memory(options: argparse.Namespace, _: S3Store) -> None:
-    settings = {"remote.log.manager.task.interval.ms": "10", "vltava.remote.storage.upload.interval.ms": "0"}
+    settings = {"remote.log.manager.task.interval.ms": "10", "vltava.remote.storage.upload.interval.ms": "0",
+                # Entries since the last snapshot are in memory too. Their number does not grow with the segments.
+                "vltava.metadata.snapshot.interval.entries": "1000"}
     # In memory, because the syncs of so many files would take minutes.
     with (tempfile.TemporaryDirectory(dir="/dev/shm") as directory,
           running(directory, FileStore(Path(directory, "store")).settings | settings) as cluster):

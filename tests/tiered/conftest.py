@@ -25,11 +25,13 @@ def pytest_addoption(parser):
 
 def pytest_collection_modifyitems(config, items):
     items[:] = [item for item in items if bool(item.get_closest_marker("long")) == config.getoption("--long")]
+    # The others run while the server starts.
+    items.sort(key=lambda item: not {"s3", "store"}.isdisjoint(item.fixturenames))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="session", autouse=True)
 def s3_server(tmp_path_factory):
-    server = S3Server(tmp_path_factory.mktemp("seaweedfs")).start()
+    server = S3Server(tmp_path_factory.mktemp("seaweedfs")).launch()
     yield server
     server.kill()
     shutil.rmtree(server.directory)
@@ -37,7 +39,7 @@ def s3_server(tmp_path_factory):
 
 @pytest.fixture
 def s3(s3_server):
-    return S3Store(s3_server, f"tests/{uuid.uuid4().hex}")
+    return S3Store(s3_server.wait_ready(), f"tests/{uuid.uuid4().hex}")
 
 
 @pytest.fixture

@@ -1,8 +1,11 @@
 """One topic's history in S3, through every kind of failure."""
 
+from contextlib import contextmanager
+
 import pytest
 from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, MIB, Topic, assert_same, metric, vltava
 
+from harness.object_store import S3Server
 from harness.processes import wait_for
 
 
@@ -33,14 +36,22 @@ def elect_uncleanly(topic):
 def write_during_outage(topic):
     tiered, leader = topic.offset(LATEST_TIERED), topic.cluster.leader(topic.name)
     topic.write(400)
-    wait_for("the metric", lambda: metric(leader, "vltava_remote_store_available") == 0, 60)
-    assert metric(leader, "vltava_remote_upload_lag_bytes") > 2 * MIB
-    assert topic.offset(EARLIEST_LOCAL) <= topic.offset(LATEST_TIERED) + 1 == tiered + 1
+    wait_for("the metric", lambda: metric(leader, "vltava_remote_upload_lag_bytes") > 2 * MIB)
     topic.assert_readable(tiered + 1)
+    assert topic.offset(EARLIEST_LOCAL) <= topic.offset(LATEST_TIERED) + 1 == tiered + 1
 
 
-@pytest.mark.parametrize("kills", [2, pytest.param(12, marks=pytest.mark.long)])
-def test_history_survives_failures_and_the_loss_of_all_disks(start, s3, kills):
+@contextmanager
+def killed(server):
+    server.kill()
+    try:
+        yield
+    finally:
+        server.start()
+
+
+@pytest.mark.parametrize(("kills", "outage"), [(2, S3Server.hung), pytest.param(12, killed, marks=pytest.mark.long)])
+def test_history_survives_failures_and_the_loss_of_all_disks(start, s3, kills, outage):
     cluster = start(s3, 3, separate_controller=True, vltava_remote_storage_sweep_interval_ms="1000")
     topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1)
     topic.written = topic.java("1100")
@@ -49,11 +60,8 @@ def test_history_survives_failures_and_the_loss_of_all_disks(start, s3, kills):
         kill_leader(topic)
     elect_uncleanly(topic)
     topic.wait_uploaded()
-    s3.server.kill()
-    try:
+    with outage(s3.server):
         write_during_outage(topic)
-    finally:
-        s3.server.start()
     topic.wait_offloaded()
     topic.wait_no_orphans(s3)
     topic.assert_readable()

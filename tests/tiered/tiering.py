@@ -67,9 +67,7 @@ class Topic:
                 **configs(settings)}
 
     def producer(self, **settings: object) -> Producer:
-        producer = Producer(self.client_settings(enable_idempotence="true", batch_size=100_000, **settings))
-        producer.list_topics(self.name, 60)
-        return producer
+        return Producer(self.client_settings(enable_idempotence="true", batch_size=100_000, **settings))
 
     def alter(self, **settings: object) -> None:
         alter(self.cluster, "topic", self.name, **settings)
@@ -77,6 +75,9 @@ class Topic:
     def write(self, count: int, size: int = 10_000, producer: Producer | None = None,
               timestamp: Callable[[int], int] = lambda _: 0, meanwhile: Callable[[], None] = lambda: None) -> Records:
         """Writes `count` records to each partition, and returns them. `meanwhile` runs with records in flight."""
+        if producer is None and len(self.cluster.brokers) == 1:
+            # Saves the half second that librdkafka waits before it asks for a producer id.
+            producer = Producer(self.client_settings(max_in_flight=1, batch_size=100_000))
         producer, results = self.producer() if producer is None else producer, []
         for index, partition in itertools.product(range(count), self.partitions):
             producer.produce(self.name, self.random.randbytes(size), partition=partition, timestamp=timestamp(index),
