@@ -15,6 +15,7 @@ use vltava_host::fs::{self, FileExt, OpenOptions};
 use vltava_host::{random, task};
 
 use super::{MAX_OBJECT_BYTES, STALL_TIMEOUT};
+use crate::layout;
 use crate::store::{Listing, Response, Store, StoreError};
 
 const TEMPORARY_PREFIX: &str = ".vltava-upload-";
@@ -64,7 +65,13 @@ impl Directory {
 impl Store for Directory {
     fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Response<'a, ()> {
         let (path, bytes) = (self.root.join(key), parts.iter().map(|part| part.len() as u64).sum());
-        let written = self.run(bytes, move |root| write(root, &path, &parts));
+        let cluster = key.split('/').next().and_then(layout::parse_cluster_directory);
+        let marker = cluster.map(layout::marker).filter(|marker| marker != key);
+        let written = self.run(bytes, move |root| {
+            // The mount may disappear at any time. An object in the empty mount point would be hidden when it returns.
+            let check = || marker.as_deref().map_or(Ok(()), |marker| check_mounted(root, marker));
+            check().and_then(|()| write(root, &path, &parts)).and_then(|()| check())
+        });
         Box::pin(async move { written.await.map_err(|error| self.failed("write to", &error)) })
     }
 
@@ -95,6 +102,15 @@ impl Store for Directory {
             }
             Ok(())
         })
+    }
+}
+
+fn check_mounted(root: &Path, marker: &str) -> io::Result<()> {
+    match fs::metadata(root.join(marker)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Err(io::Error::other(format!("{marker} is missing; check that the directory is mounted")))
+        }
+        found => found.map(drop),
     }
 }
 
