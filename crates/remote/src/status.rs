@@ -69,7 +69,7 @@ impl RemoteStorage {
                 Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.clone()),
             },
             catalog_problem: problems.get(Job::Catalog).or_else(|| problems.get(Job::Groups)),
-            deletion_problem: problems.get(Job::Sweep),
+            deletion_problem: problems.get(Job::Rollback).or_else(|| problems.get(Job::Sweep)),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
             partitions,
         }
@@ -133,6 +133,8 @@ fn partition_status(partition: &Partition, position: &TierPosition, problems: &P
 pub(crate) enum Job {
     Check,
     Sweep,
+    /// The sweeper has found uploads that the metadata has lost.
+    Rollback,
     Catalog,
     Groups,
     Restore(TopicPartition),
@@ -158,7 +160,7 @@ impl Problems {
     /// Forgets old reads, and the uploads of partitions that have nothing to upload.
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
-            Job::Check | Job::Sweep | Job::Catalog | Job::Groups => true,
+            Job::Check | Job::Sweep | Job::Rollback | Job::Catalog | Job::Groups => true,
             Job::Upload(partition) => is_uploading(*partition),
             Job::Read(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });
