@@ -11,8 +11,9 @@ use tokio::time::Instant;
 const UNREAD_PROTECTION: Duration = Duration::from_secs(3);
 const PARTLY_READ_PROTECTION: Duration = Duration::from_millis(500);
 
-/// An unused entry is dropped after this time.
-pub const MAX_IDLE: Duration = Duration::from_secs(30);
+/// An unused entry is dropped after this time. It is twice the default `max.poll.interval.ms`, because a slow consumer
+/// must still find what its last fetch asked for.
+pub const MAX_IDLE: Duration = Duration::from_mins(10);
 
 /// An error is returned for this long before the download is tried again.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
@@ -72,10 +73,8 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
         if need == Need::Soon && self.capacity / 2 < self.unread_bytes + size {
             return Found::NoSpace;
         }
-        while self.capacity < self.used_bytes + size {
-            if !self.evict_first(|until| until <= now) {
-                return Found::NoSpace;
-            }
+        if !self.make_space(size, now) {
+            return Found::NoSpace;
         }
         self.insert(key, Entry { size, is_unread: true, result: None });
         Found::Reserved
@@ -104,6 +103,18 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
     /// A batch that is larger than the cache must still be readable.
     fn charge(&self, size: usize) -> usize {
         size.max(MIN_ENTRY_BYTES).min(self.capacity / 2)
+    }
+
+    /// Evicts nothing unless that frees enough. Otherwise waiting fetches would keep downloading their manifests.
+    fn make_space(&mut self, size: usize, now: Instant) -> bool {
+        let mut missing = (self.used_bytes + size).saturating_sub(self.capacity);
+        let mut unprotected = self.evictable.iter().take_while(|(until, _)| *until <= now);
+        while missing > 0 {
+            let Some((_, key)) = unprotected.next() else { return false };
+            missing = missing.saturating_sub(self.entries[key].size);
+        }
+        while self.capacity < self.used_bytes + size && self.evict_first(|_| true) {}
+        true
     }
 
     fn evict_first(&mut self, is_due: impl FnOnce(Instant) -> bool) -> bool {
