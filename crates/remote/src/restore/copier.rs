@@ -14,13 +14,14 @@ use vltava_storage::PartitionName;
 use vltava_types::{ErrorCode, Offset, TopicPartition};
 
 use super::selection;
-use crate::document;
+use crate::catalog::topics::TopicDocument;
 use crate::layout::{self, SegmentKeys};
 use crate::manifest::Manifest;
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
 use crate::uploader::{Upload, Uploader};
+use crate::{catalog, document};
 
 const CONCURRENT_PARTITIONS: usize = 8;
 const PAUSE: Duration = Duration::from_secs(1);
@@ -130,6 +131,9 @@ impl Copier<'_> {
     }
 
     async fn end(&self, task: &Task, damage: Option<String>) -> Result<bool, String> {
+        if damage.is_some() && self.follow_source_start(task).await? {
+            return Ok(true);
+        }
         match &damage {
             Some(error) => tracing::error!(partition = %task.name, error, "stopping the restore"),
             None => tracing::info!(partition = %task.name, end_offset = %task.next_offset, "finishing the restore"),
@@ -138,6 +142,26 @@ impl Copier<'_> {
             Err(error) if error.code != ErrorCode::NotLeaderOrFollower => Err(error.message),
             result => Ok(result.is_ok()),
         }
+    }
+
+    /// Starts later if a running source has deleted its first records since the plan. Copied records are never dropped.
+    async fn follow_source_start(&self, task: &Task) -> Result<bool, String> {
+        let id = task.leader.partition;
+        if self.node.image().remote.logs.get(&id).is_none_or(|log| log.start_offset() != task.next_offset) {
+            return Ok(false);
+        }
+        let (topic_directory, _) = task.directory.rsplit_once('/').expect("a partition's directory is in its topic's");
+        let document = match catalog::read::<TopicDocument>(self.store, topic_directory).await {
+            Err(StoreError::Failed(error)) => return Err(error),
+            read => read.ok().flatten(),
+        };
+        let start = document.and_then(|it| *it.start_offsets.get(usize::try_from(id.partition.0).ok()?)?);
+        let start_offset = Offset(start.unwrap_or(0)).min(task.end_offset);
+        if start_offset <= task.next_offset {
+            return Ok(false);
+        }
+        let change = RemoteChange::Trim { leader: task.leader, start_offset };
+        self.node.change(change).await.map(|()| true).map_err(|error| error.message)
     }
 
     async fn download_with_retries(

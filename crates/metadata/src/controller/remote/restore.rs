@@ -79,10 +79,10 @@ pub(super) fn end(draft: &mut Draft<'_>, leader: RemoteLeader, damage: Option<&s
             leader_epoch: LeaderEpoch(leader.leader_epoch.0 + 1),
             end_offset: log.end_offset(),
             max_timestamp: log.max_timestamp(),
-            missing: gaps(restore.start_offset..restore.end_offset, log.segments().map(|segment| segment.id)),
+            missing: gaps(log.start_offset()..restore.end_offset, log.segments().map(|segment| segment.id)),
         },
     };
-    set(draft, partition, Restore { state, ..*restore });
+    set(draft, partition, Restore { state, start_offset: log.start_offset(), ..*restore });
     // In a new epoch, the leader starts its local log at the end of the remote one.
     bump_leader_epoch(draft, partition);
     Ok(())
