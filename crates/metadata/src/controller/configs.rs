@@ -89,7 +89,7 @@ pub(super) fn alter_resource(
     check_configs(resource, &after, &changed)?;
     if let ConfigResource::Topic(topic_id) = resource {
         check_topic_features(&draft.image, &after)?;
-        remote::check_configs(draft, *topic_id, &after)?;
+        remote::check_configs(draft, *topic_id, &draft.image.topics[topic_id].name, &after)?;
     }
     for name in &changed {
         let (resource, value) = (resource.clone(), after.get(*name).cloned());

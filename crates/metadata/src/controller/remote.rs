@@ -6,6 +6,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, MetadataOffset, Offset, Top
 
 use super::draft::{Draft, error};
 use super::metric_names::MetricNames;
+use super::topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use super::{Controller, ControllerError, Decision};
 use crate::configs::{Configs, InvalidConfig, TieringConfig};
 use crate::features::REMOTE_STORAGE_VERSION;
@@ -130,6 +131,7 @@ fn check_feature(image: &ClusterImage) -> Result<(), ControllerError> {
 pub(super) fn check_configs(
     draft: &Draft<'_>,
     topic_id: TopicId,
+    name: &str,
     configs: &ConfigImage,
 ) -> Result<(), ControllerError> {
     let refuse = |message: String| error(ErrorCode::InvalidConfig, message);
@@ -149,6 +151,10 @@ pub(super) fn check_configs(
         return Err(refuse(InvalidConfig::NoTieredStorage.to_string()));
     }
     check_feature(&draft.image)?;
+    // A coordinator must be able to load its state without the object store.
+    if matches!(name, CONSUMER_OFFSETS_TOPIC | TRANSACTION_STATE_TOPIC) {
+        return Err(refuse(format!("The internal topic {name} cannot be tiered.")));
+    }
     let sources = Configs { image: &draft.image, broker_id: BrokerId::NONE, properties: &draft.config.log_properties };
     sources.topic_with(configs).check_tiering().map_err(refuse)
 }

@@ -97,7 +97,7 @@ pub(super) fn create_topic_in_epoch(
     }
     check_topic_configs(&request.configs)?;
     check_topic_features(&draft.image, &request.configs)?;
-    remote::check_configs(draft, request.topic_id, &request.configs)?;
+    remote::check_configs(draft, request.topic_id, &request.name, &request.configs)?;
 
     let assignments = if request.assignments.is_empty() {
         let (count, replication_factor) = check_counts(draft, request)?;
