@@ -91,6 +91,9 @@ impl From<AdminError> for Error {
 impl From<ConsumeError> for Error {
     fn from(error: ConsumeError) -> Self {
         match error {
+            ConsumeError::Partition { partition, code: ErrorCode::CorruptMessage } => {
+                Self::unavailable(format!("{partition} has corrupt records; see `vltava doctor`"))
+            }
             ConsumeError::Topic { code, .. } | ConsumeError::Partition { code, .. } => code.into(),
             ConsumeError::Client(error) => error.into(),
             other => Self::unavailable(other.to_string()),

@@ -220,7 +220,11 @@ async fn show(
         let records = tokio::select! {
             biased;
             _ = interrupt.recv() => return Ok(()),
-            records = consumer.poll(POLL_TIMEOUT) => records?,
+            records = consumer.poll(POLL_TIMEOUT) => records,
+        };
+        let records = match records {
+            Ok(records) => records,
+            Err(error) => return Err(timer.explain(error).await),
         };
         // With `--follow`, successful fetches without records count as progress.
         let has_progressed =

@@ -358,7 +358,12 @@ impl Positions {
             };
         }
         self.on_no_response(requested);
-        if is_retriable(code) { PartitionError::RefreshMetadata } else { PartitionError::Fatal(code) }
+        // A producer can send its batch again, but stored records stay corrupt until someone repairs them.
+        if is_retriable(code) && code != ErrorCode::CorruptMessage {
+            PartitionError::RefreshMetadata
+        } else {
+            PartitionError::Fatal(code)
+        }
     }
 
     /// Applies a fetch result. Returns false if the request is stale. Without records, the next fetch starts at
@@ -557,6 +562,7 @@ mod tests {
         assert_eq!(error(ErrorCode::NotLeaderOrFollower), PartitionError::RefreshMetadata);
         assert_eq!(error(ErrorCode::UnknownTopicOrPartition), PartitionError::RefreshMetadata);
         assert_eq!(error(ErrorCode::OffsetOutOfRange), PartitionError::Reset);
+        assert_eq!(error(ErrorCode::CorruptMessage), PartitionError::Fatal(ErrorCode::CorruptMessage));
         let forbidden = ErrorCode::TopicAuthorizationFailed;
         assert_eq!(error(forbidden), PartitionError::Fatal(forbidden));
     }

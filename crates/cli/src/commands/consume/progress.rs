@@ -1,8 +1,9 @@
 //! Decides what happens when the consumer has made no progress for `--timeout`.
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use tokio::time::{Instant, timeout_at};
 use vltava_client::ConsumeError;
+use vltava_types::ErrorCode;
 
 use crate::commands::Outcome;
 use crate::commands::stall::Transfer;
@@ -32,6 +33,16 @@ impl<'a> ProgressTimer<'a> {
             Ok(outcome) => Ok(outcome?),
             Err(_) => Err(self.timed_out().await),
         }
+    }
+
+    /// Adds the name of a corrupt object.
+    pub async fn explain(&self, error: ConsumeError) -> anyhow::Error {
+        if let ConsumeError::Partition { code: ErrorCode::CorruptMessage, .. } = error
+            && let Some(cause) = self.transfer.cause_in_object_store().await
+        {
+            return anyhow!("{error}; {cause}");
+        }
+        error.into()
     }
 
     /// Gives the next step the whole timeout.
