@@ -27,6 +27,9 @@ const READ_BYTES: usize = 1 << 20;
 /// How many reads in a row may fail or return nothing.
 const MAX_ATTEMPTS: usize = 10;
 
+/// How long a source may return nothing for records that it has. It may be downloading them from an object store.
+const MAX_DOWNLOAD_TIME: Duration = Duration::from_mins(5);
+
 /// An unverified partition is compared once it has caught up within this time.
 const RECENTLY: Duration = Duration::from_secs(5);
 
@@ -79,6 +82,12 @@ struct Stream {
     digests: VecDeque<Digest>,
     next_offset: Offset,
     last_stable_offset: Offset,
+}
+
+enum Read {
+    Done,
+    /// The source has records at the offset, but returned none yet.
+    Pending,
 }
 
 impl Reader<'_> {
@@ -165,11 +174,15 @@ impl Reader<'_> {
 
     /// Reads until the stream has a record or has reached `end`.
     async fn fill(&mut self, stream: &mut Stream, end: Offset) -> Result<(), Failure> {
-        let mut attempts = 0;
+        let (mut attempts, mut advanced_at) = (0, Instant::now());
         while stream.digests.is_empty() && stream.next_offset < end {
             attempts += 1;
-            match self.read(stream).await {
-                Ok(()) => attempts = 0,
+            match self.read(stream, advanced_at.elapsed() < MAX_DOWNLOAD_TIME).await {
+                Ok(Read::Done) => (attempts, advanced_at) = (0, Instant::now()),
+                Ok(Read::Pending) => {
+                    attempts = 0;
+                    sleep(BACKOFF / 5).await;
+                }
                 Err(failure) if failure.is_retriable && attempts < MAX_ATTEMPTS => self.forget_route().await,
                 Err(failure) => return Err(failure),
             }
@@ -177,14 +190,17 @@ impl Reader<'_> {
         Ok(())
     }
 
-    async fn read(&mut self, stream: &mut Stream) -> Result<(), Failure> {
+    async fn read(&mut self, stream: &mut Stream, may_wait: bool) -> Result<Read, Failure> {
         let (offset, isolation) = (stream.next_offset, Isolation::ReadCommitted);
         let (records, aborted, last_stable_offset) = if stream.side == Side::Source {
             let (route, started) = (self.route().await?, Instant::now());
             let limits = FetchLimits { isolation, max_bytes: READ_BYTES, max_wait_ms: 0 };
             let data = self.source.fetch(&[(&route, offset, LeaderEpoch::NONE)], limits).await?.pop();
-            let Some(data) = data.transpose()? else { return Ok(()) };
+            let Some(data) = data.transpose()? else { return Ok(Read::Done) };
             let records = data.records.unwrap_or_default();
+            if may_wait && records.is_empty() && offset < Offset(data.last_stable_offset) {
+                return Ok(Read::Pending);
+            }
             self.link.throttle(self.source.settings.throttle, records.len(), started).await;
             let aborted =
                 data.aborted_transactions.iter().flatten().map(|it| (Offset(it.first_offset), it.producer_id));
@@ -210,7 +226,7 @@ impl Reader<'_> {
         (stream.digests, stream.next_offset) = read.map_err(unreadable)?;
         stream.last_stable_offset = last_stable_offset;
         self.partition.state.lock().verified_offsets += stream.digests.len() as i64 + 1;
-        Ok(())
+        Ok(Read::Done)
     }
 
     async fn route(&mut self) -> Result<Route, Failure> {
