@@ -174,3 +174,19 @@ tests:
           - exp_labels: {instance: a}
             exp_annotations:
               summary: "a cannot save configs or positions for a restore; see vltava doctor"
+
+  - name: the limit of remote segments is reported before it is reached
+    interval: 1m
+    input_series:
+      - series: vltava_remote_cluster_segments{instance="a"}
+        values: 6000000 6000001
+      - series: vltava_remote_cluster_segments_limit{instance="a"}
+        values: 8000000 8000000
+    alert_rule_test:
+      - alertname: RemoteSegmentsNearLimit
+        eval_time: 0m
+      - alertname: RemoteSegmentsNearLimit
+        eval_time: 1m
+        exp_alerts:
+          - exp_annotations:
+              summary: "uploads will fail at the limit of remote segments; raise the upload interval or shorten retention"

@@ -142,3 +142,8 @@ groups:
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} cannot save configs or positions for a restore; see vltava doctor"
+
+      - alert: RemoteSegmentsNearLimit
+        expr: max without (instance, pod) (vltava_remote_cluster_segments / vltava_remote_cluster_segments_limit) > 0.75
+        annotations:
+          summary: "uploads will fail at the limit of remote segments; raise the upload interval or shorten retention"

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus_client::metrics::MetricType;
 use vltava_broker::Broker;
+use vltava_metadata::controller::remote::MAX_REMOTE_SEGMENTS;
 
 use super::kafka_names::meter_names;
 use super::out::Out;
@@ -48,6 +49,10 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
     let help = "1 while configs or groups' positions cannot be saved for a restore";
     out.gauge("vltava_remote_catalog_failing", help, status.catalog_problem.is_some().into())?;
     out.gauge("vltava_remote_cache_bytes", "Memory of downloaded records", status.cached_bytes as u64)?;
+    let segments = broker.image().remote.segment_count as u64;
+    out.gauge("vltava_remote_cluster_segments", "Remote segments of the whole cluster", segments)?;
+    let help = "The number of remote segments at which uploads fail";
+    out.gauge("vltava_remote_cluster_segments_limit", help, MAX_REMOTE_SEGMENTS as u64)?;
 
     let mut topics: BTreeMap<&str, Topic> = BTreeMap::new();
     for partition in &status.partitions {
