@@ -74,6 +74,8 @@ def test_sizes_are_those_of_the_files(topic, files):
         assert sizes == {"events": (metric(broker, "vltava_log_size_bytes", "events"), remote), "plain": (0, None)}
         assert shown == rows(cluster, f"topics {command}")
     assert metric(broker, "vltava_remote_size_bytes") == remote
+    assert metric(broker, "vltava_remote_cluster_segments") == len(objects)
+    assert metric(broker, "vltava_remote_cluster_segments_limit") == 8_000_000
     assert metric(broker, "kafka_server_brokertopicmetrics_remotelogmetadatacount", "events") == len(objects)
     assert f"kafka_server_brokertopicmetrics_remotelogsizebytes {remote}\n" in broker.get("/metrics", 30)[1]
     assert findings(cluster) == []
@@ -123,7 +125,7 @@ def test_an_outage_is_reported_with_its_lag_and_a_consumer_outlasts_it(topic, fi
 def test_a_corrupt_and_a_missing_object_are_named(topic, files):
     corrupt, missing = topic.objects(files, ".log")[:2]
     files.put(corrupt, files.get(corrupt)[::-1])
-    consumer = spawn(topic.cluster, "consume events --values --timeout 3")
+    consumer = spawn(topic.cluster, "consume events --values --follow")
     out, error = consumer.communicate(timeout=60)
     assert (consumer.returncode, out) == (1, "") and corrupt in error, error
     wait_finding(topic.cluster, f"critical: reads fail in events-0: .*{corrupt}.*")
