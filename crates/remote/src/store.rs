@@ -30,7 +30,8 @@ pub trait Store: Send + Sync {
     /// Reads an object, or the part of it within `range`.
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Response<'a, Bytes>;
 
-    /// Lists one level of a directory. The top one is "". A directory without objects does not exist, and is empty.
+    /// Lists one level of a directory. The top one is "". A missing directory is empty.
+    /// Some servers still list a directory after its last object was deleted.
     fn list<'a>(&'a self, directory: &'a str) -> Response<'a, Listing>;
 
     /// A missing object is not an error.
