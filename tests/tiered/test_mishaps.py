@@ -76,3 +76,53 @@ def test_a_rehearsed_restore_follows_the_retention_of_its_source(start, files):
     assert {(row["start_offset"], row["end_offset"]) for row in rows} == {(0, 2), (1, 2)}
     topic.cluster = new
     topic.assert_readable(1)
+
+
+def test_a_formerly_compacted_topic_returns_no_lone_empty_batch(start, files):
+    cluster = start(files, **{"log.cleaner.backoff.ms": "100"})
+    topic = Topic(cluster, remote_storage_enable="false", cleanup_policy="compact", segment_ms=1,
+                  min_cleanable_dirty_ratio=0)
+    # Compaction empties the first producer's batch, and keeps it for its sequence number.
+    for key in ("same", "same", "other"):
+        producer = topic.producer()
+        producer.produce(topic.name, b"value", key)
+        assert producer.flush(60) == 0
+
+    def first_offset():
+        return int.from_bytes(topic.fetch(0, max_bytes=1)[1][:8], "big")
+
+    wait_for("compaction", lambda: first_offset() == 1, 60)
+    topic.alter(remote_storage_enable="true", cleanup_policy="delete", local_retention_ms=1)
+    topic.wait_offloaded(0)
+    assert first_offset() == 1
+
+
+@pytest.mark.long
+def test_a_marker_lost_in_an_unclean_election_leaves_no_open_transaction(start, files):
+    cluster = start(files, 3, **{"min.insync.replicas": "1"})
+    topic = Topic(cluster, unclean_leader_election_enable="true")
+    leader = cluster.leader(topic.name)
+    stale = cluster.others(leader)[0]
+    plan = {"topic": topic.name, "partition": 0, "replicas": [leader.node_id, stale.node_id]}
+    (cluster.directory / "plan.json").write_text(json.dumps({"version": 1, "partitions": [plan]}))
+    vltava(cluster, "kafka-reassign-partitions", "--execute", "--reassignment-json-file",
+           str(cluster.directory / "plan.json"))
+    first, second = (topic.producer(transactional_id=name) for name in "ab")
+    for producer in (first, second):
+        producer.init_transactions(60)
+        producer.begin_transaction()
+    stale.stop()
+    topic.write(1, producer=first)
+    topic.write(1, producer=second)
+    first.commit_transaction(60)
+    wait_for("an upload that ends before the marker", lambda: topic.offset(LATEST_TIERED) == 0, 60)
+
+    leader.kill()
+    stale.start()
+    wait_for("the unclean election", lambda: cluster.topic(topic.name).get(0, {}).get("leader") == stale.node_id, 90)
+    leader.start()
+    cluster.wait_in_sync(topic.name)
+    stale.stop()
+    del topic.written[0, 1]
+    topic.write(1)
+    topic.assert_readable(isolation_level="read_committed")

@@ -138,10 +138,10 @@ class Topic:
 
         return wait_for(f"the offset of {timestamp}", found, 60)[2]
 
-    def fetch(self, offset: int, timeout: float = 60) -> tuple[int, bytes]:
+    def fetch(self, offset: int, timeout: float = 60, max_bytes: int = MIB) -> tuple[int, bytes]:
         """Fetch v6 of partition 0, repeated until it has an error code or records. Returns both."""
         body = struct.pack(">iiiibi", -1, 100, 1, MIB, 0, 1) + wire.string(self.name)
-        body += struct.pack(">iiqqi", 1, 0, offset, -1, MIB)
+        body += struct.pack(">iiqqi", 1, 0, offset, -1, max_bytes)
 
         def attempt() -> object:
             with self.cluster.leader(self.name).connect(60) as connection:

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_host::task;
 use vltava_metadata::remote::{Generation, SegmentId};
-use vltava_protocol::batch::{batches, without_empty_batches};
+use vltava_protocol::batch::{BatchHeader, batches, without_empty_batches};
 use vltava_replica::partition::{Partition, RemoteRead, RemoteReader, Tier};
 use vltava_replica::quota::Quota;
 use vltava_storage::ReadLimits;
@@ -62,18 +62,15 @@ pub type Cached<T> = Result<Option<T>, ErrorCode>;
 
 impl RemoteReader for Reader {
     fn read(&self, partition: &Arc<Partition>, tier: &Tier, offset: Offset, limits: ReadLimits) -> Cached<RemoteRead> {
-        let mut segments = segments_from(partition, tier, offset);
-        let segment = segments.next().expect("the offset is below the end of the remote log");
-        let Some(manifest) = self.manifest(&segment, Need::Now)? else { return Ok(None) };
-        let (block, later) = manifest.blocks_from(offset).split_first().ok_or(ErrorCode::CorruptMessage)?;
-        let Some(bytes) = self.block(&segment, *block, Need::Now)? else { return Ok(None) };
-        let (records, next_offset) = select(&bytes, offset, limits);
-        if !records.is_empty() {
-            self.on_read(&segment, Some(*block), next_offset.value() == block.end_offset);
-            let local_start = partition.local_log_start_offset();
-            self.read_ahead(&segment, later, segments.take_while(|next| next.id.base_offset < local_start));
+        let mut read = self.read_block(partition, tier, offset, limits)?;
+        // Compaction may have left batches without records. Some consumers stall on a response that has nothing else.
+        while let Some(Ok(header)) = read.as_ref().map(|read| BatchHeader::parse(&read.records))
+            && header.record_count == 0
+            && header.next_offset() < tier.end_offset().min(limits.end_offset)
+        {
+            read = self.read_block(partition, tier, header.next_offset(), limits)?;
         }
-        Ok(Some(RemoteRead { records, aborted: manifest.aborted_within(offset..next_offset) }))
+        Ok(read)
     }
 }
 
@@ -125,6 +122,27 @@ impl Reader {
 
     pub fn on_read(&self, segment: &Segment, block: Option<Block>, is_finished: bool) {
         self.cache.lock().on_read(segment.key(block), is_finished, Instant::now());
+    }
+
+    fn read_block(
+        &self,
+        partition: &Arc<Partition>,
+        tier: &Tier,
+        offset: Offset,
+        limits: ReadLimits,
+    ) -> Cached<RemoteRead> {
+        let mut segments = segments_from(partition, tier, offset);
+        let segment = segments.next().expect("the offset is below the end of the remote log");
+        let Some(manifest) = self.manifest(&segment, Need::Now)? else { return Ok(None) };
+        let (block, later) = manifest.blocks_from(offset).split_first().ok_or(ErrorCode::CorruptMessage)?;
+        let Some(bytes) = self.block(&segment, *block, Need::Now)? else { return Ok(None) };
+        let (records, next_offset) = select(&bytes, offset, limits);
+        if !records.is_empty() {
+            self.on_read(&segment, Some(*block), next_offset.value() == block.end_offset);
+            let local_start = partition.local_log_start_offset();
+            self.read_ahead(&segment, later, segments.take_while(|next| next.id.base_offset < local_start));
+        }
+        Ok(Some(RemoteRead { records, aborted: manifest.aborted_within(offset..next_offset) }))
     }
 
     fn find(&self, segment: &Segment, block: Option<Block>, need: Need) -> Cached<Content> {

@@ -258,12 +258,13 @@ impl Partition {
             && fetch_offset == Offset(0)
             && remote.end_offset() <= leader.offsets().high_watermark;
         let offset = if may_skip { remote.end_offset().max(local_start) } else { local_start };
-        // The leader's own epochs cannot show a divergence below its local log. The follower's producer state would keep it.
-        let diverges = fetch_offset == local_start
+        // A follower that was truncated to this offset may keep producer state from a divergent history, or an open
+        // transaction whose marker an unclean election lost. It has no record that it must keep.
+        let may_differ = fetch_offset == local_start
+            && local_start <= remote.end_offset()
             && last_fetched_epoch != LeaderEpoch::NONE
-            && remote.epoch_of(local_start.plus(-1)).is_some_and(|epoch| epoch != last_fetched_epoch)
-            && log.epochs().epoch_of(local_start) != Some(last_fetched_epoch);
-        (fetch_offset < offset || diverges).then(|| {
+            && !leader.is_in_sync(subscription.follower, subscription.broker_epoch);
+        (fetch_offset < offset || may_differ).then(|| {
             let below = if mutation::is_off("remote-producers") { Offset(0) } else { offset };
             UpdateKind::MovedToRemote { offset, producers: encode_producers(&log.producers().below(below)).into() }
         })
