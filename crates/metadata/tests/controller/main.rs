@@ -5,6 +5,7 @@ mod full_disks;
 mod last_known;
 mod partitions;
 mod properties;
+mod remote;
 mod rules;
 mod topics;
 mod world;

@@ -17,4 +17,5 @@ mod regions;
 mod relocating;
 mod retaining;
 mod scrubbing;
+mod skipping;
 mod truncating;
