@@ -97,6 +97,7 @@ fn check_local_logs(cluster: &Cluster, world: &World) {
         for broker in BROKERS {
             let replica = cluster.view(broker).and_then(|view| view.broker()?.replicas.partition(id));
             let start = replica.map_or(Offset(0), |replica| replica.local_log_start_offset());
+            world.ledger(topic).local_starts.insert(broker, start);
             assert!(start <= end, "{topic}: offsets {end}..{start} are in neither tier on broker {broker}");
         }
     }

@@ -19,6 +19,8 @@ pub struct Ledger {
     /// Whether tiered storage is ever disabled, which deletes the uploaded records.
     pub is_toggled: bool,
     pub uploaded_end: Offset,
+    /// Where each broker's local log starts.
+    pub local_starts: BTreeMap<i32, Offset>,
     /// The records below this offset may be missing.
     pub deletable_end: Offset,
     /// The records below this offset must be missing.

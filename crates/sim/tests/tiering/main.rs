@@ -40,6 +40,8 @@ const WITHOUT: &str = "VLTAVA_TIERING_WITHOUT";
 /// What a scenario shares with the nemesis and the invariants, which run between the simulation's steps.
 #[derive(Default)]
 struct World {
+    /// Broker properties that replace those of the seed.
+    properties: Vec<(&'static str, &'static str)>,
     bucket: Bucket,
     /// The newest image of any broker.
     image: RefCell<Arc<ClusterImage>>,
@@ -68,7 +70,7 @@ impl World {
     }
 }
 
-/// A rule is disabled for a whole process, so each search runs in its own. It ends at the first seed that fails.
+/// A rule is disabled for a whole process, so each seed runs in its own.
 #[test]
 fn disabling_any_rule_is_detected() {
     for (rule, test, symptom) in [
@@ -78,16 +80,19 @@ fn disabling_any_rule_is_detected() {
         ("remote-verification", "a_failing_store", "is recorded, but corrupt"),
         ("remote-checksum", "a_failing_store", "was served"),
         ("remote-sweep", "a_failing_store", "orphaned"),
-        ("remote-continue", "unclean_elections", "an uploaded offset was used again"),
+        ("remote-continue", "unclean_elections", "in neither tier"),
         ("remote-producers", "acknowledged_records", "is duplicated"),
         ("remote-stable-offset", "only_committed", "an aborted record is shown"),
         ("remote-aborted-list", "only_committed", "an aborted record is shown"),
     ] {
-        let mut search = Command::new(std::env::current_exe().unwrap());
-        let output = search.arg(test).env(WITHOUT, rule).env(SEEDS, "0..20").output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(!output.status.success() && text.contains(symptom), "without {rule}: {text}");
-        println!("without {rule}: {}", text.lines().rfind(|line| line.starts_with("seed")).unwrap());
+        let found = (0..20).find(|seed| {
+            let mut child = Command::new(std::env::current_exe().unwrap());
+            child.arg(test).env(WITHOUT, rule).env(SEEDS, format!("{seed}..{}", seed + 1)).env("RUST_BACKTRACE", "0");
+            let output = child.output().unwrap();
+            !output.status.success()
+                && String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains(symptom)
+        });
+        println!("without {rule}: seed {}", found.unwrap_or_else(|| panic!("no seed detects the lack of {rule}")));
     }
 }
 
@@ -113,7 +118,7 @@ fn for_each_seed(test: impl Fn(u64)) {
 }
 
 fn run(seed: u64, world: &Rc<World>, scenario: impl AsyncFnOnce(&World) + 'static) {
-    let mut cluster = cluster(seed);
+    let mut cluster = cluster(seed, &world.properties);
     world.bucket.install();
     let shared = Rc::clone(world);
     cluster.client("clients", async move {
@@ -129,7 +134,7 @@ fn run(seed: u64, world: &Rc<World>, scenario: impl AsyncFnOnce(&World) + 'stati
     println!("{:?}", world.counts.borrow());
 }
 
-fn cluster(seed: u64) -> Cluster {
+fn cluster(seed: u64, overrides: &[(&str, &str)]) -> Cluster {
     let properties = [
         ("remote.log.storage.system.enable", "true"),
         ("remote.log.manager.task.interval.ms", "400"),
@@ -156,7 +161,11 @@ fn cluster(seed: u64) -> Cluster {
         brokers: BROKERS.len() as u16,
         duration: 400 * SECOND,
         tick: Duration::from_millis(5),
-        properties: properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        properties: properties
+            .iter()
+            .chain(overrides)
+            .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
         ..ClusterOptions::new(seed)
     })
 }

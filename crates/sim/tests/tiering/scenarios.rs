@@ -1,5 +1,7 @@
 //! Each scenario runs its workloads under faults, heals them, and audits its topics and the bucket.
 
+use std::rc::Rc;
+
 use tokio::join;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::admin::{EARLIEST, LATEST};
@@ -12,7 +14,7 @@ use crate::clients::{
 };
 use crate::invariants::orphans;
 use crate::transactions::{self, Transactions};
-use crate::{BROKERS, SECOND, SWEEP_INTERVAL, World, check, up_to};
+use crate::{BROKERS, SECOND, SWEEP_INTERVAL, World, check, for_each_seed, run, up_to};
 
 #[test]
 fn acknowledged_records_are_kept_once() {
@@ -151,6 +153,52 @@ fn a_failing_store_delays_no_write_and_no_read_of_the_tail() {
         };
         join!(faults, tail, read(world, "t"));
         audit(world, &["t"]).await;
+    });
+}
+
+/// KIP-1023.
+#[test]
+fn a_new_replica_skips_uploaded_records_that_are_still_local() {
+    without_local_retention(async |world| {
+        assign(world, "t", &[3, 4, 1]).await;
+        sleep(SECOND).await;
+        let ledger = world.ledger("t");
+        assert_eq!([3, 1].map(|broker| ledger.local_starts[&broker]), [Offset(0), ledger.uploaded_end]);
+    });
+}
+
+#[test]
+fn a_leader_that_missed_a_deletion_finds_no_deleted_record_by_time() {
+    without_local_retention(async |world| {
+        world.down.replace(vec![4]);
+        sleep(5 * SECOND).await;
+        world.ledger("t").deletable_end = Offset(5);
+        admin().await.delete_records(&[(("t".to_owned(), 0), 5)].into()).await.unwrap();
+        world.down.replace(vec![3]);
+        sleep(5 * SECOND).await;
+        assert_eq!([list_offset("t", EARLIEST).await, list_offset("t", 0).await], [Offset(5); 2]);
+    });
+}
+
+/// Begins with ten batches that are uploaded, and also on brokers 3 and 4.
+fn without_local_retention(scenario: impl AsyncFn(&World) + Copy + 'static) {
+    for_each_seed(|seed| {
+        let properties = vec![
+            ("log.retention.check.interval.ms", "3600000"),
+            ("log.local.retention.ms", "-2"),
+            ("follower.fetch.last.tiered.offset.enable", "true"),
+        ];
+        run(seed, &Rc::new(World { properties, ..World::default() }), async move |world| {
+            create(world, "t", &[("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")]).await;
+            assign(world, "t", &[3, 4]).await;
+            let mut writer = Writer::new(world, "t").await;
+            for _ in 0..10 {
+                writer.write().await;
+            }
+            let end = world.ledger("t").end_offset();
+            eventually("all records are uploaded", async || world.ledger("t").uploaded_end == end).await;
+            scenario(world).await;
+        });
     });
 }
 
