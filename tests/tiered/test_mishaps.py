@@ -68,7 +68,8 @@ def test_a_rehearsed_restore_follows_the_retention_of_its_source(start, files):
     with ThreadPoolExecutor() as threads:
         restored = threads.submit(vltava, new, "restore", "--output", "json", "--timeout", "60")
         wait_for("the first copy", lambda: len(topic.objects(files)) > 48, 60)
-        for deletion in topic.admin.delete_records([TopicPartition(topic.name, it, 1) for it in topic.partitions]).values():
+        starts = [TopicPartition(topic.name, it, 1) for it in topic.partitions]
+        for deletion in topic.admin.delete_records(starts).values():
             deletion.result(60)
         wait_for("the sweep", lambda: not first & set(files.objects()), 60)
         alter(new, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)

@@ -20,7 +20,8 @@ def offloaded(cluster, partitions, records):
 
 
 def test_waiting_for_space_in_the_cache_costs_no_requests(start, files):
-    cluster = start(files, vltava_remote_storage_cache_bytes=16 * MIB, remote_log_manager_fetch_max_bytes_per_second=10 * MIB)
+    cluster = start(files, vltava_remote_storage_cache_bytes=16 * MIB,
+                    remote_log_manager_fetch_max_bytes_per_second=10 * MIB)
     topic, broker = offloaded(cluster, 20, 20), cluster.broker(1)
     before, began = metric(broker, "vltava_remote_requests_total", "get"), time.monotonic()
     topic.assert_readable()

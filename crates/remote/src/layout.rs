@@ -3,7 +3,7 @@
 //! ```text
 //! cluster-<store id>/cluster.json
 //! cluster-<store id>/groups/<partition>/groups-<metadata offset>-<time>.json
-//! cluster-<store id>/topics/<topic>-<generation>/topic-<metadata offset>.json
+//! cluster-<store id>/topics/<topic>-<generation>/topic-<metadata offset>-<time>.json
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.log
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.json
 //! ```
@@ -60,8 +60,8 @@ pub fn groups_directory(store_id: StoreId) -> String {
 }
 
 #[must_use]
-pub fn topic_document(offset: MetadataOffset) -> String {
-    format!("topic-{:020}.json", offset.0)
+pub fn topic_document(offset: MetadataOffset, time: TimestampMs) -> String {
+    format!("topic-{:020}-{:020}.json", offset.0, time.0)
 }
 
 /// `offset` is that of an image in which the writer is the coordinator, so a former one's document is never the newest.

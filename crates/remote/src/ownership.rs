@@ -119,6 +119,10 @@ async fn describe_others(store: &dyn Store, own: StoreId) -> Result<Option<Strin
     others.retain(|other| *other != own);
     let mut names = vec![];
     for other in others.into_iter().take(MAX_NAMED_CLUSTERS) {
+        // A broker that stopped while it created the cluster's directory has left only a marker.
+        if store.list(&layout::topics_directory(other)).await?.directories.is_empty() {
+            continue;
+        }
         let marker = document::read::<Marker>(store, &layout::marker(other)).await;
         let cluster_id = marker.map_or("unknown".to_owned(), |marker| marker.cluster_id);
         names.push(format!("another cluster (id {cluster_id}) in {}", layout::cluster_directory(other)));

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use vltava_host::clock;
 use vltava_metadata::remote::{Generation, RestoreState, StoreId};
 use vltava_metadata::{ClusterImage, ConfigResource};
-use vltava_types::{TopicId, TopicPartition};
+use vltava_types::{TimestampMs, TopicId, TopicPartition};
 
 use crate::layout;
 use crate::node::Node;
@@ -60,7 +61,8 @@ impl TopicCatalog {
         }
         let write = |(generation, document): (Generation, TopicDocument)| async move {
             let directory = layout::topic_directory(store_id, &document.name, generation);
-            super::replace(store, &directory, &layout::topic_document(image.offset), Some(&document)).await?;
+            super::replace(store, &directory, &layout::topic_document(image.offset, clock::now()), Some(&document))
+                .await?;
             Ok::<_, StoreError>((generation, document))
         };
         let mut writes = stream::iter(changed).map(write).buffer_unordered(CONCURRENT_WRITES);
@@ -84,7 +86,10 @@ pub async fn announce(node: &Node, store: &dyn Store, store_id: StoreId, id: Top
         return Ok(());
     }
     let document = TopicDocument::of(node, &image, id.topic_id);
-    match super::replace(store, &directory, &layout::topic_document(image.offset), Some(&document)).await {
+    // The topic's partitions announce it at once, and so share one name.
+    match super::replace(store, &directory, &layout::topic_document(image.offset, TimestampMs(0)), Some(&document))
+        .await
+    {
         // Another broker has replaced it before it was read back.
         Err(StoreError::NotFound(_)) if !super::versions(store, &directory).await?.is_empty() => Ok(()),
         written => written,
