@@ -22,7 +22,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
  * Produces a backlog of 100-byte records, which one share group after another accepts.
- * Arguments: bootstrap servers, topic, its partitions, records, consumers, max.poll.records, share.acquire.mode.
+ * Arguments: bootstrap servers, topic, its partitions, records, consumers, max.poll.records, share.acquire.mode,
+ * fetch.max.bytes.
  *
  * The input `start GROUP MS` replaces the group; its consumers rest MS milliseconds after each delivery.
  * Each line of input is answered with the group's confirmed accepts, its failed accepts and, if MS is not 0, the
@@ -59,7 +60,8 @@ public class QueueLoad {
                 load.stop();
                 admin.alterShareGroupOffsets(words[1], offsets).all().get();
                 Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "group.id", words[1],
-                        "max.poll.records", arguments[5], "share.acquire.mode", arguments[6]);
+                        "max.poll.records", arguments[5], "share.acquire.mode", arguments[6],
+                        "fetch.max.bytes", arguments[7]);
                 load = new QueueLoad();
                 load.start(settings, topic, Integer.parseInt(arguments[4]), Long.parseLong(words[2]));
             }

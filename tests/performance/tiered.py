@@ -212,6 +212,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=parts, default=list(parts))
     parser.add_argument("--directory", help="for the brokers' data")
     parser.add_argument("--store-directory", help="for SeaweedFS's data, best on another device")
+    parser.add_argument("--store-core", type=int, help="a core for SeaweedFS alone")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--history-mib", type=int, default=1000)
     parser.add_argument("--seconds", type=float, default=8, help="of each latency round")
@@ -220,8 +221,11 @@ def main() -> None:
     parser.add_argument("--segments", type=int, default=150_000, help="for the memory figure, as far as time allows")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=options.store_directory or options.directory) as directory:
+        cores = os.sched_getaffinity(0)
+        os.sched_setaffinity(0, cores if options.store_core is None else {options.store_core})
         server = S3Server(Path(directory)).start()
         try:
+            os.sched_setaffinity(0, cores - {options.store_core})
             for name in options.only:
                 begun = time.monotonic()
                 parts[name](options, S3Store(server, name))
