@@ -109,6 +109,10 @@ REQUESTS: list[Intended] = [
         reason="Kafka's brokers do not mirror other clusters.",
     ),
     Intended(
+        subject="ApiVersions", path=r"\w+Features\[remote\.storage\.version\]", kafka="absent",
+        reason="Kafka keeps remote segments in a topic, which needs no feature level.",
+    ),
+    Intended(
         subject="ApiVersions", path=r"\w+Features\[schema\.version\]", kafka="absent",
         reason="Kafka's brokers have no schema registry.",
     ),

@@ -137,7 +137,9 @@ def compare(case, expected, done):
     if done.returncode != 0:
         return [] if expected is None else [Mismatch("setting", case, "starts", True, done.stderr)]
     if expected is None:
-        return [Mismatch("setting", case, "starts", False, True)]
+        # Earlier releases start with any value of some settings, so an invalid one gets a warning instead of an error.
+        is_replaced = re.search(r"Invalid value .*; using the default|using the defaults of both", done.stderr)
+        return [] if is_replaced else [Mismatch("setting", case, "starts", False, True)]
     actual = dict(line.split("=", 1) for line in done.stdout.partition("# Topic defaults\n")[2].splitlines())
     return [
         Mismatch("setting", case, name, value, actual.get(name))

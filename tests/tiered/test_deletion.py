@@ -5,6 +5,7 @@ import time
 
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka.admin import AdminClient
 from tiering import EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, MIB, Topic
 
 from harness.processes import wait_for
@@ -13,7 +14,10 @@ OFFSET_OUT_OF_RANGE = 1
 
 
 def delete_records(topic, offset):
-    (deleted,) = topic.admin.delete_records([TopicPartition(topic.name, 0, offset)]).values()
+    # A client from before a restart of the broker can fail with "No leaders found".
+    admin = AdminClient(topic.client_settings())
+    admin.list_topics(topic.name, 60)
+    (deleted,) = admin.delete_records([TopicPartition(topic.name, 0, offset)]).values()
     assert deleted.result(60).low_watermark == offset
 
 
