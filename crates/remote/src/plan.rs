@@ -6,6 +6,9 @@ use vltava_replica::partition::TierPosition;
 use vltava_storage::SegmentInfo;
 use vltava_types::{Offset, TimestampMs};
 
+/// The default of `message.timestamp.after.max.ms`.
+const MAX_CLOCK_SKEW_MS: i64 = 60 * 60 * 1000;
+
 /// The part of one local segment that is not uploaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
@@ -55,7 +58,10 @@ pub fn upload_end(
     let due = pending.iter().take_while(|range| {
         later_bytes -= range.size_bytes;
         let has_age = |age_ms: i64| age_ms == 0 || (0..=now.0.saturating_sub(range.max_timestamp.0)).contains(&age_ms);
+        // A producer with a wrong clock must not hold back the partition's uploads.
+        let is_in_future = range.max_timestamp.0.saturating_sub(now.0) > MAX_CLOCK_SKEW_MS;
         let has_lagged = has_age(config.copy_lag_ms)
+            || (is_in_future && config.copy_lag_ms >= 0)
             || u64::try_from(config.copy_lag_bytes).is_ok_and(|lag| lag <= later_bytes)
             || (config.copy_lag_ms < 0 && config.copy_lag_bytes < 0);
         let is_expired =

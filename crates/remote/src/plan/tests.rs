@@ -82,6 +82,16 @@ fn either_copy_lag_releases_a_segment() {
 }
 
 #[test]
+fn a_timestamp_far_in_the_future_does_not_delay_uploads() {
+    let config = TieringConfig { copy_lag_ms: 50, copy_lag_bytes: -1, ..EAGER };
+    let mut pending = local(&[0, 10, 20, 25], &RemoteLog::default());
+    for (timestamp, expected) in [(NOW.0 + 1, None), (i64::MAX, Some(Offset(20)))] {
+        pending[0].max_timestamp = TimestampMs(timestamp);
+        assert_eq!(upload_end(&pending, &config, Offset(25), false, NOW), expected);
+    }
+}
+
+#[test]
 fn retention_covers_both_tiers_below_the_high_watermark() {
     let remote = remote(&[0, 10, 20], 0);
     let start = |retention_ms, retention_bytes, is_deleted| {
