@@ -18,6 +18,9 @@ pub const MAX_IDLE: Duration = Duration::from_mins(10);
 /// An error is returned for this long before the download is tried again.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 
+/// A slow consumer always returns after the error's lifetime. After this many, it gets the error however old that is.
+const MAX_UNREPORTED_ERRORS: u8 = 2;
+
 /// The least that an entry counts for, which bounds their number.
 const MIN_ENTRY_BYTES: usize = 16 << 10;
 
@@ -33,6 +36,8 @@ pub struct Cache<K, V, E> {
 struct Entry<V, E> {
     size: usize,
     is_unread: bool,
+    /// How many errors in a row no fetch has received.
+    unreported_errors: u8,
     /// With the end of its protection. `None` during the download.
     result: Option<(Result<V, E>, Instant)>,
 }
@@ -63,11 +68,18 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
     }
 
     pub fn find(&mut self, key: K, size: usize, need: Need, now: Instant) -> Found<V, E> {
-        match self.entries.get(&key).map(|entry| &entry.result) {
-            Some(None) => return Found::Downloading,
-            Some(Some((Err(_), until))) if *until <= now => _ = self.remove(key),
-            Some(Some((result, _))) => return Found::Ready(result.clone()),
-            None => {}
+        let mut missed_errors = 0;
+        if let Some(entry) = self.entries.get_mut(&key) {
+            let Some((result, until)) = &entry.result else { return Found::Downloading };
+            // A read-ahead does not repeat a failed download.
+            if result.is_ok() || need == Need::Soon {
+                return Found::Ready(result.clone());
+            }
+            missed_errors = std::mem::take(&mut entry.unreported_errors);
+            if now < *until || MAX_UNREPORTED_ERRORS <= missed_errors {
+                return Found::Ready(result.clone());
+            }
+            self.remove(key);
         }
         let size = self.charge(size);
         if need == Need::Soon && self.capacity / 2 < self.unread_bytes + size {
@@ -76,14 +88,22 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
         if !self.make_space(size, now) {
             return Found::NoSpace;
         }
-        self.insert(key, Entry { size, is_unread: true, result: None });
+        self.insert(key, Entry { size, is_unread: true, unreported_errors: missed_errors, result: None });
         Found::Reserved
     }
 
     pub fn complete(&mut self, key: K, result: Result<V, E>, size: usize, now: Instant) {
-        self.remove(key);
+        let unreported_errors = self.remove(key).filter(|_| result.is_err()).map_or(0, |it| it.unreported_errors + 1);
         let until = now + if result.is_ok() { UNREAD_PROTECTION } else { ERROR_LIFETIME };
-        self.insert(key, Entry { size: self.charge(size), is_unread: result.is_ok(), result: Some((result, until)) });
+        self.insert(
+            key,
+            Entry {
+                size: self.charge(size),
+                is_unread: result.is_ok(),
+                unreported_errors,
+                result: Some((result, until)),
+            },
+        );
     }
 
     /// `is_finished` means that this reader does not need the entry again.

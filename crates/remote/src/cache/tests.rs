@@ -45,6 +45,18 @@ fn a_failed_download_is_repeated_after_a_pause() {
     assert_eq!(cache.find(1, SIZE, Need::Now, now + ERROR_LIFETIME), Found::Reserved);
 }
 
+#[test]
+fn a_slow_consumer_gets_a_repeated_error() {
+    let (mut cache, start) = cache(&[]);
+    let minute = |count| start + Duration::from_mins(count);
+    for now in [minute(0), minute(1)] {
+        assert_eq!(cache.find(1, SIZE, Need::Now, now), Found::Reserved);
+        cache.complete(1, Err(()), 0, now);
+    }
+    assert_eq!(cache.find(1, SIZE, Need::Now, minute(2)), Found::Ready(Err(())));
+    assert_eq!(cache.find(1, SIZE, Need::Now, minute(3)), Found::Reserved);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(405), failure_persistence: None, ..Default::default() })]
 
