@@ -76,8 +76,12 @@ pub async fn handle(context: &AccessContext<'_>, request: ListOffsetsRequest) ->
         };
         let entries = Vec::from_iter(entries);
         for chunk in entries.chunks(if is_tiered { CONCURRENT_REMOTE_LOOKUPS } else { 1 }) {
-            let answers = Vec::from_iter(chunk.iter().map(|(index, asked)| answer(*index, asked)));
-            partitions.extend(join_all(answers).await);
+            if let [(index, asked)] = chunk {
+                partitions.push(answer(*index, asked).await);
+            } else {
+                let answers = Vec::from_iter(chunk.iter().map(|(index, asked)| answer(*index, asked)));
+                partitions.extend(join_all(answers).await);
+            }
         }
         topics.push(make!(ListOffsetsTopicResponse { name: name.into(), partitions }));
     }
