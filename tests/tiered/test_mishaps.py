@@ -27,29 +27,6 @@ def test_nothing_is_uploaded_to_an_empty_mount_point(start, files):
     topic.assert_readable()
 
 
-def test_a_cluster_from_an_old_backup_keeps_the_later_uploads(start, files, tmp_path):
-    cluster = start(files)
-    topic, broker = Topic(cluster), cluster.broker(1)
-    topic.write(10)
-    topic.wait_uploaded()
-    broker.pause()
-    shutil.copytree(broker.data, tmp_path / "backup")
-    broker.resume()
-    topic.write(400)
-    topic.wait_offloaded()
-    broker.kill()
-    uploaded = topic.objects(files)
-    shutil.rmtree(broker.data)
-    (tmp_path / "backup").rename(broker.data)
-    cluster.start()
-    wait_for("the sweep", lambda: topic.objects(files) != uploaded or metric(broker, "vltava_remote_deletions_failing"))
-    assert topic.objects(files) == uploaded
-    broker.kill()
-    topic.cluster = start(files)
-    vltava(topic.cluster, "restore", "--timeout", "60")
-    topic.assert_readable()
-
-
 def test_an_internal_topic_cannot_be_tiered(start, files):
     cluster = start(files)
     Topic(cluster).producer(transactional_id="writer").init_transactions(60)

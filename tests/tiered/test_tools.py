@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tiering import EARLIEST_LOCAL, MIB, Topic, alter, metric, vltava
+from tiering import EARLIEST_LOCAL, MIB, Topic, alter, findings, metric, rows, spawn, vltava, wait_finding
 
 from harness.processes import binary, wait_for
 
@@ -26,23 +26,6 @@ def topic(start, files):
     topic.wait_offloaded()
     assert topic.offset(EARLIEST_LOCAL) > 150
     return topic
-
-
-def spawn(cluster, line):
-    command = [binary(), *line.split(), "-b", cluster.bootstrap]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-
-
-def rows(cluster, line):
-    return json.loads(spawn(cluster, f"{line} -o json --timeout 60").communicate()[0])
-
-
-def findings(cluster):
-    return [f"{it['severity']}: {it['problem']}" for it in rows(cluster, "doctor") if it["check"] == "tiered-storage"]
-
-
-def wait_finding(cluster, pattern):
-    wait_for(pattern, lambda: re.fullmatch(pattern, "\n".join(findings(cluster))), 60, 0.2)
 
 
 def consume(topic, options=""):

@@ -1,6 +1,7 @@
 """A tiered topic that remembers what was written to it."""
 
 import itertools
+import json
 import random
 import re
 import struct
@@ -31,6 +32,23 @@ def vltava(cluster: Cluster, *arguments: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def spawn(cluster: Cluster, line: str) -> subprocess.Popen[str]:
+    command = [str(binary()), *line.split(), "-b", cluster.bootstrap]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+
+def rows(cluster: Cluster, line: str) -> list[dict[str, object]]:
+    return json.loads(spawn(cluster, f"{line} -o json --timeout 60").communicate()[0])
+
+
+def findings(cluster: Cluster) -> list[str]:
+    return [f"{it['severity']}: {it['problem']}" for it in rows(cluster, "doctor") if it["check"] == "tiered-storage"]
+
+
+def wait_finding(cluster: Cluster, pattern: str) -> None:
+    wait_for(pattern, lambda: re.fullmatch(pattern, "\n".join(findings(cluster))), 60, 0.2)
 
 
 def configs(settings: Mapping[str, object]) -> dict[str, str]:

@@ -12,6 +12,15 @@ use crate::map::ImageMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoreId(pub u64);
 
+/// A cluster's title to its directory, which it keeps renewing. Two clusters that were started from the same disks
+/// continue with different nonces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Claim {
+    /// Grows by one with each renewal and each new directory.
+    pub sequence: u64,
+    pub nonce: u64,
+}
+
 /// Numbers the times that tiered storage was enabled for any topic. It names the topic's directory and is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
@@ -24,6 +33,9 @@ pub type Epochs = Vec<(LeaderEpoch, Offset)>;
 pub struct RemoteImage {
     /// `None` until a broker has created the cluster's directory.
     pub store_id: Option<StoreId>,
+    pub claim: Claim,
+    /// Directories that were lost to another cluster, newest first. They may hold segments that this one's still lacks.
+    pub former_stores: Vec<StoreId>,
     pub next_generation: Generation,
     /// The topics with `remote.storage.enable=true`.
     pub topics: ImageMap<TopicId, Generation>,
@@ -133,12 +145,19 @@ pub enum RemoteRecord {
         partition: TopicPartition,
         restore: Restore,
     },
+    Claim {
+        claim: Claim,
+        former_stores: Vec<StoreId>,
+    },
 }
 
 impl RemoteImage {
     pub(crate) fn replay(&mut self, record: &RemoteRecord) {
         match record {
             RemoteRecord::Store { store_id } => self.store_id = Some(*store_id),
+            RemoteRecord::Claim { claim, former_stores } => {
+                (self.claim, self.former_stores) = (*claim, former_stores.clone());
+            }
             RemoteRecord::Generations { next } => self.next_generation = *next,
             RemoteRecord::Topic { topic_id, generation: None } => self.remove_topic(*topic_id),
             RemoteRecord::Topic { topic_id, generation: Some(generation) } => {
@@ -180,6 +199,9 @@ impl RemoteImage {
 
     pub(crate) fn to_records(&self) -> Vec<RemoteRecord> {
         let mut records = Vec::from_iter(self.store_id.map(|store_id| RemoteRecord::Store { store_id }));
+        if self.claim != Claim::default() {
+            records.push(RemoteRecord::Claim { claim: self.claim, former_stores: self.former_stores.clone() });
+        }
         if self.next_generation != Generation::default() {
             records.push(RemoteRecord::Generations { next: self.next_generation });
         }

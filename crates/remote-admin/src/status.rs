@@ -14,6 +14,12 @@ pub struct Status {
     pub catalog_problem: Option<String>,
     /// Why obsolete objects could not be deleted.
     pub deletion_problem: Option<String>,
+    /// Why the cluster's claim to its directory could not be replaced.
+    pub claim_problem: Option<String>,
+    /// Another cluster's directories, from which this one still has to copy segments.
+    pub former_directories: Vec<String>,
+    /// Why some of those could not be copied.
+    pub move_problem: Option<String>,
     pub cached_bytes: usize,
     /// The tiered partitions that this broker leads.
     pub partitions: Vec<PartitionStatus>,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! cluster-<store id>/cluster.json
+//! cluster-<store id>/claims/<sequence>-<nonce>
 //! cluster-<store id>/groups/<partition>/groups-<metadata offset>-<time>.json
 //! cluster-<store id>/topics/<topic>-<generation>/topic-<metadata offset>-<time>.json
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.log
@@ -10,7 +11,7 @@
 //!
 //! The parsers accept only names that this module writes, so the sweeper deletes nothing else.
 
-use vltava_metadata::remote::{Generation, SegmentId, StoreId};
+use vltava_metadata::remote::{Claim, Generation, SegmentId, StoreId};
 use vltava_storage::PartitionName;
 use vltava_types::{LeaderEpoch, MetadataOffset, Offset, TimestampMs};
 
@@ -31,6 +32,23 @@ pub fn parse_cluster_directory(name: &str) -> Option<StoreId> {
 #[must_use]
 pub fn marker(store_id: StoreId) -> String {
     format!("{}/cluster.json", cluster_directory(store_id))
+}
+
+#[must_use]
+pub fn claims_directory(store_id: StoreId) -> String {
+    format!("{}/claims", cluster_directory(store_id))
+}
+
+#[must_use]
+pub fn claim(store_id: StoreId, claim: Claim) -> String {
+    format!("{}/{}", claims_directory(store_id), claim_name(claim))
+}
+
+#[must_use]
+pub fn parse_claim(name: &str) -> Option<Claim> {
+    let (sequence, nonce) = name.split_once('-')?;
+    let claim = Claim { sequence: sequence.parse().ok()?, nonce: u64::from_str_radix(nonce, 16).ok()? };
+    (claim_name(claim) == name).then_some(claim)
 }
 
 #[must_use]
@@ -111,6 +129,10 @@ pub fn parse_segment_object(name: &str) -> Option<SegmentId> {
         nonce: u32::from_str_radix(parts.next()?, 16).ok()?,
     };
     (segment_stem(id) == stem).then_some(id)
+}
+
+fn claim_name(claim: Claim) -> String {
+    format!("{:020}-{:016x}", claim.sequence, claim.nonce)
 }
 
 /// Kafka's `kafka-dump-log` takes the name up to its first dot for the base offset.

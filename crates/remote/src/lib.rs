@@ -6,14 +6,17 @@
 //! - `plan` decides what to upload and what retention deletes; `uploader` and `retention` do it on the leaders.
 //! - `reader` serves fetches from `cache`, and `lookup` finds records by time.
 //! - `ownership` checks that the store is this cluster's, and `sweeper` deletes the objects that no image can list.
+//! - `mover` gives a cluster that was started from a backup or a clone its own copies of the segments.
 //! - `catalog` saves topics' settings and groups' positions, and [`restore`] copies from another cluster's directory.
 
 mod cache;
 mod catalog;
 mod document;
+mod download;
 pub mod layout;
 mod lookup;
 pub mod manifest;
+mod mover;
 mod node;
 mod ownership;
 mod plan;
@@ -88,6 +91,7 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinato
                 ownership::run(node, store).boxed(),
                 uploader::run(node, &uploader).boxed(),
                 restore::copier::run(node, store, &uploader).boxed(),
+                mover::run(node, store, &uploader).boxed(),
                 catalog::groups::run(node, store, &*coordinators).boxed(),
                 retention::run(node).boxed(),
                 sweeper::run(node, store).boxed()

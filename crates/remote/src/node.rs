@@ -28,7 +28,7 @@ pub struct Node {
     pub config: Arc<BrokerConfig>,
     pub controller: Arc<dyn Controller>,
     pub replicas: Arc<ReplicaManager>,
-    /// The cluster's directory, if the last check found it in the store. Nothing is written or deleted without it.
+    /// The cluster's directory, if the last check found its claim held. Nothing is written or deleted without it.
     pub verified_store: watch::Sender<Option<StoreId>>,
     pub counters: Arc<Counters>,
     pub problems: Problems,

@@ -1,23 +1,31 @@
-//! Creates the cluster's directory in the object store, and checks that this broker sees it.
+//! Creates the cluster's directory in the object store, and checks that this broker sees it and may change it.
 //!
 //! Each cluster has a directory with a random name, so clusters that share a prefix never touch each other's objects. Its
 //! marker is written before the name is recorded. A broker that finds the marker therefore has the same store as the others.
+//!
+//! A backup or a copy of the disks has the same name. [`claims`] decides who keeps the directory. The other cluster creates
+//! a new one, and `mover` copies its segments there.
+
+mod claims;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use vltava_host::{clock, random};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;
-use vltava_metadata::remote::StoreId;
+use vltava_metadata::remote::{Claim, StoreId};
 
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
 use crate::{document, layout};
+use claims::{Renewal, Standing};
 
+/// Applies to the checks and renewals if the task interval is longer.
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The most clusters that a message names.
@@ -32,17 +40,25 @@ pub struct Marker {
 struct Checker<'a> {
     node: &'a Node,
     store: &'a dyn Store,
-    /// A directory that this broker is creating, and the one that it would replace.
-    proposal: Option<(StoreId, Option<StoreId>)>,
+    renewal: Renewal,
+    /// The directory of the last exclusive claim that this broker found held.
+    claimed: Option<StoreId>,
+    /// A directory that this broker is creating, and its first claim.
+    proposal: Option<(StoreId, Claim)>,
 }
 
 pub async fn run(node: &Node, store: &dyn Store) {
     let url = node.config.values().text("vltava.remote.storage.url").unwrap_or_default();
-    let (mut checker, mut images) = (Checker { node, store, proposal: None }, node.controller.images());
+    let renewal = Renewal::new(node.image().remote.claim);
+    let mut checker = Checker { node, store, renewal, claimed: None, proposal: None };
+    let mut images = node.controller.images();
+    if node.image().remote.store_id.is_some() {
+        tracing::info!(url, "uploads and deletions wait until the cluster has renewed its claim to the object store");
+    }
     let mut has_greeted = false;
     loop {
         let image = node.image();
-        let checked = checker.check(&image).await;
+        let checked = checker.check(&image).await.inspect_err(|_| checker.renewal.on_failure());
         node.verified_store.send_replace(checked.clone().ok().flatten());
         match &checked {
             Err(error) if node.problems.set(Job::Check, error) => {
@@ -61,8 +77,7 @@ pub async fn run(node: &Node, store: &dyn Store) {
                 );
             }
         }
-        let pause =
-            if node.store_id().is_some() { node.task_interval() } else { RETRY_PAUSE.min(node.task_interval()) };
+        let pause = if node.store_id().is_some() { checker.interval() } else { RETRY_PAUSE.min(checker.interval()) };
         let changed = images.wait_for(|next| next.remote.store_id != image.remote.store_id);
         if let Ok(Err(_)) = timeout(pause, changed).await {
             return;
@@ -71,11 +86,16 @@ pub async fn run(node: &Node, store: &dyn Store) {
 }
 
 impl Checker<'_> {
-    /// `None` while the directory is being created.
+    fn interval(&self) -> Duration {
+        self.node.task_interval().min(MAX_INTERVAL)
+    }
+
+    /// `None` while the directory is being created or claimed.
     async fn check(&mut self, image: &ClusterImage) -> Result<Option<StoreId>, StoreError> {
         let current = image.remote.store_id;
-        if let Some((proposed, _)) = self.proposal.filter(|(_, replaced)| *replaced != current) {
-            if Some(proposed) != current {
+        if let Some((proposed, _)) = self.proposal.filter(|(_, claim)| claim.sequence <= image.remote.claim.sequence) {
+            // A directory with claims was recorded, and then lost to another cluster.
+            if Some(proposed) != current && self.list_claims(proposed).await?.is_empty() {
                 self.store.delete(vec![layout::marker(proposed)]).await?;
             }
             self.proposal = None;
@@ -95,18 +115,114 @@ impl Checker<'_> {
                          same place as before, and all brokers must share it"
                     )));
                 }
-                found => return found.map(|_| Some(store_id)),
+                Err(error) => return Err(error),
+                Ok(_) => return Ok(self.check_claim(store_id).await?.then_some(store_id)),
             },
         }
         if may_create {
-            let (after, before) = *self.proposal.get_or_insert_with(|| (StoreId(random::u64()), current));
-            let marker = Marker { cluster_id: image.cluster_id.clone(), created_at: clock::now().value() };
-            document::write(self.store, &layout::marker(after), &marker).await?;
-            // The next image shows whose proposal was recorded.
-            let _ = self.node.change(RemoteChange::SetStore { before, after }).await;
+            self.create_directory(image, false).await?;
         }
         Ok(None)
     }
+
+    /// Returns whether this broker may change the directory.
+    async fn check_claim(&mut self, store_id: StoreId) -> Result<bool, StoreError> {
+        let stored = self.list_claims(store_id).await?;
+        // Taken afterwards, because another broker may have just renewed the claim.
+        let image = self.node.image();
+        if image.remote.store_id != Some(store_id) {
+            return Ok(false);
+        }
+        let claim = image.remote.claim;
+        match claims::standing(claim, &stored) {
+            Standing::Unwritten => self.write_claim(store_id, claim).await,
+            Standing::Lost => self.leave(&image, store_id).await.map(|()| false),
+            Standing::Held => {
+                if self.on_held(store_id, claim)
+                    && let next = successor(claim)
+                    && self.record(store_id, next, false).await
+                {
+                    return self.write_claim(store_id, next).await;
+                }
+                self.node.problems.clear(Job::Claim);
+                Ok(self.claimed == Some(store_id))
+            }
+        }
+    }
+
+    /// Returns whether this broker may change the directory.
+    async fn write_claim(&mut self, store_id: StoreId, claim: Claim) -> Result<bool, StoreError> {
+        match self.store.put(&layout::claim(store_id, claim), vec![]).await {
+            // The previous claim has no rival, and a full store needs the sweeper.
+            Err(error) if self.claimed == Some(store_id) => {
+                self.node
+                    .problems
+                    .report(Job::Claim, Some(format!("cannot renew the claim to the object store: {error}")));
+                return Ok(true);
+            }
+            written => written?,
+        }
+        let stored = self.list_claims(store_id).await?;
+        if claims::standing(claim, &stored) != Standing::Held {
+            return Ok(false);
+        }
+        self.on_held(store_id, claim);
+        let keys = claims::superseded(claim, &stored).map(|old| layout::claim(store_id, old)).collect();
+        let failure = self.store.delete(keys).await.err();
+        self.node.problems.report(
+            Job::Claim,
+            failure.map(|error| format!("cannot delete old claims from the object store: {error}")),
+        );
+        Ok(self.claimed == Some(store_id))
+    }
+
+    /// Returns whether the next claim is due.
+    fn on_held(&mut self, store_id: StoreId, claim: Claim) -> bool {
+        self.claimed = self.renewal.is_exclusive(claim).then_some(store_id);
+        self.renewal.on_held(claim, self.interval(), Instant::now())
+    }
+
+    async fn leave(&mut self, image: &ClusterImage, store_id: StoreId) -> Result<(), StoreError> {
+        self.node.verified_store.send_replace(None);
+        // With a stale image, the cluster's own claim looks like a rival. The controller then refuses this repetition.
+        if self.record(store_id, image.remote.claim, false).await
+            && let Some(created) = self.create_directory(image, true).await?
+        {
+            tracing::warn!(
+                old = layout::cluster_directory(store_id),
+                new = layout::cluster_directory(created),
+                "a cluster from the same disks has a newer claim to the object store's directory, as after a start from a \
+                 backup or a clone; this cluster leaves it unchanged, and copies its own segments to a new directory"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the directory if it is known to be recorded. Otherwise a later image shows whose proposal was.
+    async fn create_directory(
+        &mut self,
+        image: &ClusterImage,
+        moves_segments: bool,
+    ) -> Result<Option<StoreId>, StoreError> {
+        let (store_id, claim) =
+            *self.proposal.get_or_insert_with(|| (StoreId(random::u64()), successor(image.remote.claim)));
+        let marker = Marker { cluster_id: image.cluster_id.clone(), created_at: clock::now().value() };
+        document::write(self.store, &layout::marker(store_id), &marker).await?;
+        Ok(self.record(store_id, claim, moves_segments).await.then_some(store_id))
+    }
+
+    async fn record(&self, store_id: StoreId, claim: Claim, moves_segments: bool) -> bool {
+        self.node.change(RemoteChange::ClaimStore { store_id, claim, moves_segments }).await.is_ok()
+    }
+
+    async fn list_claims(&self, store_id: StoreId) -> Result<Vec<Claim>, StoreError> {
+        let names = self.store.list(&layout::claims_directory(store_id)).await?.objects;
+        Ok(names.iter().filter_map(|name| layout::parse_claim(name)).collect())
+    }
+}
+
+fn successor(claim: Claim) -> Claim {
+    Claim { sequence: claim.sequence + 1, nonce: random::u64() }
 }
 
 /// The directories of all clusters under the prefix.

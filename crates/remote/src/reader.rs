@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_host::task;
-use vltava_metadata::remote::{Generation, SegmentId};
+use vltava_metadata::remote::{Generation, SegmentId, StoreId};
 use vltava_protocol::batch::{BatchHeader, batches, without_empty_batches};
 use vltava_replica::partition::{Partition, RemoteRead, RemoteReader, Tier};
 use vltava_replica::quota::Quota;
@@ -22,14 +22,11 @@ use crate::layout::{self, SegmentKeys};
 use crate::manifest::{Block, Manifest};
 use crate::node::Node;
 use crate::status::Job;
-use crate::store::{Store, StoreError};
+use crate::store::{Store, StoreError, first_intact, retry_if_corrupt};
 use crate::{document, sweeper};
 
 const READ_AHEAD_BLOCKS: usize = 4;
 const CONCURRENT_DOWNLOADS: usize = 32;
-
-/// A mismatch may come from the transfer, and clients do not retry CORRUPT_MESSAGE.
-const ATTEMPTS_ON_CORRUPTION: usize = 3;
 
 pub struct Reader {
     node: Arc<Node>,
@@ -175,12 +172,7 @@ impl Reader {
     }
 
     async fn download(&self, segment: Segment, block: Option<Block>) {
-        let mut result = self.get(&segment, block).await;
-        for _ in 1..ATTEMPTS_ON_CORRUPTION {
-            if let Err(StoreError::Corrupt(_)) = result {
-                result = self.get(&segment, block).await;
-            }
-        }
+        let result = self.get(&segment, block).await;
         let size = match &result {
             Ok(Content::Manifest(manifest)) => manifest.memory_bytes(),
             Ok(Content::Block(bytes)) => bytes.len(),
@@ -193,7 +185,22 @@ impl Reader {
     }
 
     async fn get(&self, segment: &Segment, block: Option<Block>) -> Result<Content, StoreError> {
-        let store_id = self.node.image().remote.store_id.expect("a segment is recorded after the cluster's directory");
+        if let Some(block) = block {
+            self.node.throttle(&self.quota, "remote.log.manager.fetch.max.bytes.per.second", block.size.into()).await;
+        }
+        let stores = {
+            let remote = &self.node.image().remote;
+            Vec::from_iter(remote.store_id.iter().chain(&remote.former_stores).copied())
+        };
+        first_intact(&stores, |store_id| retry_if_corrupt(move || self.get_from(store_id, segment, block))).await
+    }
+
+    async fn get_from(
+        &self,
+        store_id: StoreId,
+        segment: &Segment,
+        block: Option<Block>,
+    ) -> Result<Content, StoreError> {
         let keys = SegmentKeys::new(
             &layout::partition_directory(store_id, segment.partition.name(), segment.generation),
             segment.id,
@@ -201,7 +208,6 @@ impl Reader {
         let Some(block) = block else {
             return Ok(Content::Manifest(Arc::new(document::read(&*self.store, &keys.manifest).await?)));
         };
-        self.node.throttle(&self.quota, "remote.log.manager.fetch.max.bytes.per.second", block.size.into()).await;
         let bytes = self.store.get(&keys.records, Some(block.range())).await?;
         if block.matches(&bytes) || mutation::is_off("remote-checksum") {
             Ok(Content::Block(bytes))
@@ -212,8 +218,8 @@ impl Reader {
 
     fn on_error(&self, Segment { partition, generation, id }: &Segment, error: &StoreError) -> ErrorCode {
         // The periodic check reports an outage once, for all partitions.
-        let is_of_object =
-            matches!(error, StoreError::NotFound(_) | StoreError::Corrupt(_)) && self.node.store_id().is_some();
+        let is_of_object = matches!(error, StoreError::NotFound(_) | StoreError::Corrupt(_))
+            && self.node.problems.get(Job::Check).is_none();
         if !is_of_object || sweeper::is_obsolete(&self.node.image(), partition.id(), *generation, *id) {
             tracing::debug!(partition = %partition.name(), %error, "a download failed");
         } else if self.node.problems.set(Job::Read(partition.id()), error) {

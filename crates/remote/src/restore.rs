@@ -40,7 +40,12 @@ impl RemoteStorage {
     pub fn restorer(&self) -> Result<Restorer<'_>, Failure> {
         let running = self.running.as_ref().map_err(Failure::new)?;
         let own = self.node.store_id().ok_or_else(|| {
-            let pending = "this cluster has no directory in the object store yet; it needs remote.storage.version 1";
+            let pending = match self.node.image().remote.store_id {
+                Some(_) => {
+                    "this broker waits for a new claim to the object store, for up to 90 s after a start; try again"
+                }
+                None => "this cluster has no directory in the object store yet; it needs remote.storage.version 1",
+            };
             Failure::retriable(self.node.problems.get(Job::Check).unwrap_or_else(|| pending.to_owned()))
         })?;
         Ok(Restorer { node: &self.node, store: &*running.store, coordinators: &*running.coordinators, own })

@@ -15,7 +15,7 @@ use vltava_replica::partition::{Partition, TierPosition};
 use vltava_types::TopicPartition;
 
 use crate::node::Node;
-use crate::{RemoteStorage, plan};
+use crate::{RemoteStorage, layout, plan};
 
 /// A failed read is reported for this long, unless it is repeated.
 const READ_PROBLEM_LIFETIME: Duration = Duration::from_secs(600);
@@ -69,7 +69,18 @@ impl RemoteStorage {
                 Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.clone()),
             },
             catalog_problem: problems.get(Job::Catalog).or_else(|| problems.get(Job::Groups)),
-            deletion_problem: problems.get(Job::Rollback).or_else(|| problems.get(Job::Sweep)),
+            deletion_problem: problems.get(Job::Sweep),
+            claim_problem: problems.get(Job::Claim),
+            former_directories: self
+                .node
+                .image()
+                .remote
+                .former_stores
+                .iter()
+                .copied()
+                .map(layout::cluster_directory)
+                .collect(),
+            move_problem: problems.get(Job::Move),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
             partitions,
         }
@@ -133,8 +144,8 @@ fn partition_status(partition: &Partition, position: &TierPosition, problems: &P
 pub(crate) enum Job {
     Check,
     Sweep,
-    /// The sweeper has found uploads that the metadata has lost.
-    Rollback,
+    Claim,
+    Move,
     Catalog,
     Groups,
     Restore(TopicPartition),
@@ -160,7 +171,7 @@ impl Problems {
     /// Forgets old reads, and the uploads of partitions that have nothing to upload.
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
-            Job::Check | Job::Sweep | Job::Rollback | Job::Catalog | Job::Groups => true,
+            Job::Check | Job::Sweep | Job::Claim | Job::Move | Job::Catalog | Job::Groups => true,
             Job::Upload(partition) => is_uploading(*partition),
             Job::Read(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });

@@ -12,12 +12,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use vltava_config::BrokerConfig;
+use vltava_metadata::remote::StoreId;
 
 #[cfg(not(vltava_sim))]
 use backends::connect;
 pub(crate) use metered::Metered;
 #[cfg(vltava_sim)]
 use simulated::connect;
+
+const ATTEMPTS_ON_CORRUPTION: usize = 3;
 
 pub type Response<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
@@ -61,4 +64,34 @@ pub enum StoreError {
 pub fn open(config: &BrokerConfig) -> Result<Option<Arc<dyn Store>>, String> {
     let is_enabled = config.roles.broker && config.values().boolean("remote.log.storage.system.enable");
     is_enabled.then(|| connect(config)).transpose()
+}
+
+/// A download can be corrupt although its object is intact.
+pub(crate) async fn retry_if_corrupt<T, F>(download: impl Fn() -> F) -> Result<T, StoreError>
+where
+    F: Future<Output = Result<T, StoreError>>,
+{
+    for _ in 1..ATTEMPTS_ON_CORRUPTION {
+        match download().await {
+            Err(StoreError::Corrupt(_)) => {}
+            result => return result,
+        }
+    }
+    download().await
+}
+
+/// Downloads from the first directory that has an intact copy. If none has, a corrupt copy is reported before a missing one.
+pub(crate) async fn first_intact<T, F>(stores: &[StoreId], download: impl Fn(StoreId) -> F) -> Result<T, StoreError>
+where
+    F: Future<Output = Result<T, StoreError>>,
+{
+    let (mut corrupt, mut missing) = (None, None);
+    for store_id in stores {
+        match download(*store_id).await {
+            Err(error @ StoreError::Corrupt(_)) => corrupt = Some(error),
+            Err(error @ StoreError::NotFound(_)) => missing = Some(error),
+            result => return result,
+        }
+    }
+    Err(corrupt.or(missing).expect("a segment is recorded after the cluster's directory"))
 }

@@ -4,14 +4,13 @@
 //! remote logs only grow, so any image is safe to use, however old, and no grace period is needed. The sweeper keeps no
 //! durable state: it follows the images, and lists the whole store when it starts and after each sweep interval.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use vltava_metadata::ClusterImage;
-use vltava_metadata::remote::{Generation, RemoteLog, SegmentId, StoreId};
+use vltava_metadata::remote::{Generation, SegmentId, StoreId};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
 
 use crate::catalog::{self, topics::TopicCatalog};
@@ -35,18 +34,6 @@ pub fn is_obsolete(image: &ClusterImage, partition: TopicPartition, generation: 
     !log.is_some_and(|log| log.contains(id)) && (is_deposed || is_passed || mutation::is_off("remote-sweep-proof"))
 }
 
-/// Whether the metadata once listed some of these obsolete segments above the log start offset, and has been set back.
-///
-/// A leader continues after its upload only once that is recorded. So no failed upload begins where only another one ends.
-fn were_recorded(log: &RemoteLog, obsolete: &[SegmentId]) -> bool {
-    let ends: BTreeSet<_> = obsolete.iter().map(|id| (id.leader_epoch, id.end_offset)).collect();
-    obsolete.iter().any(|id| {
-        log.start_offset() < id.base_offset
-            && ends.contains(&(id.leader_epoch, id.base_offset))
-            && log.segment_from(id.base_offset.plus(-1)).is_none_or(|before| before.id.end_offset != id.base_offset)
-    })
-}
-
 pub async fn run(node: &Node, store: &dyn Store) {
     // The image that was last swept, and the time of the last full listing.
     let mut last: Option<(Arc<ClusterImage>, Instant)> = None;
@@ -56,12 +43,12 @@ pub async fn run(node: &Node, store: &dyn Store) {
         if !node.is_first_broker() || mutation::is_off("remote-sweep") {
             node.problems.clear(Job::Sweep);
             node.problems.clear(Job::Catalog);
-            node.problems.clear(Job::Rollback);
             (last, topics) = Default::default();
             continue;
         }
-        let Some(store_id) = node.store_id() else { continue };
-        let sweep = Sweep { store, store_id, image: node.image(), forgotten: Mutex::default() };
+        let image = node.image();
+        let Some(store_id) = node.store_id().filter(|id| image.remote.store_id == Some(*id)) else { continue };
+        let sweep = Sweep { store, store_id, image };
         // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
         // deletions, because a full store needs them.
         let failure = topics.update(node, store, store_id, &sweep.image).await.err();
@@ -72,7 +59,7 @@ pub async fn run(node: &Node, store: &dyn Store) {
             {
                 sweep.changes_since(before).await.map(|()| *listed_at)
             }
-            _ => sweep.everything().await.inspect(|()| sweep.report_forgotten(node)).map(|()| Instant::now()),
+            _ => sweep.everything().await.map(|()| Instant::now()),
         };
         match swept {
             Ok(listed_at) => {
@@ -98,25 +85,9 @@ struct Sweep<'a> {
     store: &'a dyn Store,
     store_id: StoreId,
     image: Arc<ClusterImage>,
-    /// A directory with segments that the metadata has lost.
-    forgotten: Mutex<Option<String>>,
 }
 
 impl Sweep<'_> {
-    fn report_forgotten(&self, node: &Node) {
-        let Some(directory) = self.forgotten.lock().take() else {
-            node.problems.clear(Job::Rollback);
-            return;
-        };
-        let problem = format!(
-            "{directory} holds uploads that the metadata has lost, as after a start from a backup; to recover them, stop \
-             this cluster and run `vltava restore` in a new one"
-        );
-        if node.problems.set(Job::Rollback, &problem) {
-            tracing::error!("{problem}");
-        }
-    }
-
     async fn changes_since(&self, before: &ClusterImage) -> Result<(), StoreError> {
         let (old, new) = (&before.remote, &self.image.remote);
         if old.next_generation != new.next_generation || old.topics.len() != new.topics.len() {
@@ -198,14 +169,6 @@ impl Sweep<'_> {
         names.retain(|name| {
             layout::parse_segment_object(name).is_some_and(|id| is_obsolete(&self.image, partition, generation, id))
         });
-        let log = self.image.remote.logs.get(&partition).cloned().unwrap_or_default();
-        let obsolete = Vec::from_iter(names.iter().filter_map(|name| layout::parse_segment_object(name)));
-        if !partition.topic_id.is_zero() && were_recorded(&log, &obsolete) {
-            *self.forgotten.lock() = Some(directory.to_owned());
-            names.retain(|name| {
-                layout::parse_segment_object(name).is_some_and(|id| id.end_offset <= log.start_offset())
-            });
-        }
         let keys = names.iter().map(|name| format!("{directory}/{name}")).collect();
         self.store.delete(keys).await
     }

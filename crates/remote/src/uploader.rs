@@ -157,11 +157,16 @@ impl<'a> Uploader<'a> {
         self.memory.acquire_many(charge(bytes)).await.expect("the semaphore is never closed")
     }
 
+    pub async fn throttle(&self, upload: &Upload) {
+        let bytes = upload.manifest.size_bytes();
+        self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", bytes).await;
+    }
+
     /// Steps 2 to 4. Returns false if the store, the leader or the remote log has changed meanwhile.
     pub async fn publish(&self, name: &PartitionName, leader: RemoteLeader, upload: Upload) -> Result<bool, String> {
         let (segment, epochs) =
             (upload.manifest.segment(leader.leader_epoch, random::u64() as u32), upload.manifest.epochs());
-        self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", segment.size_bytes).await;
+        self.throttle(&upload).await;
         let Some(store_id) = self.node.store_id() else { return Ok(false) };
         catalog::topics::announce(self.node, self.store, store_id, leader.partition)
             .await
@@ -189,7 +194,8 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    async fn write(&self, keys: &SegmentKeys, Upload { manifest, blocks }: Upload) -> Result<(), StoreError> {
+    /// Steps 2 and 3.
+    pub async fn write(&self, keys: &SegmentKeys, Upload { manifest, blocks }: Upload) -> Result<(), StoreError> {
         self.store.put(&keys.records, blocks).await?;
         let blocks = stream::iter(manifest.blocks.clone()).map(Ok);
         let verified = blocks.try_for_each_concurrent(CONCURRENT_READ_BACKS, |block| async move {

@@ -200,6 +200,20 @@ tests:
             exp_annotations:
               summary: "a cannot save configs or positions for a restore; see vltava doctor"
 
+  - name: history in another cluster's directory is reported until it is copied
+    interval: 1m
+    input_series:
+      - series: vltava_remote_former_directories{instance="a"}
+        values: 1 0
+    alert_rule_test:
+      - alertname: RemoteHistoryShared
+        eval_time: 0m
+        exp_alerts:
+          - exp_annotations:
+              summary: "Tiered history is in a directory that another cluster has claimed; see vltava doctor"
+      - alertname: RemoteHistoryShared
+        eval_time: 1m
+
   - name: the limit of remote segments is reported before it is reached
     interval: 1m
     input_series:

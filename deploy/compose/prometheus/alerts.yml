@@ -156,6 +156,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot save configs or positions for a restore; see vltava doctor"
 
+      - alert: RemoteHistoryShared
+        expr: max without (instance, pod) (vltava_remote_former_directories) > 0
+        annotations:
+          summary: "Tiered history is in a directory that another cluster has claimed; see vltava doctor"
+
       - alert: RemoteSegmentsNearLimit
         expr: max without (instance, pod) (vltava_remote_cluster_segments / vltava_remote_cluster_segments_limit) > 0.75
         annotations:

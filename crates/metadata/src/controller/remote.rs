@@ -12,7 +12,7 @@ use crate::configs::{Configs, InvalidConfig, TieringConfig};
 use crate::features::REMOTE_STORAGE_VERSION;
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
-use crate::remote::{Epochs, Generation, RemoteRecord, RemoteSegment, StoreId};
+use crate::remote::{Claim, Epochs, Generation, RemoteRecord, RemoteSegment, StoreId};
 pub use restore::RestoreTopic;
 
 /// Keeps the segments within half of the largest metadata snapshot.
@@ -22,8 +22,10 @@ pub const MAX_REMOTE_SEGMENTS: usize = 8_000_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RemoteChange {
-    /// A compare-and-set of the cluster's directory, which is possible while that has no segments.
-    SetStore { before: Option<StoreId>, after: StoreId },
+    /// Records the next claim. A cluster with segments can claim another directory only if it `moves_segments` there.
+    ClaimStore { store_id: StoreId, claim: Claim, moves_segments: bool },
+    /// Forgets the former directories, because every segment is in this one.
+    EndMove { store_id: StoreId },
     /// Records a verified upload, with the epochs of its records.
     Append { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment, epochs: Epochs },
     /// Deletes the records below an offset, in both tiers.
@@ -65,11 +67,26 @@ fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChang
     let remote = &draft.image.remote;
     let conflict = |message: &str| Err(error(ErrorCode::InvalidUpdateVersion, message));
     let record = match *change {
-        RemoteChange::SetStore { after, .. } if remote.store_id == Some(after) => return Ok(()),
-        RemoteChange::SetStore { before, .. } if remote.store_id != before || remote.segment_count > 0 => {
-            return conflict("The cluster already has a directory in the object store.");
+        RemoteChange::ClaimStore { claim, .. } if claim == remote.claim => return Ok(()),
+        RemoteChange::ClaimStore { claim, .. } if claim.sequence != remote.claim.sequence + 1 => {
+            return conflict("The cluster has a newer claim to the object store.");
         }
-        RemoteChange::SetStore { after, .. } => RemoteRecord::Store { store_id: after },
+        RemoteChange::ClaimStore { store_id, claim, moves_segments } => {
+            let is_new = remote.store_id != Some(store_id);
+            let left = remote.store_id.filter(|_| is_new && remote.segment_count > 0);
+            if left.is_some() && !moves_segments {
+                return conflict("The cluster already has a directory in the object store.");
+            }
+            let former_stores = left.iter().chain(&remote.former_stores).copied().collect();
+            if is_new {
+                draft.push(MetadataRecord::Remote(RemoteRecord::Store { store_id }));
+            }
+            RemoteRecord::Claim { claim, former_stores }
+        }
+        RemoteChange::EndMove { store_id } if remote.store_id != Some(store_id) => {
+            return conflict("The cluster has another directory in the object store.");
+        }
+        RemoteChange::EndMove { .. } => RemoteRecord::Claim { claim: remote.claim, former_stores: vec![] },
         RemoteChange::Append { leader, store_id, segment, ref epochs } => {
             check_leader(&draft.image, leader)?;
             let (log, id) = (remote.logs.get(&leader.partition), segment.id);

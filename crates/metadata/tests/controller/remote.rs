@@ -5,7 +5,7 @@ use proptest::test_runner::RngSeed;
 use vltava_metadata::codec::{decode_records, encode_records};
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse};
-use vltava_metadata::remote::{Generation, RemoteSegment, SegmentId, StoreId};
+use vltava_metadata::remote::{Claim, Generation, RemoteSegment, SegmentId, StoreId};
 use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_types::ErrorCode::{self, InvalidConfig, InvalidUpdateVersion, NotLeaderOrFollower};
 use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
@@ -26,7 +26,7 @@ fn world() -> World {
     let log_properties = [("log.retention.ms".to_owned(), "1000".to_owned())].into();
     let mut world = World::new(ControllerConfig { has_remote_storage: true, log_properties, ..Default::default() });
     run(&mut world, ["up 1", CREATE]);
-    assert_eq!(change(&mut world, RemoteChange::SetStore { before: None, after: STORE }), Ok(()));
+    assert_eq!(change(&mut world, claim(STORE, 1, false)), Ok(()));
     world
 }
 
@@ -67,6 +67,10 @@ fn append(leader: RemoteLeader, base: i64, end: i64) -> RemoteChange {
     RemoteChange::Append { leader, store_id: STORE, segment, epochs: vec![(leader.leader_epoch, id.base_offset)] }
 }
 
+const fn claim(store_id: StoreId, sequence: u64, moves_segments: bool) -> RemoteChange {
+    RemoteChange::ClaimStore { store_id, claim: Claim { sequence, nonce: store_id.0 }, moves_segments }
+}
+
 const fn trim(leader: RemoteLeader, start: i64) -> RemoteChange {
     RemoteChange::Trim { leader, start_offset: Offset(start) }
 }
@@ -104,20 +108,26 @@ fn a_former_leader_or_generation_is_fenced() {
 }
 
 #[test]
-fn the_directory_changes_only_while_it_has_no_segments() {
+fn a_directory_with_segments_is_remembered_until_they_have_moved() {
     let mut world = world();
-    let (upload, other) = (append(leader(&world), 0, 5), StoreId(8));
-    let set = |before, after| RemoteChange::SetStore { before, after };
-    for (request, expected) in [
-        (set(None, STORE), Ok(())),
-        (set(None, other), Err(InvalidUpdateVersion)),
-        (set(Some(STORE), other), Ok(())),
-        (upload.clone(), Err(InvalidUpdateVersion)),
-        (set(Some(other), STORE), Ok(())),
-        (upload, Ok(())),
-        (set(Some(STORE), other), Err(InvalidUpdateVersion)),
+    let (upload, second, third) = (append(leader(&world), 0, 5), StoreId(8), StoreId(9));
+    for (request, is_accepted, former) in [
+        (claim(STORE, 1, false), true, vec![]),
+        (claim(second, 1, true), false, vec![]),
+        (claim(second, 3, true), false, vec![]),
+        (claim(second, 2, true), true, vec![]),
+        (upload.clone(), false, vec![]),
+        (claim(STORE, 3, false), true, vec![]),
+        (upload, true, vec![]),
+        (claim(second, 4, false), false, vec![]),
+        (claim(second, 4, true), true, vec![STORE]),
+        (claim(second, 5, false), true, vec![STORE]),
+        (claim(third, 6, true), true, vec![second, STORE]),
+        (RemoteChange::EndMove { store_id: second }, false, vec![second, STORE]),
+        (RemoteChange::EndMove { store_id: third }, true, vec![]),
     ] {
-        assert_eq!(change(&mut world, request.clone()), expected, "{request:?}");
+        assert_eq!(change(&mut world, request.clone()).is_ok(), is_accepted, "{request:?}");
+        assert_eq!(world.image.remote.former_stores, former, "{request:?}");
     }
 }
 
@@ -131,10 +141,7 @@ fn tiered_storage_needs_its_setting_and_its_feature_level() {
     world.run("delete t");
     world.commit(&[MetadataRecord::FeatureLevel { name: "remote.storage.version".to_owned(), level: 0 }]);
     assert!(world.run(CREATE).contains("vltava features upgrade"));
-    assert_eq!(
-        change(&mut world, RemoteChange::SetStore { before: Some(STORE), after: StoreId(8) }),
-        Err(InvalidConfig)
-    );
+    assert_eq!(change(&mut world, claim(StoreId(8), 2, false)), Err(InvalidConfig));
 }
 
 #[test]

@@ -3,31 +3,25 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use tokio::sync::SemaphorePermit;
 use tokio::time::sleep;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
-use vltava_metadata::remote::{Restore, RestoreState, SegmentId};
+use vltava_metadata::remote::{Restore, RestoreState};
 use vltava_storage::PartitionName;
 use vltava_types::{ErrorCode, Offset, TopicPartition};
 
 use super::selection;
 use crate::catalog::topics::TopicDocument;
 use crate::layout::{self, SegmentKeys};
-use crate::manifest::Manifest;
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
-use crate::uploader::{Upload, Uploader};
-use crate::{catalog, document};
+use crate::uploader::Uploader;
+use crate::{catalog, download};
 
 const CONCURRENT_PARTITIONS: usize = 8;
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// A download can be corrupt although its object is intact.
-const DOWNLOAD_ATTEMPTS: usize = 3;
 
 struct Copier<'a> {
     node: &'a Node,
@@ -110,7 +104,8 @@ impl Copier<'_> {
             if let Some(gap) = task.gap_below(id.base_offset) {
                 return self.end(task, Some(gap)).await;
             }
-            let (mut upload, _memory) = match self.download_with_retries(&task.directory, id).await {
+            let keys = SegmentKeys::new(&task.directory, id);
+            let (mut upload, _memory) = match download::segment(self.store, self.uploader, &keys).await {
                 Ok(downloaded) => downloaded,
                 Err(StoreError::Failed(error)) => return Err(error),
                 Err(error) if task.skips_damaged => {
@@ -130,9 +125,20 @@ impl Copier<'_> {
         self.end(task, task.gap_below(task.end_offset)).await
     }
 
-    async fn end(&self, task: &Task, damage: Option<String>) -> Result<bool, String> {
-        if damage.is_some() && self.follow_source_start(task).await? {
-            return Ok(true);
+    async fn end(&self, task: &Task, mut damage: Option<String>) -> Result<bool, String> {
+        // A running source may have deleted its first records since the plan.
+        if damage.is_some()
+            && let start_offset = self.source_start(task).await?.min(task.end_offset)
+            && task.next_offset < start_offset
+        {
+            let log = self.node.image().remote.logs.get(&task.leader.partition).cloned();
+            if log.is_some_and(|log| log.start_offset() == task.next_offset) {
+                let change = RemoteChange::Trim { leader: task.leader, start_offset };
+                return self.node.change(change).await.map(|()| true).map_err(|error| error.message);
+            }
+            // The copied records are now the only ones, so the operator decides about the gap after them.
+            let (first, last) = (task.next_offset, start_offset.plus(-1));
+            damage = Some(format!("the source cluster deleted offsets {first}-{last} before they were copied"));
         }
         match &damage {
             Some(error) => tracing::error!(partition = %task.name, error, "stopping the restore"),
@@ -144,47 +150,15 @@ impl Copier<'_> {
         }
     }
 
-    /// Starts later if a running source has deleted its first records since the plan. Copied records are never dropped.
-    async fn follow_source_start(&self, task: &Task) -> Result<bool, String> {
+    async fn source_start(&self, task: &Task) -> Result<Offset, String> {
         let id = task.leader.partition;
-        if self.node.image().remote.logs.get(&id).is_none_or(|log| log.start_offset() != task.next_offset) {
-            return Ok(false);
-        }
         let (topic_directory, _) = task.directory.rsplit_once('/').expect("a partition's directory is in its topic's");
         let document = match catalog::read::<TopicDocument>(self.store, topic_directory).await {
             Err(StoreError::Failed(error)) => return Err(error),
             read => read.ok().flatten(),
         };
         let start = document.and_then(|it| *it.start_offsets.get(usize::try_from(id.partition.0).ok()?)?);
-        let start_offset = Offset(start.unwrap_or(0)).min(task.end_offset);
-        if start_offset <= task.next_offset {
-            return Ok(false);
-        }
-        let change = RemoteChange::Trim { leader: task.leader, start_offset };
-        self.node.change(change).await.map(|()| true).map_err(|error| error.message)
-    }
-
-    async fn download_with_retries(
-        &self,
-        directory: &str,
-        id: SegmentId,
-    ) -> Result<(Upload, SemaphorePermit<'_>), StoreError> {
-        for _ in 1..DOWNLOAD_ATTEMPTS {
-            match self.download(directory, id).await {
-                Err(StoreError::Corrupt(_)) => {}
-                result => return result,
-            }
-        }
-        self.download(directory, id).await
-    }
-
-    async fn download(&self, directory: &str, id: SegmentId) -> Result<(Upload, SemaphorePermit<'_>), StoreError> {
-        let keys = SegmentKeys::new(directory, id);
-        let manifest: Manifest = document::read(self.store, &keys.manifest).await?;
-        let memory = self.uploader.reserve(manifest.size_bytes()).await;
-        let records = self.store.get(&keys.records, None).await?;
-        let blocks = verified_blocks(&manifest, records).ok_or(StoreError::Corrupt(keys.records))?;
-        Ok((Upload { manifest, blocks }, memory))
+        Ok(Offset(start.unwrap_or(0)))
     }
 }
 
@@ -195,11 +169,4 @@ impl Task {
         (first <= last && !self.skips_damaged)
             .then(|| format!("offsets {first}-{last} are missing from {}", self.directory))
     }
-}
-
-fn verified_blocks(manifest: &Manifest, mut records: Bytes) -> Option<Vec<Bytes>> {
-    let blocks = manifest.blocks.iter().map(|block| {
-        Some(records.split_to(records.len().min(block.size as usize))).filter(|bytes| block.matches(bytes))
-    });
-    blocks.collect()
 }

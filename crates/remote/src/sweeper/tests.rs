@@ -2,7 +2,7 @@ use vltava_metadata::remote::{Generation, RemoteRecord, RemoteSegment, SegmentId
 use vltava_metadata::{ClusterImage, MetadataRecord, PartitionRecord};
 use vltava_types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
-use super::{is_obsolete, were_recorded};
+use super::is_obsolete;
 
 fn partition(index: i32) -> TopicPartition {
     TopicPartition { topic_id: TopicId::from_random([1; 16]), partition: PartitionIndex(index) }
@@ -72,12 +72,4 @@ fn a_snapshot_remembers_that_a_deleted_topic_is_obsolete() {
     image.replay(&MetadataRecord::RemoveTopic { topic_id: partition(0).topic_id });
     loaded.replay_all(&image.to_records());
     assert!(is_obsolete(&loaded, partition(0), Generation(3), segment(20, 4, 0)));
-}
-
-#[test]
-fn only_a_chain_of_one_leaders_uploads_shows_lost_metadata() {
-    let log = &image().remote.logs[&partition(0)];
-    assert!(were_recorded(log, &[segment(30, 4, 0), segment(40, 4, 0)]));
-    assert!(!were_recorded(log, &[segment(30, 3, 0), segment(40, 4, 0)]));
-    assert!(!were_recorded(log, &[0, 10, 20, 30].map(|base| segment(base, 4, 1))));
 }

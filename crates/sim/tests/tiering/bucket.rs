@@ -56,6 +56,8 @@ pub struct State {
     pub faults: BTreeMap<i32, Fault>,
     /// What brokers have sent for each object of a segment, whatever became of it.
     pub sent: BTreeMap<String, Bytes>,
+    /// The directories that the cluster must not change.
+    pub read_only: Vec<String>,
     /// Each with its time. A write without content is a deletion.
     late: Vec<(Duration, String, Option<Bytes>)>,
 }
@@ -79,6 +81,7 @@ impl State {
     }
 
     fn write(&mut self, key: String, content: Option<Bytes>, fault: Option<Fault>) {
+        assert!(!self.read_only.iter().any(|directory| key.starts_with(directory)), "{key} belongs to another cluster");
         match (fault, content) {
             (Some(Fault::LateWrites), content) => {
                 self.late.push((turmoil::sim_elapsed().unwrap() + up_to(MAX_DELAY), key, content));
@@ -137,7 +140,7 @@ impl Store for Connection {
         let bytes = Bytes::from(parts.concat());
         if segment_of(key).is_some() {
             let earlier = self.bucket.lock().sent.insert(key.to_owned(), bytes.clone());
-            assert!(earlier.is_none(), "the name {key} was used again");
+            assert!(earlier.is_none_or(|earlier| earlier == bytes), "the name {key} was used again");
         }
         self.write(vec![(key.to_owned(), Some(bytes))])
     }

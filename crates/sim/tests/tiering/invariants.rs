@@ -37,13 +37,20 @@ impl Invariants {
 
     fn check_segments(&mut self, world: &World) {
         let (image, bucket) = (world.image(), world.bucket.lock());
+        assert!(image.remote.former_stores.len() <= bucket.read_only.len(), "the cluster has left its own directory");
         for (topic, id, keys) in recorded(&image) {
-            for key in [&keys.records, &keys.manifest] {
-                assert!(bucket.objects.contains_key(key), "{key} is recorded, but not in the store");
-                assert!(bucket.objects[key] == bucket.sent[key], "{key} is recorded, but corrupt");
-            }
-            let (object, mut ledger) = (&bucket.objects[&keys.records], world.ledger(topic));
-            if self.decoded.insert(keys.records) {
+            let intact = |key: &str| {
+                let (_, path) = key.split_once('/').unwrap();
+                let stores = image.remote.store_id.iter().chain(&image.remote.former_stores);
+                let keys = stores.map(|store_id| format!("{}/{path}", layout::cluster_directory(*store_id)));
+                let copies = Vec::from_iter(keys.filter_map(|key| bucket.objects.get_key_value(&key)));
+                assert!(!copies.is_empty(), "{key} is recorded, but not in the store");
+                let found = copies.into_iter().find(|(key, object)| **object == bucket.sent[*key]);
+                found.unwrap_or_else(|| panic!("{key} is recorded, but corrupt"))
+            };
+            intact(&keys.manifest);
+            let ((key, object), mut ledger) = (intact(&keys.records), world.ledger(topic));
+            if self.decoded.insert(key.clone()) {
                 world.count("segments", 1);
                 ledger.uploaded_end = ledger.uploaded_end.max(id.end_offset);
                 for batch in batches(object).map(Result::unwrap).filter(|batch| !batch.header.is_control()) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use vltava_protocol::batch::Record;
 use vltava_types::{Offset, TimestampMs};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Ledger {
     topic: String,
     /// The records that may no longer change.

@@ -1,6 +1,7 @@
 //! Tiered storage on four brokers, with faults of the brokers and of the object store.
 //! `VLTAVA_TIERING_SEEDS=0..40` sets the seeds of each scenario.
 
+mod backup;
 mod bucket;
 mod clients;
 mod invariants;
@@ -22,6 +23,7 @@ use vltava_metadata::ClusterImage;
 use vltava_sim::{Cluster, ClusterOptions, show_events};
 use vltava_types::mutation;
 
+use backup::Backup;
 use bucket::Bucket;
 use invariants::Invariants;
 use ledger::Ledger;
@@ -50,6 +52,8 @@ struct World {
     has_store_faults: Cell<bool>,
     /// These brokers stay without power.
     down: RefCell<Vec<i32>>,
+    /// The nemesis starts the cluster from this.
+    backup: Cell<Option<Backup>>,
     /// Ends the workloads.
     is_over: Cell<bool>,
     /// How often each kind of event happened.
@@ -80,6 +84,8 @@ fn disabling_any_rule_is_detected() {
         ("remote-verification", "a_failing_store", "is recorded, but corrupt"),
         ("remote-checksum", "a_failing_store", "was served"),
         ("remote-sweep", "a_failing_store", "orphaned"),
+        ("remote-claim", "a_cluster_from_a_backup", "belongs to another cluster"),
+        ("remote-move-retry", "a_cluster_from_a_backup", "is recorded, but"),
         ("remote-continue", "unclean_elections", "in neither tier"),
         ("remote-producers", "acknowledged_records", "is duplicated"),
         ("remote-stable-offset", "only_committed", "an aborted record is shown"),

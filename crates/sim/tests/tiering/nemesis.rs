@@ -31,6 +31,9 @@ impl Nemesis {
     pub fn tick(&mut self, cluster: &mut Cluster, world: &World) {
         let now = cluster.elapsed();
         world.bucket.lock().land_late_writes(now);
+        if let Some(backup) = world.backup.take() {
+            backup.restore(cluster, world);
+        }
         if world.has_store_faults.get() && self.next_store_change <= now {
             self.next_store_change = now + up_to(5 * SECOND);
             let faulty = BROKERS.into_iter().filter(|_| below(5) < 2);

@@ -48,6 +48,8 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
     out.gauge("vltava_remote_deletions_failing", help, status.deletion_problem.is_some().into())?;
     let help = "1 while configs or groups' positions cannot be saved for a restore";
     out.gauge("vltava_remote_catalog_failing", help, status.catalog_problem.is_some().into())?;
+    let help = "Directories of other clusters from which segments still have to be copied";
+    out.gauge("vltava_remote_former_directories", help, status.former_directories.len() as u64)?;
     out.gauge("vltava_remote_cache_bytes", "Memory of downloaded records", status.cached_bytes as u64)?;
     let segments = broker.image().remote.segment_count as u64;
     out.gauge("vltava_remote_cluster_segments", "Remote segments of the whole cluster", segments)?;

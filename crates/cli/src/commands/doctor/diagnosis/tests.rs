@@ -341,7 +341,11 @@ fn failing_reads_uploads_and_deletions() {
             },
         ),
         tiering(2, PartitionStatus { upload_problem: some("full too"), ..Default::default() }),
-        Status { deletion_problem: some("denied"), ..tiering(3, PartitionStatus::default()) },
+        Status {
+            deletion_problem: some("denied"),
+            claim_problem: some("cannot renew"),
+            ..tiering(3, PartitionStatus::default())
+        },
     ];
     check(
         |facts| facts.tiering = statuses,
@@ -349,6 +353,7 @@ fn failing_reads_uploads_and_deletions() {
         critical tiered-storage: reads fail in t-1: a.log is corrupt
         warning tiered-storage: uploads fail in t-1, t-2: full
         warning tiered-storage: obsolete objects are not deleted: denied
+        warning tiered-storage: cannot renew
     "#]],
     );
 }

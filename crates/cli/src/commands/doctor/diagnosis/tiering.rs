@@ -64,7 +64,29 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
         let problem = format!("a restore would get stale configs or positions: {problem}");
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
     }
+    if let Some(problem) = connected.iter().find_map(|status| status.claim_problem.as_ref()) {
+        let fix = "Check the store's space and the permissions to write and delete. The brokers retry. Until then, start no \
+                   backup or clone of this cluster.";
+        findings.push(Finding::warning(Check::TieredStorage, problem.clone(), fix));
+    }
+    findings.extend(unfinished_move(&connected));
     findings
+}
+
+fn unfinished_move(brokers: &[&Status]) -> Option<Finding> {
+    let former = brokers.iter().map(|status| &status.former_directories).find(|former| !former.is_empty())?.join(", ");
+    let state = format!("history is still in {former}, which a cluster from the same disks has claimed");
+    let (problem, fix) = match brokers.iter().find_map(|status| status.move_problem.as_ref()) {
+        Some(problem) => (
+            format!("{state}; {problem}"),
+            "The brokers retry. If the other cluster has deleted the object, delete the topic, or its records up to the end \
+             offset in the object's name (`vltava kafka-delete-records`).",
+        ),
+        None => {
+            (state, "Keep that directory, and delete no topic in the other cluster, until the brokers have copied it.")
+        }
+    };
+    Some(Finding::warning(Check::TieredStorage, problem, fix))
 }
 
 /// The partitions that have a problem, and the first one's. Each problem names another object.
